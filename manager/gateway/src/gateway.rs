@@ -3,6 +3,7 @@
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
+use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
@@ -37,6 +38,8 @@ impl Gateway {
             stopping: watch::Sender::new(Stopping::No),
             cancels: CancelKeys::default(),
             snapshots: SharedSnapshots::default(),
+            verifiers: Verifiers::default(),
+            distrusting: watch::Sender::default(),
             _alive: alive,
             turn: AtomicUsize::new(0),
         });

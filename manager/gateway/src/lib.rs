@@ -1,6 +1,6 @@
 //! The Postgres connection proxy of a node, a process of its own. Clients connect to a cluster's address; the gateway
-//! ends TLS, finds the right member, relays the session and cuts it when the leader changes. It knows only what the
-//! daemon pushes to it (`pgstead_types::routes`) and serves on without the daemon.
+//! ends TLS, applies the cluster's rules, finds the right member, relays the session and cuts it when the leader changes.
+//! It knows only what the daemon pushes to it (`pgstead_types::routes`) and serves on without the daemon.
 //!
 //! Start reading at `session`. What it promises to clients: `docs/setup/gateway.md`.
 
@@ -8,6 +8,7 @@ mod checks;
 mod connections;
 mod gateway;
 mod listener;
+mod login;
 mod options;
 mod protocol;
 mod routes_feed;
@@ -15,6 +16,7 @@ mod routing_table;
 mod session;
 mod shared;
 mod state_dir;
+mod tls;
 
 pub use gateway::Gateway;
 pub use options::GatewayOptions;

@@ -1,10 +1,11 @@
 //! Receives the routes from the daemon, as one JSON line at every change. Without the daemon, the last routes stay in force.
-//! It reports back the applied revision, and the addresses that the gateway cannot listen on.
+//! It reports back the applied revision and trust serial, the addresses that the gateway cannot listen on, and distrusting clients.
 
 use crate::listener::{Listeners, Listening};
 use crate::shared::{Shared, Stopping};
 use crate::state_dir::StateDir;
-use pgstead_types::routes::Routes;
+use pgstead_types::Tick;
+use pgstead_types::routes::{GatewayReport, Routes};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,8 @@ const RECONNECT_FIRST: Duration = Duration::from_millis(50);
 const RECONNECT_MAX: Duration = Duration::from_secs(1);
 /// A daemon that does not read our few bytes within this hangs; a new connection may find it better.
 const SAY_DEADLINE: Duration = Duration::from_secs(5);
+/// Distrusting clients cause at most one line to the daemon in this time.
+const DISTRUST_PAUSE: Duration = Duration::from_secs(1);
 
 /// The first line to the daemon.
 #[derive(Serialize)]
@@ -27,12 +30,14 @@ struct Hello {
     version: &'static str,
 }
 
-/// The gateway's status for the daemon. It is sent after each `Routes`, and whenever a listener's state changes.
+/// The gateway's status for the daemon. It is sent after each `Routes`, and whenever a listener's state or the report changes.
 #[derive(Serialize)]
 struct Applied {
     applied: u64,
     listening: Vec<String>,
     errors: Vec<AddressError>,
+    #[serde(flatten)]
+    report: GatewayReport,
 }
 
 /// A problem to report to the operator. `address` is empty if it concerns the routes as a whole.
@@ -112,17 +117,26 @@ impl RoutesFeed {
         if let Err(why) = say(&mut writes, &hello).await {
             return why;
         }
+        let mut distrusting = self.shared.distrusting.subscribe();
+        let (mut refused, mut said_at) = (None, Tick::now());
         loop {
-            let mut refused = None;
+            let distrust_changed = async {
+                tokio::time::sleep(DISTRUST_PAUSE.saturating_sub(Tick::now().since(said_at))).await;
+                distrusting.changed().await
+            };
             tokio::select! {
                 line = lines.next_segment() => match line {
                     Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
                     Err(why) => return why,
                     Ok(Some(line)) => match self.on_line(&line).await {
-                        Ok(()) => drop(self.save.send_replace(line)),
+                        Ok(()) => {
+                            refused = None;
+                            self.save.send_replace(line);
+                        }
                         Err(why) => refused = Some(why),
                     },
                 },
+                _ = distrust_changed => {}
                 changed = listening.changed() => {
                     if changed.is_err() {
                         return std::io::ErrorKind::UnexpectedEof.into();
@@ -130,9 +144,11 @@ impl RoutesFeed {
                 }
             }
             let state = listening.borrow_and_update().clone();
-            if let Err(why) = say(&mut writes, &self.applied(&state, refused)).await {
+            distrusting.mark_unchanged();
+            if let Err(why) = say(&mut writes, &self.applied(&state, refused.clone())).await {
                 return why;
             }
+            said_at = Tick::now();
         }
     }
 
@@ -151,12 +167,15 @@ impl RoutesFeed {
         let (next, errors) =
             current.try_next(routes).map_err(|why| AddressError { address: String::new(), why: why.to_string() })?;
         for (address, why) in &errors {
-            tracing::error!(%address, %why, "cannot use a cluster's certificate");
+            tracing::error!(%address, %why, "cannot use a certificate");
         }
         self.certificate_errors =
             errors.into_iter().map(|(address, why)| AddressError { address, why: why.to_string() }).collect();
         let next = Arc::new(next);
         self.shared.routes.send_replace(next.clone());
+        if current.clusters.keys().any(|id| !next.clusters.contains_key(id)) {
+            self.shared.retain_clusters(&next);
+        }
         self.listeners.ensure(&next).await;
         Ok(())
     }
@@ -165,8 +184,11 @@ impl RoutesFeed {
         let taken = state.iter().filter_map(|(address, state)| {
             state.as_ref().err().map(|why| AddressError { address: address.clone(), why: why.clone() })
         });
+        let table = self.shared.routes.borrow().clone();
+        let distrusting = self.shared.distrusting.borrow().clone();
         Applied {
-            applied: self.shared.routes.borrow().revision,
+            applied: table.revision,
+            report: GatewayReport { form: pgstead_types::record::FORM, trust_serial: table.trust_serial, distrusting },
             listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),
             errors: taken.chain(self.certificate_errors.iter().cloned()).chain(refused).collect(),
         }

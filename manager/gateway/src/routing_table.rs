@@ -2,8 +2,11 @@
 
 use crate::connections::leader_opening::Opening;
 use crate::connections::member::Member;
-use crate::connections::tls::{ClusterTls, TlsError};
+use crate::tls::cluster::{ClusterTls, is_same_tls};
+use crate::tls::pem::TlsError;
+use crate::tls::signer::Signer;
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
+use pgstead_types::trust::cluster::TrustStage;
 use pgstead_types::{ClusterId, Epoch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +25,9 @@ pub enum Access {
 pub struct RouteTable {
     pub revision: u64,
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
+    /// The trust serial of the newest routes whose certificates could all be loaded.
+    pub trust_serial: u64,
+    signer: Option<Arc<Signer>>,
 }
 
 pub struct Cluster {
@@ -30,6 +36,9 @@ pub struct Cluster {
     pub tls: Option<ClusterTls>,
     /// Whether the leader in these routes has begun to accept clients.
     pub opening: Arc<Opening>,
+    /// False if a part of `tls` is missing or comes from earlier routes.
+    is_loaded: bool,
+    signer: Option<Arc<Signer>>,
 }
 
 /// Why routes were not taken. The ones before them stay in force.
@@ -55,28 +64,38 @@ impl RouteTable {
             return Err(Refusal::Stale { found: routes.revision, current: self.revision });
         }
         let mut errors = Vec::new();
+        let signer = routes.signer.as_ref().and_then(|source| match &self.signer {
+            Some(signer) if signer.is_from(source) => Some(signer.clone()),
+            before => match Signer::new(source) {
+                Ok(signer) => Some(Arc::new(signer)),
+                Err(why) => {
+                    errors.push((String::new(), TlsError { what: "the gateway's signing certificate".into(), why }));
+                    before.clone()
+                }
+            },
+        });
         let mut clusters = BTreeMap::new();
         for route in &routes.clusters {
             let before = self.clusters.get(&route.cluster);
-            let tls = match before {
-                Some(cluster) if cluster.tls.is_some() && is_same_tls(&cluster.route, route) => cluster.tls.clone(),
-                _ => match ClusterTls::new(route) {
-                    Ok(tls) => Some(tls),
-                    Err(why) => {
-                        errors.push((route.read_write.clone(), why));
-                        before.and_then(|cluster| cluster.tls.clone())
-                    }
-                },
+            let (tls, unusable) = match before {
+                Some(cluster) if cluster.is_loaded && is_same_tls(&cluster.route, route) => {
+                    (cluster.tls.clone(), Vec::new())
+                }
+                _ => ClusterTls::load(route, before.and_then(|cluster| cluster.tls.as_ref())),
             };
+            let is_loaded = unusable.is_empty();
+            errors.extend(unusable.into_iter().map(|why| (route.read_write.clone(), why)));
             let opening = match before {
                 Some(cluster) if cluster.route.epoch == route.epoch && cluster.route.leader == route.leader => {
                     cluster.opening.clone()
                 }
                 _ => Arc::default(),
             };
-            clusters.insert(route.cluster, Arc::new(Cluster { route: route.clone(), tls, opening }));
+            let cluster = Cluster { route: route.clone(), tls, opening, is_loaded, signer: signer.clone() };
+            clusters.insert(route.cluster, Arc::new(cluster));
         }
-        Ok((Self { revision: routes.revision, clusters }, errors))
+        let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
+        Ok((Self { revision: routes.revision, clusters, trust_serial, signer }, errors))
     }
 
     /// The addresses to listen on, each with its cluster and access mode.
@@ -102,10 +121,6 @@ impl RouteTable {
     }
 }
 
-fn is_same_tls(a: &ClusterRoute, b: &ClusterRoute) -> bool {
-    a.certificate_pem == b.certificate_pem && a.key_pem == b.key_pem && a.ca_pem == b.ca_pem
-}
-
 /// The member that serves a session, and its role.
 #[derive(Clone)]
 pub struct Target {
@@ -115,6 +130,11 @@ pub struct Target {
 }
 
 impl Cluster {
+    /// The gateway's signer, if the cluster has reached `stage`.
+    pub fn signer_from(&self, stage: TrustStage) -> Option<&Signer> {
+        self.signer.as_deref().filter(|_| self.route.access.stage >= stage)
+    }
+
     pub fn address(&self, access: Access) -> &str {
         match access {
             Access::ReadWrite => &self.route.read_write,

@@ -3,9 +3,14 @@
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
+use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::routing_table::{Cluster, RouteTable};
-use pgstead_types::ClusterId;
+use crate::tls::distrust::note_distrust;
+use pgstead_types::routes::Distrusting;
+use pgstead_types::{ClusterId, WallTime};
+use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Semaphore, mpsc, watch};
@@ -25,6 +30,9 @@ pub struct Shared {
     pub cancels: CancelKeys,
     pub snapshots: SharedSnapshots,
     pub admission: Admission,
+    pub verifiers: Verifiers,
+    /// The clients that have refused the gateway's certificate.
+    pub distrusting: watch::Sender<BTreeMap<ClusterId, Vec<Distrusting>>>,
     /// Limits the connections that have not finished their start-up.
     pub startups: Arc<Semaphore>,
     /// Sessions hold `Shared`, so the receiver sees when the last one is gone.
@@ -35,6 +43,15 @@ pub struct Shared {
 impl Shared {
     pub fn cluster(&self, id: ClusterId) -> Option<Arc<Cluster>> {
         self.routes.borrow().clusters.get(&id).cloned()
+    }
+    pub fn on_distrust(&self, cluster: ClusterId, address: IpAddr) {
+        let client = Distrusting { address, last_at: WallTime::now() };
+        self.distrusting.send_modify(|lists| note_distrust(lists.entry(cluster).or_default(), client));
+    }
+    /// Drops the verifiers and addresses of clusters that are not in `table`.
+    pub fn retain_clusters(&self, table: &RouteTable) {
+        self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
+        self.distrusting.send_modify(|lists| lists.retain(|id, _| table.clusters.contains_key(id)));
     }
     /// The next value of the round-robin counter for read-only connections.
     pub fn next_turn(&self) -> usize {

@@ -5,6 +5,7 @@ use super::member::{self, Member};
 use crate::checks::commit_watch::{CommitWatch, Delivery};
 use crate::protocol::startup::CancelKey;
 use crate::protocol::wire::CANCEL_REQUEST;
+use crate::tls::provider::fill_random;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -135,11 +136,11 @@ impl KeySwap {
             return Err(());
         }
         let theirs = CancelKey { pid: u32::from_be_bytes(*pid), secret: secret.to_vec() };
-        super::tls::fill_random(secret);
+        fill_random(secret);
         let mut issued = self.keys.issued();
         let ours = loop {
             let mut candidate = [0; 4];
-            super::tls::fill_random(&mut candidate);
+            fill_random(&mut candidate);
             // Process numbers are positive; some clients read them as signed.
             let candidate = u32::from_be_bytes(candidate) & 0x7fff_ffff;
             if candidate != 0 && !issued.contains_key(&candidate) {

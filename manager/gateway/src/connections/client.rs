@@ -1,41 +1,25 @@
 //! The client's side of start-up: plain or direct TLS, SSLRequest, GSSENCRequest, cancel or start-up packet, all within
 //! one deadline.
 
+use super::client_stream::ClientStream;
 use crate::protocol::startup::{self, CancelKey, Malformed, Request, Startup, TLS_HANDSHAKE_BYTE};
 use crate::protocol::wire::{ALPN, Fatal};
+use crate::tls::server::{Handshake, HandshakeError, ServerTls};
 use pgstead_types::Tick;
-use rustls::ServerConfig;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsAcceptor;
-use tokio_rustls::server::TlsStream;
 
 /// How long an end may take to be said to a client that does not read.
 const FAREWELL_DEADLINE: Duration = Duration::from_secs(1);
 
 /// The purpose of a new client connection: a session or a cancel request.
 pub enum Arrived {
-    Session(TlsStream<TcpStream>, Startup),
+    /// A client without TLS has no handshake. The cluster's rules decide whether it may stay.
+    Session(ClientStream, Startup, Option<Handshake>),
     /// A cancel request with its connection. Clients take the closing of that connection as the sign that the cancel has taken effect.
-    Cancel(CancelKey, CancelStream),
-}
-
-/// The connection of a cancel. Nothing is said on it any more.
-#[allow(clippy::large_enum_variant, reason = "one for each cancel, and short-lived")]
-pub enum CancelStream {
-    Plain(TcpStream),
-    Encrypted(TlsStream<TcpStream>),
-}
-
-impl CancelStream {
-    pub async fn close(self) {
-        match self {
-            Self::Plain(mut stream) => close(&mut stream).await,
-            Self::Encrypted(mut stream) => close(&mut stream).await,
-        }
-    }
+    Cancel(CancelKey, ClientStream),
 }
 
 /// Why a client goes away again. It has been told where that was possible.
@@ -47,10 +31,12 @@ pub enum Refused {
     Lost(#[from] std::io::Error),
     #[error("no TLS handshake within the deadline")]
     SlowHandshake,
+    #[error("the client does not trust the cluster's CA")]
+    Distrusts,
 }
 
 /// Runs a client's start-up until it has asked for a session or sent a cancel request.
-pub async fn receive(stream: TcpStream, tls: Option<Arc<ServerConfig>>, limit: Duration) -> Result<Arrived, Refused> {
+pub async fn receive(stream: TcpStream, tls: Option<Arc<ServerTls>>, limit: Duration) -> Result<Arrived, Refused> {
     let deadline = Deadline { began: Tick::now(), limit };
     let mut stream = stream;
     let mut asked_gss = false;
@@ -69,7 +55,7 @@ pub async fn receive(stream: TcpStream, tls: Option<Arc<ServerConfig>>, limit: D
             Err(why) => return Err(why.tell(&mut stream).await),
         };
         match request {
-            Request::Cancel(key) => return Ok(Arrived::Cancel(key, CancelStream::Plain(stream))),
+            Request::Cancel(key) => return Ok(Arrived::Cancel(key, ClientStream::Plain(stream))),
             Request::Ssl => {
                 if tls.is_none() {
                     return Err(tell(&mut stream, no_certificate()).await);
@@ -84,10 +70,7 @@ pub async fn receive(stream: TcpStream, tls: Option<Arc<ServerConfig>>, limit: D
             Request::GssEncryption => {
                 return Err(tell(&mut stream, Malformed::OutOfPlace("encryption request").into()).await);
             }
-            Request::Startup(_) => {
-                let why = Fatal::new("28000", "this gateway requires TLS; use sslmode=verify-full");
-                return Err(tell(&mut stream, why).await);
-            }
+            Request::Startup(startup) => return Ok(Arrived::Session(ClientStream::Plain(stream), startup, None)),
         }
     }
 }
@@ -101,14 +84,15 @@ enum Direct {
 
 async fn receive_encrypted(
     stream: TcpStream,
-    tls: Option<Arc<ServerConfig>>,
+    tls: Option<Arc<ServerTls>>,
     deadline: &Deadline,
     direct: Direct,
 ) -> Result<Arrived, Refused> {
     let Some(tls) = tls else { return Err(Refused::Told(no_certificate())) };
-    let handshake = TlsAcceptor::from(tls).accept(stream);
-    let mut stream = match tokio::time::timeout(deadline.left(), handshake).await {
-        Ok(stream) => stream?,
+    let (mut stream, handshake) = match tokio::time::timeout(deadline.left(), tls.accept(stream)).await {
+        Ok(Ok(accepted)) => accepted,
+        Ok(Err(HandshakeError::Distrusted)) => return Err(Refused::Distrusts),
+        Ok(Err(HandshakeError::Failed(why))) => return Err(Refused::Lost(why)),
         Err(_) => return Err(Refused::SlowHandshake),
     };
     stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
@@ -118,8 +102,10 @@ async fn receive_encrypted(
         return Err(tell(&mut stream, why).await);
     }
     match read_packet(&mut stream, deadline).await {
-        Ok(Request::Startup(startup)) => Ok(Arrived::Session(stream, startup)),
-        Ok(Request::Cancel(key)) => Ok(Arrived::Cancel(key, CancelStream::Encrypted(stream))),
+        Ok(Request::Startup(startup)) => {
+            Ok(Arrived::Session(ClientStream::Encrypted(stream), startup, Some(handshake)))
+        }
+        Ok(Request::Cancel(key)) => Ok(Arrived::Cancel(key, ClientStream::Encrypted(stream))),
         Ok(_) => Err(tell(&mut stream, Malformed::OutOfPlace("encryption request").into()).await),
         Err(why) => Err(why.tell(&mut stream).await),
     }

@@ -1,10 +1,14 @@
 //! Connections to members: TCP, SSLRequest, TLS checked by the cluster's CA and the member's name.
 
 use super::sockets;
+use crate::protocol::startup::Startup;
 use crate::protocol::wire::{SSL_REQUEST_PACKET, error_field};
+use crate::tls::distrust::is_distrust;
+use crate::tls::signer::{Signer, Subject};
 use pgstead_types::routes::Endpoint;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -26,6 +30,16 @@ pub struct Member {
     pub tls: Arc<ClientConfig>,
 }
 
+impl Member {
+    /// The same member, for connections that present a client certificate.
+    pub fn showing(&self, signer: &Signer, subject: Subject) -> Result<Self, ConnectError> {
+        let certificate = signer.certificate(subject).map_err(ConnectError::Signing)?;
+        let mut tls = ClientConfig::clone(&self.tls);
+        tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(certificate));
+        Ok(Self { endpoint: self.endpoint.clone(), tls: Arc::new(tls) })
+    }
+}
+
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectError {
     #[error("{host:?} is neither a host name nor an IP address")]
@@ -40,6 +54,12 @@ pub enum ConnectError {
     Silent { host: String, port: u16 },
     #[error("{host}:{port} takes no connections now: {why}")]
     NotNow { host: String, port: u16, why: String },
+    #[error("{host}:{port} takes no connections now: {why}")]
+    Rejects { host: String, port: u16, why: String },
+    #[error("{host}:{port} does not trust this node's key yet; check that the daemon runs on that host")]
+    Distrusts { host: String, port: u16 },
+    #[error("cannot sign a client certificate: {0}")]
+    Signing(rcgen::Error),
     #[error("{host}:{port} closed the connection before it answered")]
     Closed { host: String, port: u16 },
 }
@@ -57,6 +77,12 @@ pub fn silent(member: &Member) -> ConnectError {
     ConnectError::Silent { host: member.endpoint.host.clone(), port: member.endpoint.port }
 }
 
+/// The error for a connection that failed after the handshake. In TLS 1.3, a member refuses a client certificate only then.
+pub fn lost(member: &Member, source: std::io::Error) -> ConnectError {
+    let (host, port) = (member.endpoint.host.clone(), member.endpoint.port);
+    if is_distrust(&source) { ConnectError::Distrusts { host, port } } else { ConnectError::Tcp { host, port, source } }
+}
+
 async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, ConnectError> {
     let Endpoint { host, port, .. } = member.endpoint.clone();
     let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::Name { host: host.clone() })?;
@@ -71,10 +97,11 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, Conn
     if answer != *b"S" {
         return Err(ConnectError::NoTls { host, port });
     }
-    let mut stream = TlsConnector::from(member.tls.clone())
-        .connect(name, stream)
-        .await
-        .map_err(|source| ConnectError::Tls { host: host.clone(), port, source })?;
+    let mut stream = match TlsConnector::from(member.tls.clone()).connect(name, stream).await {
+        Ok(stream) => stream,
+        Err(source) if is_distrust(&source) => return Err(ConnectError::Distrusts { host, port }),
+        Err(source) => return Err(ConnectError::Tls { host, port, source }),
+    };
     stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
     Ok(stream)
 }
@@ -88,21 +115,30 @@ pub struct Greeted {
     pub kind: u8,
 }
 
+/// What a rejection by the member's `pg_hba.conf` means. A member that holds all clients back sends the same error as one whose rules
+/// refuse this client.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Rejection {
+    IsHold,
+    IsFinal,
+}
+
 /// Connects and forwards the start-up packet. A member that is starting or stopping, or holds clients back, counts as not
 /// connected: nothing has been said to the client yet, so another attempt is free.
-pub async fn greet(member: &Member, startup_packet: &[u8], user: &str) -> Result<Greeted, ConnectError> {
+pub async fn greet(member: &Member, startup: &Startup, rejection: Rejection) -> Result<Greeted, ConnectError> {
     let Endpoint { host, port, .. } = member.endpoint.clone();
     let mut stream = connect(member).await?;
-    let lost = |source| ConnectError::Tcp { host: host.clone(), port, source };
-    stream.write_all(startup_packet).await.map_err(lost)?;
-    stream.flush().await.map_err(lost)?;
+    // If the write fails, the member's reason is still there to be read.
+    if stream.write_all(&startup.packet).await.is_ok() {
+        let _ = stream.flush().await;
+    }
     let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
     let read = async {
         loop {
             if let Some(first) = first_word(&answer) {
                 return Ok(first);
             }
-            if stream.read_buf(&mut answer).await.map_err(lost)? == 0 {
+            if stream.read_buf(&mut answer).await.map_err(|source| lost(member, source))? == 0 {
                 return Err(ConnectError::Closed { host: host.clone(), port });
             }
         }
@@ -112,10 +148,13 @@ pub async fn greet(member: &Member, startup_packet: &[u8], user: &str) -> Result
         Err(_) => return Err(ConnectError::Silent { host, port }),
     };
     if let Some(error) = &first.error
-        && error_field(error, b'C').is_some_and(|code| is_not_now(code, user))
+        && is_not_now(error, &startup.user, rejection)
     {
         let why = String::from_utf8_lossy(error_field(error, b'M').unwrap_or_default()).into_owned();
-        return Err(ConnectError::NotNow { host, port, why });
+        return Err(match error_field(error, b'C') {
+            Some(b"28000") => ConnectError::Rejects { host, port, why },
+            _ => ConnectError::NotNow { host, port, why },
+        });
     }
     Ok(Greeted { stream, answer, kind: first.kind })
 }
@@ -146,12 +185,15 @@ fn first_word(answer: &[u8]) -> Option<FirstWord> {
     }
 }
 
-/// Whether a login error is temporary. An open member's `pg_hba.conf` rejects only the internal roles. Any other rejection means that the
-/// member still holds clients back, as a new leader does until shortly after its epoch is confirmed.
-fn is_not_now(code: &[u8], user: &str) -> bool {
-    match code {
-        b"57P03" => true,
-        b"28000" => user != "postgres" && !user.starts_with("pgstead_"),
+/// Whether a login error is temporary. A new leader rejects all clients until shortly after its epoch is confirmed. The internal roles are
+/// always rejected. An error from the routine `auth_failed` means that a line admitted the client, and that its method failed.
+fn is_not_now(error: &[u8], user: &str, rejection: Rejection) -> bool {
+    match error_field(error, b'C') {
+        Some(b"57P03") => true,
+        Some(b"28000") => {
+            let is_internal = user == "postgres" || user.starts_with("pgstead_");
+            rejection == Rejection::IsHold && !is_internal && !matches!(error_field(error, b'R'), Some(b"auth_failed"))
+        }
         _ => false,
     }
 }
@@ -206,8 +248,16 @@ mod tests {
 
     #[test]
     fn only_roles_that_are_never_let_in_are_refused_at_once() {
-        assert!(is_not_now(b"28000", "app") && is_not_now(b"57P03", "postgres"));
-        assert!(!is_not_now(b"28000", "postgres") && !is_not_now(b"28000", "pgstead_replication"));
-        assert!(!is_not_now(b"28P01", "app"), "a wrong password is the client's own");
+        let waits = |code: &str, user: &str| is_not_now(format!("C{code}\0\0").as_bytes(), user, Rejection::IsHold);
+        assert!(waits("28000", "app") && waits("57P03", "postgres"));
+        assert!(!waits("28000", "postgres") && !waits("28000", "pgstead_replication"));
+        assert!(!waits("28P01", "app"), "a wrong password is the client's own");
+    }
+
+    #[test]
+    fn a_failed_method_and_a_lasting_rejection_are_no_hold() {
+        assert!(!is_not_now(b"C28000\0Rauth_failed\0\0", "app", Rejection::IsHold));
+        assert!(!is_not_now(b"C28000\0\0", "app", Rejection::IsFinal));
+        assert!(is_not_now(b"C57P03\0\0", "app", Rejection::IsFinal));
     }
 }

@@ -8,6 +8,8 @@ use pgstead_types::settings::is_on;
 pub const PACKET_BYTES_MAX: usize = 10_000;
 /// The first byte of a TLS handshake record: a client of Postgres 17 or later that skips SSLRequest.
 pub const TLS_HANDSHAKE_BYTE: u8 = 0x16;
+/// Postgres cuts the names of the role and the database to this length.
+const NAME_BYTES_MAX: usize = 63;
 /// Protocol 3.2 allows cancel keys up to this.
 pub const CANCEL_SECRET_BYTES_MAX: usize = 256;
 
@@ -36,6 +38,7 @@ impl std::fmt::Debug for CancelKey {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Startup {
     pub packet: Vec<u8>,
+    /// `user` and `database` are the names that Postgres will use, so rules mean the same here and there.
     pub user: String,
     pub database: String,
     /// The client asks for physical replication. Logical replication does not count, because it names a database.
@@ -131,9 +134,9 @@ fn try_parse_startup(packet: &[u8], body: &[u8]) -> Result<Startup, Malformed> {
     forwarded.push(0);
     let length = u32::try_from(forwarded.len()).expect("it is no longer than the packet, whose length is bounded");
     forwarded[..4].copy_from_slice(&length.to_be_bytes());
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(NAME_BYTES_MAX)]).into_owned();
     let user = user.map(text).unwrap_or_default();
-    let database = database.map(text).unwrap_or_else(|| user.clone());
+    let database = database.filter(|name| !name.is_empty()).map(text).unwrap_or_else(|| user.clone());
     Ok(Startup { packet: forwarded, user, database, streams_wal })
 }
 
@@ -179,6 +182,14 @@ mod tests {
     fn words_that_only_clients_know_are_not_forwarded() {
         let sent = startup(b"user\0ann\0connect_timeout\x0010\0geqo\0off\0keepalives_idle\x0060\0\0");
         assert_eq!(sent.packet, packet(3 << 16, b"user\0ann\0geqo\0off\0\0"));
+    }
+
+    #[test]
+    fn names_are_read_as_postgres_reads_them() {
+        let sent = startup(b"user\0bob\0user\0ann\0database\0\0\0");
+        assert_eq!((sent.user.as_str(), sent.database.as_str()), ("ann", "ann"));
+        let sent = startup(format!("user\0{0}\0database\0{0}\0\0", "n".repeat(70)).as_bytes());
+        assert_eq!((sent.user, sent.database), ("n".repeat(63), "n".repeat(63)));
     }
 
     #[test]

@@ -47,11 +47,7 @@ impl Fatal {
             field(b'H', hint);
         }
         body.push(0);
-        let mut message = vec![b'E'];
-        let length = u32::try_from(body.len() + 4).expect("a message of ours is a sentence, not gigabytes");
-        message.extend(length.to_be_bytes());
-        message.extend(body);
-        message
+        encode_message(b'E', &[body.as_slice()])
     }
 }
 
@@ -59,6 +55,23 @@ impl fmt::Display for Fatal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.message, self.code)
     }
+}
+
+/// A whole message of this type. Its body is the concatenation of `parts`.
+pub fn encode_message(kind: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let body = parts.concat();
+    let length = u32::try_from(body.len() + 4).expect("a message of ours is a sentence, not gigabytes");
+    let mut message = vec![kind];
+    message.extend(length.to_be_bytes());
+    message.extend(body);
+    message
+}
+
+/// The type and body of the first message, and the bytes after it. `None` until the message is whole.
+pub fn split_message(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
+    let (&[kind, a, b, c, d], tail) = bytes.split_first_chunk::<5>()?;
+    let (body, rest) = tail.split_at_checked((u32::from_be_bytes([a, b, c, d]) as usize).saturating_sub(4))?;
+    Some((kind, body, rest))
 }
 
 /// The field `kind` of an ErrorResponse or NoticeResponse body, if it is there.

@@ -93,3 +93,20 @@ fn a_broken_certificate_leaves_the_one_before_in_use() {
     let (first, _) = RouteTable::default().try_next(&broken).unwrap();
     assert!(cluster(&first).rank_targets(Access::ReadWrite, 0).is_empty());
 }
+
+#[test]
+fn a_trust_serial_is_confirmed_only_when_all_certificates_are_loaded() {
+    let good = Routes { trust_serial: 3, ..routes(1, 1, Some(1), &[]) };
+    let mut broken_ca = Routes { trust_serial: 4, ..good.clone() };
+    broken_ca.clusters[0].ca_pem = "none".into();
+    let signer = pgstead_types::routes::GatewaySigner { certificate_pem: "none".into(), key_pem: Secret::new("none") };
+    for broken in [broken_ca, Routes { trust_serial: 4, signer: Some(signer), ..good.clone() }] {
+        let mut table = table(&good);
+        for _ in 0..2 {
+            let (next, errors) = table.try_next(&broken).unwrap();
+            assert_eq!((next.trust_serial, errors.len()), (3, 1));
+            table = next;
+        }
+        assert_eq!(table.try_next(&Routes { trust_serial: 5, ..good.clone() }).unwrap().0.trust_serial, 5);
+    }
+}

@@ -1,12 +1,13 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
+use super::visitor::Visitor;
 use crate::checks::shared_snapshots::Reader;
-use crate::connections::member::{self, Greeted};
-use crate::protocol::startup::Startup;
+use crate::connections::member::{self, ConnectError, Greeted, Rejection};
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::Shared;
 use pgstead_types::{ClusterId, Tick};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Between two attempts at members that the routes name but that do not answer. The first is short: a new leader is
@@ -18,10 +19,23 @@ const FIRST_RETRY_MAX: Duration = Duration::from_millis(40);
 const FIRST_ATTEMPTS_MAX: u32 = 20;
 /// A member on another continent answers after five round trips of 300 ms.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
+/// In a cluster with rules, a member's rejection counts as a hold for this long. That covers a new leader's hold, and a member that loads new
+/// rules later than the gateway. After that, the client gets the member's error.
+const REJECTED_MAX: Duration = Duration::from_secs(2);
+
+/// A member that has answered a client's start-up packet.
+pub struct Found {
+    /// The routes by which the client was admitted.
+    pub cluster: Arc<Cluster>,
+    pub target: Target,
+    pub greeted: Greeted,
+}
 
 /// How the wait for a member ended without one.
 pub enum NoMember {
     Told(Fatal),
+    /// The cluster's rules refuse the client, or its certificate.
+    Refused(Fatal),
     /// The address is this cluster's now.
     Moved(ClusterId),
     ClientLeft,
@@ -30,18 +44,19 @@ pub enum NoMember {
 /// Tries the members of the current routes until one answers or the hold is over; a change of routes wakes it at once.
 pub async fn search(
     shared: &Shared,
-    startup: &Startup,
+    visitor: &Visitor,
     address: &str,
     id: ClusterId,
     access: Access,
     reader: Option<Reader>,
-) -> Result<(Target, Greeted), NoMember> {
+) -> Result<Found, NoMember> {
     let began = Tick::now();
     let mut routes = shared.routes.subscribe();
     let mut pause = RETRY_FIRST;
     let mut last_error = None;
     // Kept between two attempts at the same leader, for a while: it may refuse this client for reasons of its own.
     let (mut goes_first, mut failed) = (None, 0);
+    let mut rejected_since: Option<Tick> = None;
     let hold = shared.options.hold;
     // A member that answers slowly gets a fair try even when the hold is short.
     let left = || hold.saturating_sub(Tick::now().since(began)).max(ATTEMPT_MIN);
@@ -58,6 +73,11 @@ pub async fn search(
         if let Some(to) = moved.filter(|to| *to != id) {
             return Err(NoMember::Moved(to));
         }
+        // The rules may change while the client waits.
+        let cleared = visitor.try_clear(&cluster).map_err(NoMember::Refused)?;
+        let is_lasting = rejected_since.is_some_and(|since| Tick::now().since(since) >= REJECTED_MAX);
+        let has_rules = !cluster.route.access.clients.is_default();
+        let rejection = if is_lasting && has_rules { Rejection::IsFinal } else { Rejection::IsHold };
         let mut targets = cluster.rank_targets(access, shared.next_turn());
         if let Some(member) = reader.as_ref().and_then(|reader| shared.snapshots.member_for(reader)) {
             targets.sort_by_key(|target| target.member.endpoint != member);
@@ -72,7 +92,8 @@ pub async fn search(
                 if leads && goes_first.is_none() && failed < FIRST_ATTEMPTS_MAX {
                     goes_first = cluster.opening.turn().await;
                 }
-                let greeting = member::greet(&target.member, &startup.packet, &startup.user);
+                visitor.prefetch(cleared, &shared.verifiers, &cluster, &target.member).await;
+                let greeting = visitor.greet(cleared, &cluster, &target.member, rejection);
                 tokio::time::timeout(left(), greeting).await
             };
             tokio::select! {
@@ -82,9 +103,14 @@ pub async fn search(
                         if leads && greeted.kind == b'R' {
                             cluster.opening.note_open();
                         }
-                        return Ok((target, greeted));
+                        return Ok(Found { cluster, target, greeted });
                     }
-                    Ok(Err(why)) => last_error = Some(why),
+                    Ok(Err(why)) => {
+                        if matches!(why, ConnectError::Rejects { .. }) {
+                            rejected_since.get_or_insert_with(Tick::now);
+                        }
+                        last_error = Some(why);
+                    }
                     Err(_) => last_error = Some(member::silent(&target.member)),
                 },
                 () = until_deposed(shared, id, &target) => {}
@@ -98,7 +124,7 @@ pub async fn search(
         let wait = if known { left.min(pause) } else { left };
         match tokio::time::timeout(wait, routes.changed()).await {
             // Perhaps another leader: it has not been tried yet, so it is not made to pay for the attempts at the last one.
-            Ok(Ok(())) => (pause, goes_first, failed) = (RETRY_FIRST, None, 0),
+            Ok(Ok(())) => (pause, goes_first, failed, rejected_since) = (RETRY_FIRST, None, 0, None),
             Ok(Err(_)) => return Err(NoMember::Told(stopped())),
             Err(_) => {
                 failed += 1;
@@ -113,7 +139,7 @@ pub async fn search(
     }
 }
 
-fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<member::ConnectError>) -> Fatal {
+fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<ConnectError>) -> Fatal {
     let name = &cluster.route.name;
     let waited = hold.as_secs_f32();
     let message = match (why, access) {
@@ -153,9 +179,14 @@ pub fn stopped() -> Fatal {
 }
 
 /// Returns when the routes say that this member does not serve such sessions any more.
-pub async fn until_deposed(shared: &Shared, id: ClusterId, target: &Target) {
+async fn until_deposed(shared: &Shared, id: ClusterId, target: &Target) {
+    until_not(shared, id, |cluster| cluster.still_serves(target)).await;
+}
+
+/// Returns when the cluster is gone, or its routes do not meet the condition any more.
+pub async fn until_not(shared: &Shared, id: ClusterId, mut holds: impl FnMut(&Cluster) -> bool) {
     let mut routes = shared.routes.subscribe();
-    let deposed = routes.wait_for(|table| !table.clusters.get(&id).is_some_and(|cluster| cluster.still_serves(target)));
+    let deposed = routes.wait_for(|table| !table.clusters.get(&id).is_some_and(|cluster| holds(cluster)));
     let ended = deposed.await.is_err();
     if ended {
         // The routing table outlives all sessions. If it is gone, no change can be announced any more.

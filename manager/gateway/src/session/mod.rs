@@ -1,20 +1,23 @@
-//! A client connection from its first byte to its last: start-up, admission, the wait for a member, the relay.
+//! A client connection from its first byte to its last: start-up, admission, the wait for a member, the login, the relay.
 
+mod authentication;
 mod frames;
 mod member_search;
 mod relay;
+mod visitor;
 
 use crate::checks::commit_watch::CommitWatch;
 use crate::checks::shared_snapshots::{ExportScan, Reader};
 use crate::connections::cancel::{KeyLease, KeySwap};
 use crate::connections::client::{self, Arrived, Refused};
+use crate::connections::client_stream::ClientStream;
 use crate::connections::member::Greeted;
 use crate::connections::sockets;
-use crate::protocol::startup::Startup;
+use crate::login::exchange::{Aborted, Side};
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, Target};
 use crate::shared::{Shared, Stopping};
-use member_search::NoMember;
+use member_search::{Found, NoMember};
 use pgstead_types::ClusterId;
 use relay::{Ended, Relay};
 use std::net::SocketAddr;
@@ -22,12 +25,13 @@ use std::sync::Arc;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use tokio_rustls::server::TlsStream;
+use visitor::Visitor;
 
 /// Limits how often a waiting client follows its address to another cluster, as in a rollback.
 const MOVES_MAX: usize = 3;
 /// The most bytes that a client may send before the server's first answer. Real clients send none.
 const EARLY_BYTES_MAX: usize = 1024;
+const UNKNOWN_OUTCOME: &str = "If a commit was under way, its outcome is unknown.";
 
 /// Serves one client connection. It returns no error, because no caller waits for the task.
 pub async fn serve(
@@ -49,14 +53,19 @@ pub async fn serve(
         _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return,
     };
     match arrived {
-        Ok(Arrived::Session(stream, startup)) => {
+        Ok(Arrived::Session(stream, startup, handshake)) => {
             drop(starting);
-            let mut session = Session { shared, stream, from, startup, address, cluster, access, early: Vec::new() };
+            let visitor = Visitor { address: from.ip().to_canonical(), startup, handshake };
+            let mut session = Session { shared, stream, from, visitor, address, cluster, access, early: Vec::new() };
             session.run().await;
         }
-        Ok(Arrived::Cancel(key, stream)) => {
+        Ok(Arrived::Cancel(key, mut stream)) => {
             shared.cancels.forward(key).await;
-            stream.close().await;
+            client::close(&mut stream).await;
+        }
+        Err(why @ Refused::Distrusts) => {
+            tracing::info!(%from, %cluster, %why, "a connection ended without a session");
+            shared.on_distrust(cluster, from.ip().to_canonical());
         }
         Err(Refused::Told(why)) => tracing::info!(%from, %why, "refused a connection"),
         Err(why) => tracing::debug!(%from, %why, "a connection ended without a session"),
@@ -65,9 +74,9 @@ pub async fn serve(
 
 struct Session {
     shared: Arc<Shared>,
-    stream: TlsStream<TcpStream>,
+    stream: ClientStream,
     from: SocketAddr,
-    startup: Startup,
+    visitor: Visitor,
     /// That it has connected to.
     address: String,
     cluster: ClusterId,
@@ -95,10 +104,14 @@ impl Session {
             return None;
         };
         let (name, from) = (cluster.route.name.clone(), self.from);
-        if self.startup.streams_wal {
-            let why = member_search::no_streaming(&name);
-            tracing::info!(cluster = %name, %from, %why, "refused a connection");
-            client::farewell(&mut self.stream, &why).await;
+        let refusal = match self.visitor.judge(&cluster) {
+            Err(why) => Some(Fatal::new("28000", why)),
+            Ok(_) => self.visitor.startup.streams_wal.then(|| member_search::no_streaming(&name)),
+        };
+        // A long session must not keep old routes in memory.
+        drop(cluster);
+        if let Some(why) = refusal {
+            self.refuse(&name, &why).await;
             return None;
         }
         let _admitted = match self.shared.admission.try_admit(self.cluster) {
@@ -110,8 +123,12 @@ impl Session {
                 return None;
             }
         };
-        let (target, greeted) = match self.wait_for_member().await {
+        let mut found = match self.wait_for_member().await {
             Ok(found) => found,
+            Err(NoMember::Refused(why)) => {
+                self.refuse(&name, &why).await;
+                return None;
+            }
             Err(NoMember::Told(why)) => {
                 tracing::info!(cluster = %name, %from, %why, "no member for a connection");
                 client::farewell(&mut self.stream, &why).await;
@@ -120,25 +137,42 @@ impl Session {
             Err(NoMember::Moved(to)) => return Some(to),
             Err(NoMember::ClientLeft) => return None,
         };
-        let (user, database) = (&self.startup.user, &self.startup.database);
+        if let Err(aborted) = self.log_in(&mut found).await {
+            match aborted {
+                Aborted::Refused(why) => self.refuse(&name, &why).await,
+                Aborted::Closed => client::close(&mut self.stream).await,
+            }
+            // Without a TLS farewell, Postgres would log an error for each client that leaves to ask for its password.
+            let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, found.greeted.stream.shutdown()).await;
+            return None;
+        }
+        let Found { cluster, target, greeted } = found;
+        drop(cluster);
+        let (user, database) = (&self.visitor.startup.user, &self.visitor.startup.database);
         tracing::debug!(cluster = %name, %from, user, database, member = %target.member.endpoint.member, "relays");
         self.relay(&name, target, greeted).await;
         None
     }
 
+    async fn refuse(&mut self, name: &str, why: &Fatal) {
+        let user = &self.visitor.startup.user;
+        // The reason may quote the client's names, so it is logged with escapes.
+        tracing::info!(cluster = %name, from = %self.from, user, why = ?why.to_string(), "refused a connection");
+        client::farewell(&mut self.stream, why).await;
+    }
+
     /// Set where several members serve: connections that share a snapshot have to find the same one.
     fn reader(&self) -> Option<Reader> {
-        let Self { cluster, from, startup, access, .. } = self;
-        let reader =
-            || Reader { cluster: *cluster, host: from.ip().to_canonical(), database: startup.database.clone() };
+        let Self { cluster, visitor, access, .. } = self;
+        let reader = || Reader { cluster: *cluster, host: visitor.address, database: visitor.startup.database.clone() };
         (*access == Access::ReadOnly).then(reader)
     }
 
     /// The bounded hold: until a member has answered the start-up packet.
-    async fn wait_for_member(&mut self) -> Result<(Target, Greeted), NoMember> {
+    async fn wait_for_member(&mut self) -> Result<Found, NoMember> {
         let reader = self.reader();
-        let Self { shared, stream, startup, address, cluster, access, early, .. } = self;
-        let search = member_search::search(shared, startup, address, *cluster, *access, reader);
+        let Self { shared, stream, visitor, address, cluster, access, early, .. } = self;
+        let search = member_search::search(shared, visitor, address, *cluster, *access, reader);
         tokio::pin!(search);
         let mut stopping = shared.stopping.subscribe();
         loop {
@@ -156,6 +190,22 @@ impl Session {
         }
     }
 
+    /// Runs the gateway's part of the login, until the routes drop the member or the gateway has to stop.
+    async fn log_in(&mut self, found: &mut Found) -> Result<(), Aborted> {
+        let Self { shared, stream, visitor, cluster: id, early, .. } = self;
+        let Found { cluster, target, greeted } = found;
+        let client = Side { stream, unread: early };
+        let mut stopping = shared.stopping.subscribe();
+        tokio::select! {
+            biased;
+            result = authentication::mediate(shared, cluster, visitor, client, &target.member, greeted) => result,
+            () = member_search::until_not(shared, *id, |cluster| cluster.still_serves(target)) => {
+                Err(Aborted::Refused(deposed(&cluster.route.name, target)))
+            }
+            _ = stopping.wait_for(|stopping| *stopping == Stopping::Now) => Err(Aborted::Refused(member_search::stopped())),
+        }
+    }
+
     async fn relay(&mut self, name: &str, target: Target, greeted: Greeted) {
         let watch = Arc::new(CommitWatch::default());
         let lease = KeyLease::default();
@@ -169,9 +219,14 @@ impl Session {
         if self.access == Access::ReadWrite {
             relay.refuse_standby();
         }
+        let mut refusal = None;
         let ended = {
-            let deposed = member_search::until_deposed(&self.shared, self.cluster, &target);
-            relay.run(&mut self.stream, &mut member, deposed, self.shared.stopping.subscribe()).await
+            let visitor = &self.visitor;
+            let cut = member_search::until_not(&self.shared, self.cluster, |cluster| {
+                refusal = visitor.judge(cluster).err();
+                refusal.is_none() && cluster.still_serves(&target)
+            });
+            relay.run(&mut self.stream, &mut member, cut, self.shared.stopping.subscribe()).await
         };
         lease.end();
         if matches!(ended, Ended::Withheld(_) | Ended::Standby) {
@@ -180,11 +235,12 @@ impl Session {
         let why = match ended {
             Ended::Client | Ended::Member => None,
             Ended::Deposed => {
-                tracing::info!(cluster = %name, member = %target.member.endpoint.member, "cut a session");
-                Some(match target.leads {
-                    Some(_) => Fatal::new("57P01", format!("the leader of cluster {name} changed; reconnect"))
-                        .hint("If a commit was under way, its outcome is unknown."),
-                    None => Fatal::new("57P01", format!("this standby of cluster {name} left; reconnect")),
+                let (from, member) = (self.from, target.member.endpoint.member);
+                tracing::info!(cluster = %name, %from, %member, refusal = refusal.as_deref(), "cut a session");
+                Some(match refusal {
+                    Some(why) => Fatal::new("57P01", format!("the client rules of cluster {name} changed: {why}"))
+                        .hint(UNKNOWN_OUTCOME),
+                    None => deposed(name, &target),
                 })
             }
             Ended::Standby => {
@@ -213,5 +269,15 @@ impl Session {
             _ => client::close(&mut self.stream).await,
         }
         let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, member.shutdown()).await;
+    }
+}
+
+/// The error for a session whose member the routes have dropped.
+fn deposed(name: &str, target: &Target) -> Fatal {
+    match target.leads {
+        Some(_) => {
+            Fatal::new("57P01", format!("the leader of cluster {name} changed; reconnect")).hint(UNKNOWN_OUTCOME)
+        }
+        None => Fatal::new("57P01", format!("this standby of cluster {name} left; reconnect")),
     }
 }

@@ -1,0 +1,105 @@
+//! A client as its address, handshake and start-up packet describe it. This file judges it by the cluster's rules, and chooses the
+//! certificate with which the gateway introduces it to a member.
+
+use crate::connections::member::{self, ConnectError, Greeted, Member, Rejection};
+use crate::login::lookup::{Lookup, Verifiers};
+use crate::protocol::startup::Startup;
+use crate::protocol::wire::Fatal;
+use crate::routing_table::Cluster;
+use crate::tls::server::Handshake;
+use crate::tls::signer::Subject;
+use pgstead_types::WallTime;
+use pgstead_types::spec::GATEWAY_ROLE;
+use pgstead_types::spec::clients::{Client, Method, Verdict};
+use pgstead_types::trust::cluster::TrustStage;
+use std::net::IpAddr;
+
+pub struct Visitor {
+    /// An IPv4 address has its own form here, also on an IPv6 socket.
+    pub address: IpAddr,
+    pub startup: Startup,
+    /// `None` for a client without TLS.
+    pub handshake: Option<Handshake>,
+}
+
+/// A client that may be introduced to a member. With the method `cert`, its certificate is checked.
+#[derive(Clone, Copy)]
+pub struct Cleared(Method);
+
+impl Visitor {
+    /// Returns the role's login method, or why the rules refuse the client.
+    pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
+        let Startup { user, database, .. } = &self.startup;
+        let client = Client { address: self.address, role: user, database, uses_tls: self.handshake.is_some() };
+        match cluster.route.access.clients.judge(&client) {
+            Verdict::Admitted { method, .. } => Ok(method),
+            Verdict::Refused { why } => Err(why),
+        }
+    }
+
+    /// Judges by the rules, and checks the certificate of a role with the method `cert`.
+    pub fn try_clear(&self, cluster: &Cluster) -> Result<Cleared, Fatal> {
+        let method = self.judge(cluster).map_err(|why| Fatal::new("28000", why))?;
+        if method == Method::Cert {
+            self.check_certificate(cluster).map_err(|why| {
+                let role = &self.startup.user;
+                Fatal::new("28000", format!("role \"{role}\" needs a valid client certificate: {why}"))
+                    .hint("Set sslcert and sslkey. The certificate's common name must be the role's name.")
+            })?;
+        }
+        Ok(Cleared(method))
+    }
+
+    fn check_certificate(&self, cluster: &Cluster) -> Result<(), String> {
+        // The spec refuses this too. A certificate with this name could read all verifiers.
+        if self.startup.user == GATEWAY_ROLE {
+            return Err("this role belongs to pgstead".into());
+        }
+        let handshake = self.handshake.as_ref().ok_or("the client does not use TLS")?;
+        let client_ca = cluster.tls.as_ref().and_then(|tls| tls.server.client_ca.as_ref());
+        let client_ca = client_ca.ok_or("the cluster has no usable clients.client_ca")?;
+        client_ca.check(&handshake.presented, &self.startup.user, WallTime::now()).map_err(|why| why.to_string())
+    }
+
+    /// Returns `None` while the cluster's members do not let gateways read verifiers.
+    pub fn lookup<'a>(&self, verifiers: &'a Verifiers, cluster: &'a Cluster, member: &'a Member) -> Option<Lookup<'a>> {
+        let signer = cluster.signer_from(TrustStage::BothTrusted)?;
+        let key = (cluster.route.cluster, self.startup.user.clone());
+        Some(Lookup { verifiers, key, member, signer, from: self.address })
+    }
+
+    /// Reads the role's verifier in advance, if the login will probably need it.
+    pub async fn prefetch(&self, cleared: Cleared, verifiers: &Verifiers, cluster: &Cluster, member: &Member) {
+        let may_bind = cleared.0 == Method::Scram && self.handshake.is_some();
+        if may_bind
+            && cluster.route.access.stage >= TrustStage::OwnLeaves
+            && let Some(lookup) = self.lookup(verifiers, cluster, member)
+        {
+            lookup.prefetch().await;
+        }
+    }
+
+    /// Sends the start-up packet to a member.
+    pub async fn greet(
+        &self,
+        cleared: Cleared,
+        cluster: &Cluster,
+        member: &Member,
+        rejection: Rejection,
+    ) -> Result<Greeted, ConnectError> {
+        if let Some(signer) = cluster.signer_from(TrustStage::OwnLeaves) {
+            let subject = match cleared.0 {
+                Method::Cert => Subject::Proven(self.address, self.startup.user.clone()),
+                Method::Scram | Method::Md5 | Method::Ldap => Subject::Client(self.address),
+            };
+            match member::greet(&member.showing(signer, subject)?, &self.startup, rejection).await {
+                // The member has not loaded this node's root. Without rules, the certificate only tells it the client's address.
+                Err(why @ ConnectError::Distrusts { .. }) if cluster.route.access.clients.is_default() => {
+                    tracing::debug!(%why, "connects without a client certificate");
+                }
+                greeted => return greeted,
+            }
+        }
+        member::greet(member, &self.startup, rejection).await
+    }
+}

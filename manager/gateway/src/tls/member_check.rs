@@ -1,0 +1,110 @@
+//! TLS towards members. A member needs a certificate for its name from a CA of the cluster's bundle. The dates do not count, so
+//! neither a wrong clock nor a dead daemon on the member's host stops logins.
+
+use super::pem::{Unusable, read_roots};
+use super::provider::{MEMBER_PROVIDER, PROVIDER};
+use crate::protocol::wire::ALPN;
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{Resumption, verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
+use std::sync::Arc;
+
+/// The configuration has no client certificate.
+pub fn client_config(bundle_pem: &str) -> Result<ClientConfig, Unusable> {
+    let check = MemberCheck { roots: read_roots(bundle_pem)? };
+    let mut config = ClientConfig::builder_with_provider(MEMBER_PROVIDER.clone())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(check))
+        .with_no_client_auth();
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    config.resumption = Resumption::disabled();
+    Ok(config)
+}
+
+#[derive(Debug)]
+struct MemberCheck {
+    roots: RootCertStore,
+}
+
+impl ServerCertVerifier for MemberCheck {
+    fn verify_server_cert(
+        &self,
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let certificate = ParsedCertificate::try_from(end_entity)?;
+        let algorithms = PROVIDER.signature_verification_algorithms.all;
+        let verify_at = |time| {
+            verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, intermediates, time, algorithms)
+        };
+        match verify_at(now) {
+            // The check has stopped at the dates. Repeat all of it for a time at which the certificate is valid.
+            Err(Error::InvalidCertificate(
+                CertificateError::ExpiredContext { not_after: valid_at, .. }
+                | CertificateError::NotValidYetContext { not_before: valid_at, .. },
+            )) => verify_at(valid_at)?,
+            result => result?,
+        }
+        verify_server_name(&certificate, server_name)?;
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls12_signature(message, certificate, signature, &PROVIDER.signature_verification_algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        verify_tls13_signature(message, certificate, signature, &PROVIDER.signature_verification_algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        PROVIDER.signature_verification_algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair, date_time_ymd};
+    use std::time::Duration;
+
+    fn authority() -> (String, Issuer<'static, KeyPair>) {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+        (params.self_signed(&key).unwrap().pem(), Issuer::new(params, key))
+    }
+
+    #[test]
+    fn chain_and_name_count_at_any_date() {
+        let ((old_pem, old), (new_pem, new), (_, stranger)) = (authority(), authority(), authority());
+        let check = MemberCheck { roots: read_roots(&format!("{old_pem}{new_pem}")).unwrap() };
+        let in_2027 = UnixTime::since_unix_epoch(Duration::from_secs(1_800_000_000));
+        for year in [2001, 2027, 2090] {
+            let passes = |issuer: &Issuer<'static, KeyPair>, name: &str| {
+                let mut params = CertificateParams::new(vec![name.to_string()]).unwrap();
+                (params.not_before, params.not_after) = (date_time_ymd(year, 1, 1), date_time_ymd(year, 12, 1));
+                let leaf = params.signed_by(&KeyPair::generate().unwrap(), issuer).unwrap();
+                check.verify_server_cert(leaf.der(), &[], &ServerName::try_from("db1").unwrap(), &[], in_2027).is_ok()
+            };
+            assert!(passes(&old, "db1") && passes(&new, "db1"), "{year}");
+            assert!(!passes(&stranger, "db1") && !passes(&old, "db2"), "{year}");
+        }
+    }
+}

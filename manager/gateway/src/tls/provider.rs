@@ -1,0 +1,17 @@
+//! The choice of the cryptographic provider for TLS. It stands here and nowhere else.
+
+use rustls::crypto::{CryptoProvider, ring};
+use std::sync::{Arc, LazyLock};
+
+pub static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| Arc::new(ring::default_provider()));
+
+/// Offers P-256 first. Postgres before 18 accepts no other curve by default, and a wrong first offer costs each login a round trip.
+pub static MEMBER_PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
+    let kx_groups = vec![ring::kx_group::SECP256R1, ring::kx_group::X25519, ring::kx_group::SECP384R1];
+    Arc::new(CryptoProvider { kx_groups, ..ring::default_provider() })
+});
+
+/// Cryptographically strong random bytes.
+pub fn fill_random(bytes: &mut [u8]) {
+    PROVIDER.secure_random.fill(bytes).expect("the kernel's random source does not fail after boot");
+}

@@ -1,0 +1,131 @@
+//! The TLS handshake with a client. It chooses between the gateway's certificate and the user's own, by the server name.
+
+use super::client_ca::{ClientCa, Presented};
+use super::distrust::is_distrust;
+use super::end_point::calc_end_point;
+use super::pem::{Unusable, read_certified_key};
+use super::provider::PROVIDER;
+use crate::protocol::wire::ALPN;
+use pgstead_types::Secret;
+use rustls::ServerConfig;
+use rustls::pki_types::CertificateDer;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{Acceptor, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
+use rustls::sign::SingleCertAndKey;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// A certificate that the gateway presents to clients, with its key.
+pub struct Identity {
+    pub certificate: CertificateDer<'static>,
+    /// The certificate's channel binding, if it has one.
+    pub end_point: Option<Vec<u8>>,
+    /// Asks for no client certificate.
+    config: Arc<ServerConfig>,
+}
+
+impl Identity {
+    pub fn new(chain_pem: &str, key_pem: &Secret) -> Result<Arc<Self>, Unusable> {
+        let certified = read_certified_key(chain_pem, key_pem)?;
+        let certificate = certified.end_entity_cert()?.clone().into_owned();
+        let config = server_config(Arc::new(SingleCertAndKey::from(certified)), Arc::new(NoClientAuth))?;
+        Ok(Arc::new(Self { end_point: calc_end_point(&certificate), certificate, config }))
+    }
+}
+
+fn server_config(
+    certificate: Arc<dyn ResolvesServerCert>,
+    clients: Arc<dyn ClientCertVerifier>,
+) -> Result<Arc<ServerConfig>, rustls::Error> {
+    let mut config = ServerConfig::builder_with_provider(PROVIDER.clone())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients)
+        .with_cert_resolver(certificate);
+    config.alpn_protocols = vec![ALPN.to_vec()];
+    // Postgres clients do not resume TLS sessions; remembering them would only cost memory.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config))
+}
+
+/// The user's own certificate, and the clients that get it.
+pub struct Own {
+    pub identity: Arc<Identity>,
+    pub names: Vec<String>,
+    pub without_sni: bool,
+}
+
+impl Own {
+    fn serves(&self, server_name: Option<&str>) -> bool {
+        server_name.map_or(self.without_sni, |asked| self.names.iter().any(|name| is_same_name(name, asked)))
+    }
+}
+
+/// Compares DNS names. A leading `*` in `name` stands for one label.
+fn is_same_name(name: &str, asked: &str) -> bool {
+    let (name, asked) = (name.trim_end_matches('.'), asked.trim_end_matches('.'));
+    match name.strip_prefix("*.") {
+        Some(domain) => asked.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
+        None => name.eq_ignore_ascii_case(asked),
+    }
+}
+
+/// One cluster's TLS towards its clients.
+pub struct ServerTls {
+    /// Signed by the cluster's CA.
+    pub leaf: Arc<Identity>,
+    pub own: Option<Own>,
+    /// Set only if a role has the method `cert`. Otherwise clients are not asked for a certificate.
+    pub client_ca: Option<ClientCa>,
+}
+
+/// The certificates of a finished handshake.
+pub struct Handshake {
+    pub shown: Arc<Identity>,
+    pub presented: Presented,
+}
+
+#[derive(Debug)]
+pub enum HandshakeError {
+    /// The client does not trust the cluster's CA.
+    Distrusted,
+    Failed(std::io::Error),
+}
+
+impl ServerTls {
+    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Handshake), HandshakeError> {
+        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(HandshakeError::Failed)?;
+        let own = self.own.as_ref().filter(|own| own.serves(start.client_hello().server_name()));
+        let shown = own.map_or(&self.leaf, |own| &own.identity).clone();
+        let collector = self.client_ca.as_ref().map(ClientCa::collector);
+        let config = match &collector {
+            Some(collector) => server_config(shown.config.cert_resolver.clone(), collector.clone())
+                .map_err(|why| HandshakeError::Failed(std::io::Error::other(why)))?,
+            None => shown.config.clone(),
+        };
+        let stream = match start.into_stream(config).await {
+            Ok(stream) => stream,
+            Err(why) if own.is_none() && is_distrust(&why) => return Err(HandshakeError::Distrusted),
+            Err(why) => return Err(HandshakeError::Failed(why)),
+        };
+        let chain = stream.get_ref().1.peer_certificates();
+        let presented = collector.map_or(Presented::Nothing, |collector| collector.presented(chain));
+        Ok((stream, Handshake { shown, presented }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_are_compared_as_the_dns_does() {
+        assert!(is_same_name("DB.example.com", "db.example.com."));
+        assert!(is_same_name("*.example.com", "db.example.com"));
+        for other in ["example.com", "a.db.example.com", "db.example.org"] {
+            assert!(!is_same_name("db.example.com", other) && !is_same_name("*.example.com", other), "{other}");
+        }
+    }
+}
