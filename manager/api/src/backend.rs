@@ -244,6 +244,9 @@ pub struct JoinRequest {
     pub postgres_majors: Vec<u16>,
     pub pools: Vec<String>,
     pub csr_pem: String,
+    /// A self-signed CA certificate of the same key, which names the id that the host has chosen. Older builds send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root_pem: Option<String>,
 }
 
 /// The identity, certificates and peers that a joining node receives.
@@ -257,6 +260,12 @@ pub struct JoinAnswer {
     /// The recovery that the Raft group came from, if any: it takes no message of any other.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub recovery: Option<RecoveryId>,
+    /// The deployment's key list. It is empty while the deployment has no node keys.
+    #[serde(default)]
+    pub keys: pgstead_types::trust::key_list::ListedKeys,
+    /// The certificates with which the new node proves itself to nodes that have not heard of it, in PEM.
+    #[serde(default)]
+    pub endorsements: Vec<String>,
 }
 
 /// Another node's address.

@@ -92,6 +92,10 @@ impl Backend for NodeBackend {
             });
             observations.findings.extend(finding);
         }
+        observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));
+        observations
+            .findings
+            .extend(crate::controller::clocks::Clocks::of(&record, &view.observed, now).findings(&record));
         observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
         observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(self.draining.findings(&record));

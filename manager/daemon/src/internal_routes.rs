@@ -12,9 +12,11 @@ use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
 use crate::member_state::instances::Instances;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
-use crate::network::peers::{NO_QUORUM, PeerAddress, Peers, REMOVED};
+use crate::network::key_list::{KeyList, NotAPeer};
+use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress, Peers, REMOVED};
 use crate::network::reachability::Reachability;
 use crate::network::server::Connection;
+use crate::pki::presented::PublicKey;
 use crate::storage::{Pools, RemoveError, SnapshotRequest};
 use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
@@ -68,20 +70,30 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
         .route("/internal/settings", post(check_settings))
         .route(peer_requests::PATH, post(backup_call))
-        .route_layer(axum::middleware::from_fn_with_state(internal.consensus.clone(), nodes_only))
+        .route_layer(axum::middleware::from_fn_with_state(
+            (internal.consensus.clone(), internal.peers.keys().clone()),
+            nodes_only,
+        ))
         .with_state(internal)
 }
 
-/// Rejects callers without a node's certificate, and removed nodes, before the request's body is read. A node that is not in the record is
-/// admitted: this node's record may be stale, and the current Raft leader must be able to reach it.
-async fn nodes_only(State(consensus): State<Consensus<TokioRuntime>>, request: Request, next: Next) -> Response {
-    let peer = request.extensions().get::<Arc<Connection>>().and_then(|connection| connection.peer);
-    match peer {
-        Some(node) if consensus.record().removed_nodes.contains(&node) => {
-            // The header tells the removed node's daemon to exit.
+/// Rejects callers that the key list does not accept as a node, before the request's body is read. An accepted node may be missing from
+/// the record: this node's record may be stale, and the current Raft leader must be able to reach it.
+async fn nodes_only(
+    State((consensus, keys)): State<(Consensus<TokioRuntime>, KeyList)>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else { return forbidden() };
+    // The key list follows the record a moment later.
+    let is_removed = connection.peer.is_some_and(|node| consensus.record().removed_nodes.contains(&node));
+    match if is_removed { Some(NotAPeer::Removed) } else { connection.refusal(&keys) } {
+        // The header tells the removed node's daemon to exit.
+        Some(NotAPeer::Removed) => {
             (StatusCode::FORBIDDEN, [(REMOVED, "true")], "this node was removed from the deployment").into_response()
         }
-        Some(_) => next.run(request).await,
+        Some(why) => (StatusCode::FORBIDDEN, format!("the calling node is not accepted: {why}")).into_response(),
+        None if connection.peer.is_some() => next.run(request).await,
         None => forbidden(),
     }
 }
@@ -120,7 +132,11 @@ async fn report(
     Query(query): Query<ReportQuery>,
     Json(report): Json<NodeReport>,
 ) -> Response {
-    if !is_from(&connection, report.node) {
+    // A node may offer only the key that it has proved in this connection's handshake.
+    let proved = connection.presented.as_ref().map(|presented| &presented.key);
+    let offers_own_key =
+        report.trust.root_pem.as_ref().is_none_or(|root| PublicKey::of_pem(root).ok().as_ref() == proved);
+    if !is_from(&connection, report.node) || !offers_own_key {
         return forbidden();
     }
     if !internal.consensus.leadership().am_leader {
@@ -145,6 +161,9 @@ async fn report(
     };
     if let Some(why) = internal.reachability.no_quorum().and_then(|why| http::HeaderValue::try_from(why).ok()) {
         answer.headers_mut().insert(NO_QUORUM, why);
+    }
+    if let Some(median) = internal.peers.clock().median() {
+        answer.headers_mut().insert(MEDIAN_CLOCK, median.0.into());
     }
     answer
 }

@@ -490,6 +490,8 @@ impl Backend for Fake {
             cert_pem: "cert".into(),
             peers: vec![Peer { node: node(1), host: "n1.example".into(), port: 7480 }],
             recovery: None,
+            keys: Default::default(),
+            endorsements: Vec::new(),
         })
     }
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected> {

@@ -32,6 +32,8 @@ struct JoinRequestSchema {
     pools: Vec<String>,
     /// A PKCS #10 request; the key stays on the host.
     csr_pem: String,
+    /// A self-signed CA certificate of the same key, with the common name `pgstead node ID`. A deployment with node keys requires it.
+    root_pem: Option<String>,
 }
 
 /// The response to a join request. Mirrors `JoinAnswer`.
@@ -48,6 +50,21 @@ struct JoinAnswerSchema {
     /// The recovery that the Raft group came from, if any.
     #[schema(format = "uuid")]
     recovery: Option<String>,
+    keys: ListedKeysSchema,
+    /// The certificates with which the new node proves itself to nodes that have not heard of it, in PEM.
+    endorsements: Vec<String>,
+}
+
+/// The keys by which nodes accept each other.
+#[derive(Serialize, ToSchema)]
+#[schema(as = ListedKeys)]
+struct ListedKeysSchema {
+    /// The root certificate of each node in PEM, by the node's id.
+    roots: std::collections::BTreeMap<String, String>,
+    /// The ids of removed nodes.
+    removed: Vec<String>,
+    /// If true, a certificate from the deployment's CA no longer proves a node.
+    enforced: bool,
 }
 
 /// Another node's address.

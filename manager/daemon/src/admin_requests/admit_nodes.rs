@@ -1,15 +1,17 @@
-//! Admits new nodes: creates single-use join tokens, and signs a certificate for the host that presents a valid token.
+//! Admits new nodes: creates single-use join tokens, and records and endorses the key of the host that presents a valid token.
 
 use super::node_backend::{NodeBackend, internal};
 use crate::network::address_check;
 use crate::network::join_token::{ca_sha256, token_parts, token_text};
 use crate::pki;
-use crate::pki::Pair;
+use crate::pki::node_leaf::{self, Lifetime};
+use crate::pki::presented::{NodeRoot, PublicKey};
 use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::tokens::AccessChange;
 use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
 use pgstead_types::spec::check_name;
+use pgstead_types::trust::authority::Authorities;
 use pgstead_types::{AccessTokenId, NodeId, TokenId, WallTime};
 use std::time::Duration;
 use subtle::ConstantTimeEq;
@@ -20,8 +22,8 @@ const TOKEN_TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 impl NodeBackend {
     /// Checks that the joining host's address belongs to no other node, and is not a loopback address that other nodes cannot reach.
-    async fn check_address(&self, record: &Record, request: &JoinRequest) -> Result<(), Rejected> {
-        let (me, new) = (self.consensus.node(), NodeId::default());
+    async fn check_address(&self, record: &Record, new: NodeId, request: &JoinRequest) -> Result<(), Rejected> {
+        let me = self.consensus.node();
         let own = record.nodes.get(&me).map(|node| node.host.as_str()).unwrap_or_default();
         let taken = address_check::taken_by(me, &self.peers, record, new, &request.host, request.port).await;
         let refused = match taken {
@@ -45,7 +47,7 @@ impl NodeBackend {
             });
         }
         let record = self.consensus.record();
-        let ca = ca(&record)?;
+        let ca = authorities(&record)?.signer();
         let (id, secret) = (TokenId::from_uuid(Uuid::now_v7()), pki::random_secret());
         let expires_at = WallTime::now().plus(ttl);
         let secret_sha256 = pki::sha256_hex(secret.expose().as_bytes());
@@ -56,7 +58,7 @@ impl NodeBackend {
             false => Command::AddJoinToken { at, token: JoinToken { id, secret_sha256, expires_at, used_by: None } },
         };
         self.propose(command).await?;
-        let token = token_text(id, &secret, ca_sha256(&ca.cert_pem).map_err(internal)?, servers_of(&record));
+        let token = token_text(id, &secret, ca_sha256(ca.cert_pem).map_err(internal)?, servers_of(&record));
         Ok(NewJoinToken { id, token, expires_at })
     }
 
@@ -70,12 +72,17 @@ impl NodeBackend {
             return Err(bad_token("unknown"));
         }
         check_join(&request)?;
-        self.check_address(&record, &request).await?;
-        let ca = ca(&record)?;
-        let node = NodeId::from_uuid(Uuid::now_v7());
+        let unusable = |error| Rejected::Invalid { why: format!("the signing request cannot be signed: {error}") };
+        let key = PublicKey::of_request(&request.csr_pem).map_err(unusable)?;
+        let root = root_of(&record, &request, &key)?;
+        let node = root.as_ref().map_or_else(|| NodeId::from_uuid(Uuid::now_v7()), |root| root.node);
+        self.check_address(&record, node, &request).await?;
+        let cas = authorities(&record)?;
+        let lifetime =
+            if record.trust.keys_enforced { Lifetime::Month(self.peers.clock().now()) } else { Lifetime::Century };
         // Sign before the token is used up, so that an invalid signing request changes nothing.
-        let cert_pem = pki::sign_node(&ca, &request.csr_pem, node, &request.host)
-            .map_err(|error| Rejected::Invalid { why: format!("the signing request cannot be signed: {error}") })?;
+        let cert_pem =
+            node_leaf::sign(cas.signer(), node, &key, &[request.host.clone()].into(), lifetime).map_err(unusable)?;
         let joining = NodeRecord {
             id: node,
             name: request.name,
@@ -88,19 +95,54 @@ impl NodeBackend {
             joined_at: WallTime::now(),
             service: Default::default(),
         };
-        self.propose(Command::AdmitNode { at: WallTime::now(), token: id, node: joining }).await?;
+        let (at, token) = (WallTime::now(), id);
+        self.propose(match request.root_pem.filter(|_| root.is_some()) {
+            Some(root_pem) => Command::AdmitNodeWithKey { at, token, node: joining, root_pem },
+            None => Command::AdmitNode { at, token, node: joining },
+        })
+        .await?;
+        // Endorse only a committed key. Every node accepts an endorsed key, and only a recorded node can be removed again.
+        let endorsements = root.map(|root| self.peers.credentials().endorse(&root)).transpose().map_err(internal)?;
+        let mut keys = self.peers.keys().listed();
+        keys.merge(&self.consensus.record().listed_keys());
         let deployment = record.deployment.as_ref().map(|deployment| deployment.id).unwrap_or_default();
         let peer = |node: &NodeRecord| Peer { node: node.id, host: node.host.clone(), port: node.port };
         let peers = record.nodes.values().map(peer).collect();
-        Ok(JoinAnswer { node, deployment, ca_pem: ca.cert_pem, cert_pem, peers, recovery: self.consensus.recovery() })
+        Ok(JoinAnswer {
+            node,
+            deployment,
+            ca_pem: cas.bundle(),
+            cert_pem,
+            peers,
+            recovery: self.consensus.recovery(),
+            keys,
+            endorsements: endorsements.unwrap_or_default(),
+        })
     }
 }
 
-/// The deployment's CA, from the record.
-fn ca(record: &Record) -> Result<Pair, Rejected> {
-    let deployment =
-        record.deployment.as_ref().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })?;
-    Ok(Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() })
+fn authorities(record: &Record) -> Result<Authorities<'_>, Rejected> {
+    record.authorities().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })
+}
+
+/// The joining host's root. `None` while hosts of older builds may be in the deployment; the key is then recorded later.
+fn root_of(record: &Record, request: &JoinRequest, key: &PublicKey) -> Result<Option<NodeRoot>, Rejected> {
+    if !record.knows_access() {
+        return Ok(None);
+    }
+    let invalid = |why: String| Rejected::Invalid { why };
+    let root_pem = request.root_pem.as_deref().ok_or_else(|| {
+        invalid(format!(
+            "this host runs an older version of pgstead, which cannot read the deployment's record. Install version {} on it, and \
+             join again with the same token",
+            env!("CARGO_PKG_VERSION")
+        ))
+    })?;
+    let root = NodeRoot::check(root_pem).map_err(|error| invalid(format!("root_pem is not usable: {error}")))?;
+    if root.key != *key {
+        return Err(invalid("root_pem and csr_pem have different keys; expected the node's own key in both".into()));
+    }
+    Ok(Some(root))
 }
 
 fn check_join(request: &JoinRequest) -> Result<(), Rejected> {

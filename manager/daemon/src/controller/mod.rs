@@ -1,8 +1,10 @@
 //! The tasks that act only on the node that leads Raft: the controller's loop, lease grants, voter changes and certificate renewal.
 
 pub mod certificates;
+pub mod clocks;
 mod handle;
 pub mod lease_grants;
+pub mod node_keys;
 pub mod raft_leader_death;
 pub mod raft_membership;
 mod run;

@@ -4,3 +4,4 @@ pub mod command;
 pub mod config;
 pub mod files;
 pub mod identity;
+pub mod saved_keys;

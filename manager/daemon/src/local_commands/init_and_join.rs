@@ -6,9 +6,14 @@ use crate::host::config::NodeConfig;
 use crate::host::files;
 use crate::host::files::Layout;
 use crate::host::identity::{Founding, NodeIdentity, describe};
-use crate::network::join_token::{ca_sha256, parse_token};
+use crate::host::saved_keys::SavedKeys;
+use crate::network::join_token::{has_ca, parse_token};
 use crate::network::{address_check, tls};
 use crate::pki;
+use crate::pki::node_key::NodeSigner;
+use crate::pki::node_leaf::{self, Lifetime};
+use crate::pki::presented::PublicKey;
+use crate::pki::validity::SigningClock;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -53,7 +58,10 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     // Describe this node only to fail before anything is created if Postgres is missing or broken. The description is not needed yet.
     describe(config, node, WallTime::now())?;
     let ca = pki::make_ca(&pki::ca_name(deployment))?;
-    let pair = pki::make_node(&ca, node, config.certified_hosts().iter().map(String::as_str))?;
+    let key_pem = node_leaf::make_key()?;
+    let key = PublicKey::of_signer(&NodeSigner::new(node, &key_pem)?);
+    let lifetime = Lifetime::Month(SigningClock::default().now());
+    let cert_pem = node_leaf::sign(ca.authority(), node, &key, &config.certified_hosts(), lifetime)?;
     let admin = pki::random_secret();
     let founding = Founding {
         deployment: Deployment {
@@ -72,15 +80,8 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
     let server = |host: &String| format!("https://{}", authority(host, config.port));
     let servers = [&config.host].into_iter().chain(&local).map(server).collect();
     let profile = Profile { servers, ca_pem: ca.cert_pem.clone(), token: admin };
-    let identity = NodeIdentity {
-        node,
-        deployment,
-        ca_pem: ca.cert_pem,
-        cert_pem: pair.cert_pem,
-        key_pem: pair.key_pem,
-        peers: Vec::new(),
-        recovery: None,
-    };
+    let identity =
+        NodeIdentity { node, deployment, ca_pem: ca.cert_pem, cert_pem, key_pem, peers: Vec::new(), recovery: None };
     files::write_json(&layout.founding(), &founding)?;
     files::write_json(&layout.admin_profile(), &profile)?;
     // Write the identity last, because its existence marks the directory as a complete node.
@@ -96,7 +97,9 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
     check_host(&config.host, &body.servers).await?;
     config.check_can_listen().map_err(anyhow::Error::msg)?;
     let about = describe(config, NodeId::default(), WallTime::now())?;
-    let (csr_pem, key_pem) = pki::make_request()?;
+    let key_pem = node_leaf::make_key()?;
+    // A deployment without node keys ignores this id, and answers with another.
+    let signer = NodeSigner::new(NodeId::from_uuid(Uuid::now_v7()), &key_pem)?;
     let request = JoinRequest {
         token: token.clone(),
         name: about.name,
@@ -106,13 +109,14 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         zone: about.zone,
         postgres_majors: about.postgres_majors,
         pools: about.pools,
-        csr_pem,
+        csr_pem: node_leaf::make_request(&key_pem)?,
+        root_pem: Some(signer.root_pem().to_string()),
     };
     let mut failures = Vec::new();
     for server in &body.servers {
-        match ask(server, &body.ca_sha256, &request).await {
+        match ask_any_build(server, &body.ca_sha256, &request).await {
             Ok(answer) => {
-                if ca_sha256(&answer.ca_pem)? != body.ca_sha256 {
+                if !has_ca(&answer.ca_pem, &body.ca_sha256) {
                     bail!("the CA in the deployment's answer does not match the token; nothing was written");
                 }
                 let identity = NodeIdentity {
@@ -124,6 +128,8 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
                     peers: answer.peers,
                     recovery: answer.recovery,
                 };
+                // Write the identity last, because its existence marks the directory as a complete node.
+                SavedKeys { listed: answer.keys, endorsements: answer.endorsements }.save(&layout)?;
                 files::write_json(&layout.identity(), &identity)?;
                 if let Some(why) = round_trips::warning(&identity.peers, identity.node, &config.timing).await {
                     eprintln!("Warning: {why}");
@@ -156,6 +162,16 @@ async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
 enum Asked {
     Refused(String),
     Unreachable(String),
+}
+
+/// Asks to join. A controller of an older build refuses a request with a root, so the request is then repeated without it.
+async fn ask_any_build(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {
+    match ask(server, ca_sha256, request).await {
+        Err(Asked::Refused(why)) if why.contains("unknown field `root_pem`") => {
+            ask(server, ca_sha256, &JoinRequest { root_pem: None, ..request.clone() }).await
+        }
+        answer => answer,
+    }
 }
 
 async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {

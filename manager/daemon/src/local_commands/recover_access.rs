@@ -5,7 +5,6 @@ use crate::admin_requests::access_tokens::{RECOVER_PATH, Recovered};
 use crate::host::config::NodeConfig;
 use crate::host::files::{self, Layout};
 use crate::host::identity::NodeIdentity;
-use crate::network::key_list::KeyList;
 use crate::network::peers::{Lane, PeerAddress, Peers};
 use crate::network::tls;
 use crate::pki;
@@ -42,9 +41,7 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
         .context("this host is not a node; run the command on a host of the deployment, with its node.toml")?;
     pgstead_cli::check_new_profile(&args.save)?;
     tls::install_provider();
-    let keys = KeyList::new(&identity.ca_pem, Default::default())?;
-    let peers = Peers::new(tls::client(&identity.ca_pem, &identity.pair())?, keys)
-        .listening_on(identity.node, config.local_address());
+    let peers = Peers::for_own_daemon(&identity)?.listening_on(identity.node, config.local_address());
     let daemon = PeerAddress { node: identity.node, host: config.host.clone(), port: config.port };
     let token = token_text(AccessTokenId::from_uuid(Uuid::now_v7()), &pki::random_secret());
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;

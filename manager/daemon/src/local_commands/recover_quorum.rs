@@ -5,6 +5,7 @@ use crate::host::config::NodeConfig;
 use crate::host::files;
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
+use crate::host::saved_keys::SavedKeys;
 use anyhow::{Context, bail};
 use clap::Args;
 use pgstead_consensus::{RaftAddress, StoreAt, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
@@ -48,6 +49,15 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
         bail!("{} is not there, so this node has nothing to recover from; use another survivor", file.display());
     }
     let seen = inspect(StoreAt::File(file.clone()), identity.node, identity.deployment)?;
+    let mut keys = SavedKeys::load(&layout)?;
+    let has_news = keys.listed.merge(&seen.record.listed_keys());
+    if keys.listed.removed.contains(&identity.node) {
+        bail!("this node was removed from the deployment, so the other nodes refuse it; use another survivor");
+    }
+    // The daemon may have stopped before it saved a removal, and `--join` discards the record that has it.
+    if has_news && !args.dry_run {
+        keys.save(&layout)?;
+    }
     match args.join {
         Some(recovery) => join(args, &config, &identity, &file, &seen, recovery),
         None => recover(args, &config, &identity, &file, &seen),

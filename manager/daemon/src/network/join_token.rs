@@ -27,6 +27,11 @@ pub fn ca_sha256(ca_pem: &str) -> anyhow::Result<String> {
     Ok(pki::sha256_hex(&der))
 }
 
+/// Whether the bundle has the CA with this fingerprint.
+pub fn has_ca(bundle_pem: &str, ca_sha256: &str) -> bool {
+    CertificateDer::pem_slice_iter(bundle_pem.as_bytes()).flatten().any(|der| pki::sha256_hex(&der) == ca_sha256)
+}
+
 /// Encodes a join token as the text that `pgstead token create` prints.
 pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>) -> Secret {
     let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers };

@@ -6,12 +6,14 @@ use crate::pki::presented::{Presented, PublicKey};
 use pgstead_types::trust::key_list::ListedKeys;
 use pgstead_types::{NodeId, Tick};
 use rustls::pki_types::CertificateDer;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 
 /// The longest provisional cut. It only has to outlast an election and one Raft entry.
 const CUT_MAX: Duration = Duration::from_secs(600);
+/// A removed node may have forwarded the very request that removed it, and Raft may need its vote to take that vote away.
+const TIME_TO_FINISH: Duration = Duration::from_secs(1);
 
 /// Why the other side counts as the node that it names.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -74,6 +76,15 @@ impl KeyList {
         self.state.borrow().listed.removed.contains(&node)
     }
 
+    pub fn lists(&self, node: NodeId, key: &PublicKey) -> bool {
+        self.state.borrow().keys.get(&node) == Some(key)
+    }
+
+    /// Up to `count` removed nodes that are not in `known`.
+    pub fn removed_except(&self, known: &BTreeSet<NodeId>, count: usize) -> BTreeSet<NodeId> {
+        self.state.borrow().listed.removed.difference(known).take(count).copied().collect()
+    }
+
     /// Adds keys and removals. Open connections are then checked again.
     pub fn merge(&self, other: &ListedKeys) {
         self.state.send_if_modified(|state| {
@@ -101,6 +112,11 @@ impl KeyList {
         Presented::read(certs.unwrap_or_default(), &self.ca)
     }
 
+    /// Refuses a node that is removed or cut off, whatever its key. Such a node is not even called.
+    pub fn check_id(&self, node: NodeId) -> Result<(), NotAPeer> {
+        self.state.borrow().check_id(node)
+    }
+
     /// Whether the other side is, at this moment, the node that it names.
     pub fn check(&self, presented: &Presented) -> Result<Proof, NotAPeer> {
         self.state.borrow().check(presented)
@@ -112,16 +128,24 @@ impl KeyList {
         // The wait cannot fail, because `self` holds the sender.
         let _ = state.wait_for(|state| state.check(presented).err() != was.err()).await;
     }
+
+    /// How long an open connection of a node that is no longer accepted may finish its requests.
+    pub fn time_to_finish(&self, node: NodeId) -> Duration {
+        let state = self.state.borrow();
+        if state.listed.removed.contains(&node) && !state.is_cut(node) { TIME_TO_FINISH } else { Duration::ZERO }
+    }
 }
 
 impl State {
-    fn check(&self, presented: &Presented) -> Result<Proof, NotAPeer> {
-        if self.listed.removed.contains(&presented.node) {
+    fn check_id(&self, node: NodeId) -> Result<(), NotAPeer> {
+        if self.listed.removed.contains(&node) {
             return Err(NotAPeer::Removed);
         }
-        if self.is_cut(presented.node) {
-            return Err(NotAPeer::Cut);
-        }
+        if self.is_cut(node) { Err(NotAPeer::Cut) } else { Ok(()) }
+    }
+
+    fn check(&self, presented: &Presented) -> Result<Proof, NotAPeer> {
+        self.check_id(presented.node)?;
         match self.keys.get(&presented.node) {
             Some(key) if *key == presented.key => Ok(Proof::Listed),
             _ if !self.listed.enforced && presented.is_signed_by_ca => Ok(Proof::SignedByCa),

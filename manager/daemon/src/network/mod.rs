@@ -1,9 +1,11 @@
 //! Communication between nodes: the daemon's port, TLS, connections to peers, their addresses and their reachability.
 
 pub mod address_check;
+pub mod credentials;
 pub mod join_token;
 pub mod key_list;
 pub mod own_address;
+pub mod own_trust;
 pub mod peers;
 pub mod raft_transport;
 pub mod reachability;

@@ -1,28 +1,23 @@
-//! Keeps this node's address in the record up to date. If `node.toml` names another host or port than the record, the node signs a
-//! certificate for the new address, and announces it to all known nodes until it is recorded. Raft's membership, the clusters' certificates
-//! and connection strings then follow the record.
+//! Keeps this node's address in the record up to date. If `node.toml` names another host or port than the record, the node announces the
+//! new address to all known nodes until it is recorded. Raft's membership and connection strings then follow the record.
 //!
 //! The node also announces its address while it cannot reach a controller, because the other nodes may still use an old one.
 
 use super::address_check::Greeted;
 use super::peers::{Lane, PeerAddress, Peers};
 use super::reachability::Reachability;
-use super::tls::NodeCertificate;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
+use crate::host::identity;
 use crate::host::identity::NodeIdentity;
-use crate::host::{files, identity};
-use crate::pki;
-use crate::pki::Pair;
-use anyhow::{Context, bail};
+use anyhow::bail;
 use futures::future::join_all;
 use pgstead_api::client::Profile;
 use pgstead_api::servers::authority;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
 use pgstead_types::record::{Command, NodeRecord, Record};
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -35,12 +30,11 @@ pub struct OwnAddress {
     pub identity: NodeIdentity,
     pub consensus: Consensus<TokioRuntime>,
     pub peers: Peers,
-    pub certificate: Arc<NodeCertificate>,
     pub reachability: Reachability,
 }
 
 impl OwnAddress {
-    pub async fn run(mut self, mut stop: watch::Receiver<bool>) {
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
         // Cache the node's description. Reading each Postgres version starts a process, and the versions do not change while the daemon
         // runs.
         let mut about = None;
@@ -60,8 +54,7 @@ impl OwnAddress {
         }
     }
 
-    async fn keep(&mut self, about: &mut Option<NodeRecord>) -> anyhow::Result<()> {
-        self.certify()?;
+    async fn keep(&self, about: &mut Option<NodeRecord>) -> anyhow::Result<()> {
         let record = self.consensus.record();
         self.forget_moves(&record);
         let held = record.nodes.get(&self.identity.node);
@@ -84,30 +77,6 @@ impl OwnAddress {
             self.correct_profile(held)?;
         }
         self.announce(&record, now, is_recorded).await
-    }
-
-    /// Issues this node a certificate for its current host, if necessary. Every node has the deployment's CA key, so this works without a
-    /// quorum.
-    pub fn certify(&mut self) -> anyhow::Result<()> {
-        let record = self.consensus.record();
-        let Some(deployment) = &record.deployment else { return Ok(()) };
-        if pki::names_host(&self.identity.cert_pem, &self.config.host)? {
-            return Ok(());
-        }
-        let ca = Pair { cert_pem: deployment.ca_cert_pem.clone(), key_pem: deployment.ca_key_pem.clone() };
-        // Keep this node's previous host name in its new certificate. Daemons of older builds verify the name that is in the record, which
-        // is the previous one until the change is recorded.
-        let before = record.nodes.get(&self.identity.node).map(|held| held.host.as_str());
-        let present = self.config.certified_hosts();
-        let hosts: BTreeSet<&str> = before.into_iter().chain(present.iter().map(String::as_str)).collect();
-        let pair = pki::make_node(&ca, self.identity.node, hosts)?;
-        self.identity.cert_pem = pair.cert_pem.clone();
-        self.identity.key_pem = pair.key_pem.clone();
-        files::write_json(&self.layout.identity(), &self.identity)
-            .context("cannot save this node's new certificate")?;
-        self.certificate.replace(&pair)?;
-        tracing::info!(host = %self.config.host, "this node has a new address and a certificate for it");
-        Ok(())
     }
 
     /// Replaces this node's old address in the operator's profile, `admin.json`, which exists on the first node.

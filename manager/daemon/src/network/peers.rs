@@ -1,10 +1,16 @@
-//! Connections to other nodes: HTTP/2 over mutual TLS, one per peer and lane, opened when needed and kept.
+//! Connections to other nodes: HTTP/2 over mutual TLS, one per peer and lane, opened when needed and kept. The key list is checked
+//! before every call.
 //!
 //! This module also remembers two facts that the record may lack: that a peer has declared this node removed, and the new address that a
 //! peer has announced. Recording that address may need the vote of that very peer.
 
-use super::key_list::KeyList;
+use super::credentials::Credentials;
+use super::key_list::{KeyList, NotAPeer, Proof};
 use super::round_trips::RoundTrips;
+use super::tls;
+use crate::host::identity::NodeIdentity;
+use crate::host::saved_keys::SavedKeys;
+use crate::pki::presented::{Presented, PublicKey};
 use crate::pki::validity::SigningClock;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -12,12 +18,15 @@ use hyper::client::conn::http2::SendRequest;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use pgstead_api::servers::authority;
 use pgstead_types::record::NodeRecord;
-use pgstead_types::{NodeId, Tick};
+use pgstead_types::trust::key_list::ListedKeys;
+use pgstead_types::{NodeId, Tick, WallTime};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::net::TcpStream;
@@ -69,8 +78,14 @@ pub enum PeerError {
     Broken(String),
 }
 
-type Sender = SendRequest<Full<Bytes>>;
-type Slot = Arc<tokio::sync::Mutex<Option<Sender>>>;
+/// An open connection, and what the other node presented on it.
+#[derive(Clone)]
+struct Link {
+    sender: SendRequest<Full<Bytes>>,
+    presented: Arc<Presented>,
+}
+
+type Slot = Arc<tokio::sync::Mutex<Option<Link>>>;
 
 /// A node that has announced another address.
 struct Moved {
@@ -83,7 +98,10 @@ struct Moved {
 #[derive(Clone)]
 pub struct Peers {
     tls: Arc<ClientConfig>,
+    credentials: Arc<Credentials>,
     keys: KeyList,
+    /// The trust serial for which this node has saved its key list and loaded its certificate.
+    trust_loaded: Arc<AtomicU64>,
     clock: SigningClock,
     slots: Arc<Mutex<BTreeMap<(NodeId, Lane), Slot>>>,
     moved: Arc<Mutex<BTreeMap<NodeId, Moved>>>,
@@ -96,24 +114,45 @@ pub struct Peers {
 }
 
 impl Peers {
-    pub fn new(tls: Arc<ClientConfig>, keys: KeyList) -> Self {
-        let (clock, slots, moved, raft_errors, round_trips) = Default::default();
-        Self {
-            tls,
-            keys,
-            clock,
-            slots,
-            moved,
-            raft_errors,
+    pub fn new(identity: &NodeIdentity, saved: &SavedKeys) -> anyhow::Result<Self> {
+        let credentials = Arc::new(Credentials::new(identity, &saved.endorsements)?);
+        Ok(Self {
+            tls: tls::peer_client(&credentials.chain())?,
+            credentials,
+            keys: KeyList::new(&identity.ca_pem, saved.listed.clone())?,
+            trust_loaded: Arc::default(),
+            clock: SigningClock::default(),
+            slots: Arc::default(),
+            moved: Arc::default(),
+            raft_errors: Arc::default(),
             removed: watch::Sender::new(false),
-            round_trips,
+            round_trips: RoundTrips::default(),
             local: None,
-        }
+        })
+    }
+
+    /// For a local command that calls this host's daemon. It accepts the node's own key, whatever became of the CA and the key list.
+    pub fn for_own_daemon(identity: &NodeIdentity) -> anyhow::Result<Self> {
+        let roots = [(identity.node, identity.signer()?.root_pem().to_string())].into();
+        let listed = ListedKeys { roots, enforced: true, ..ListedKeys::default() };
+        Self::new(identity, &SavedKeys { listed, endorsements: Vec::new() })
     }
 
     /// Makes this node's calls to itself use `listen`. Behind NAT, a host may not be able to reach its own public address.
     pub fn listening_on(self, me: NodeId, listen: Option<IpAddr>) -> Self {
         Self { local: listen.map(|address| (me, address)), ..self }
+    }
+
+    pub fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    pub fn trust_loaded(&self) -> u64 {
+        self.trust_loaded.load(Ordering::Relaxed)
+    }
+
+    pub fn note_trust_loaded(&self, serial: u64) {
+        self.trust_loaded.store(serial, Ordering::Relaxed);
     }
 
     pub fn keys(&self) -> &KeyList {
@@ -187,9 +226,6 @@ impl Peers {
         if lane == Lane::Raft {
             self.note_raft_error(to.node, answer.as_ref().err());
         }
-        if answer.as_ref().is_ok_and(|answer| answer.headers().contains_key(&REMOVED)) {
-            self.removed.send_replace(true);
-        }
         answer
     }
 
@@ -226,7 +262,7 @@ impl Peers {
         lane: Lane,
         request: http::Request<Bytes>,
     ) -> Result<http::Response<Bytes>, PeerError> {
-        let mut sender = self.sender(to, lane).await?;
+        let Link { mut sender, presented } = self.link(to, lane).await?;
         let (mut parts, body) = request.into_parts();
         // HTTP/2 needs the scheme and the authority in the request's URI.
         let path = parts.uri.path_and_query().map_or("/", |path| path.as_str()).to_string();
@@ -247,18 +283,45 @@ impl Peers {
             self.round_trips.note(to.node, sent, Tick::now());
         }
         let (parts, body) = answer.into_parts();
+        self.note_headers(&parts.headers, &presented);
         let body = Limited::new(body, ANSWER_MAX).collect().await.map_err(|e| PeerError::Broken(e.to_string()))?;
         Ok(http::Response::from_parts(parts, body.to_bytes()))
     }
 
-    async fn sender(&self, to: &PeerAddress, lane: Lane) -> Result<Sender, PeerError> {
+    fn note_headers(&self, headers: &http::HeaderMap, from: &Presented) {
+        // An endorsement is not enough to end this daemon, because this node may not have heard of the endorser's removal.
+        if headers.contains_key(&REMOVED) && matches!(self.keys.check(from), Ok(Proof::Listed | Proof::SignedByCa)) {
+            self.removed.send_replace(true);
+        }
+        if let Some(median) = headers.get(&MEDIAN_CLOCK).and_then(|value| value.to_str().ok()?.parse().ok()) {
+            self.clock.note_median(WallTime(median));
+        }
+    }
+
+    /// The key that a node presents at exactly this address, on a new connection.
+    pub async fn key_at(&self, to: &PeerAddress) -> Result<PublicKey, PeerError> {
+        let link =
+            self.connect(to).await.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })?;
+        Ok(link.presented.key.clone())
+    }
+
+    /// Whether a new call may use an open connection. Raft may reach a removed node until its connection is closed.
+    fn is_usable(&self, link: &Link, lane: Lane) -> bool {
+        !link.sender.is_closed()
+            && match self.keys.check(&link.presented) {
+                Ok(_) => true,
+                Err(why) => why == NotAPeer::Removed && lane == Lane::Raft,
+            }
+    }
+
+    async fn link(&self, to: &PeerAddress, lane: Lane) -> Result<Link, PeerError> {
         let slot = {
             let mut slots = self.slots.lock().expect("nothing panics while it holds the slots");
             slots.entry((to.node, lane)).or_default().clone()
         };
         let mut slot = slot.lock_owned().await;
-        if let Some(sender) = slot.as_ref().filter(|sender| !sender.is_closed()) {
-            return Ok(sender.clone());
+        if let Some(link) = slot.as_ref().filter(|link| self.is_usable(link, lane)) {
+            return Ok(link.clone());
         }
         // Connect in a task that outlives the caller. On a slow link, connecting takes longer than a heartbeat's time limit, and the next
         // heartbeat uses the connection.
@@ -272,7 +335,8 @@ impl Peers {
         connected.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })
     }
 
-    async fn connect(&self, to: &PeerAddress) -> Result<Sender, String> {
+    async fn connect(&self, to: &PeerAddress) -> Result<Link, String> {
+        self.keys.check_id(to.node).map_err(|why| refused(to.node, why))?;
         let local = self.local.filter(|(me, _)| *me == to.node);
         let host = local.map_or_else(|| to.host.clone(), |(_, address)| address.to_string());
         let begun = Tick::now();
@@ -284,20 +348,20 @@ impl Peers {
             tcp.set_nodelay(true).map_err(|error| error.to_string())?;
             // Close the connection if data stays unacknowledged for 5 s, long before TCP's retransmissions would give up.
             rustix::net::sockopt::set_tcp_user_timeout(&tcp, 5000).map_err(|error| error.to_string())?;
+            let socket = tcp.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
             let name = ServerName::try_from(to.host.clone()).map_err(|error| error.to_string())?;
             let tls = tokio_rustls::TlsConnector::from(self.tls.clone());
             let tls = tls.connect(name, tcp).await.map_err(|error| error.to_string())?;
-            let shown = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
-            let node = shown.ok_or("it presented no certificate".to_string())?;
-            let node = crate::pki::node_of(node).map_err(|error| error.to_string())?;
-            if node != to.node {
-                return Err(format!("node {node} answers there instead of node {}", to.node));
+            let presented = self.keys.read(tls.get_ref().1.peer_certificates()).map_err(|error| error.to_string())?;
+            if presented.node != to.node {
+                return Err(format!("node {} answers there instead of node {}", presented.node, to.node));
             }
+            let proof = self.keys.check(&presented).map_err(|why| refused(to.node, why))?;
+            let presented = Arc::new(presented);
             let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
-            // Ignore the result of the HTTP/2 connection's task, because `sender.is_closed()` shows when the connection has ended.
-            tokio::spawn(async move { drop(connection.await) });
-            Ok(sender)
+            tokio::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));
+            Ok(Link { sender, presented })
         };
         let limit = self.with_round_trips(CONNECT_TIMEOUT, 2, to.node);
         match tokio::time::timeout(limit, connect).await {
@@ -307,30 +371,37 @@ impl Peers {
     }
 }
 
+fn refused(node: NodeId, why: NotAPeer) -> String {
+    format!("node {node} is not accepted: {why}")
+}
+
+/// Runs an HTTP/2 connection until it ends, or until the key list no longer accepts the other node.
+async fn keep_while_accepted(
+    connection: impl Future,
+    socket: OwnedFd,
+    keys: KeyList,
+    presented: Arc<Presented>,
+    proof: Proof,
+) {
+    let is_refused = async {
+        keys.verdict_changed(&presented, Ok(proof)).await;
+        tokio::time::sleep(keys.time_to_finish(presented.node)).await;
+    };
+    tokio::select! {
+        // Ignore the result, because `sender.is_closed()` shows when the connection has ended.
+        _ = connection => {}
+        // Dropping the connection would let running requests finish, so shut the socket down.
+        () = is_refused => {
+            let _ = rustix::net::shutdown(&socket, rustix::net::Shutdown::Both);
+        }
+    }
+}
+
+/// The header in a response to a report with the median of the nodes' clocks, in milliseconds since 1970.
+pub const MEDIAN_CLOCK: http::HeaderName = http::HeaderName::from_static("pgstead-median-clock");
+
 /// The header in a response to a report that says why the controller has no Raft quorum.
 pub const NO_QUORUM: http::HeaderName = http::HeaderName::from_static("pgstead-no-quorum");
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::network::tls;
-    use crate::pki;
-
-    #[test]
-    fn calls_go_to_an_announced_address_until_it_is_recorded() {
-        tls::install_provider();
-        let ca = pki::make_ca("test").unwrap();
-        let pair = pki::make_node(&ca, NodeId::from_u128(1), ["a"]).unwrap();
-        let keys = KeyList::new(&ca.cert_pem, Default::default()).unwrap();
-        let peers = Peers::new(tls::client(&ca.cert_pem, &pair).unwrap(), keys);
-        let at = |host: &str| PeerAddress { node: NodeId::from_u128(2), host: host.into(), port: 7480 };
-        peers.note_moved(at("new"), [at("old"), at("new")]);
-        assert_eq!(peers.present(&at("old")), at("new"));
-        assert_eq!(peers.present(&at("newer")), at("newer"), "the record knows of a later move");
-        peers.forget_moved(|address| *address == at("new"));
-        assert_eq!(peers.present(&at("old")), at("old"));
-        peers.note_moved(at("new"), [at("old")]);
-        peers.note_moved(at("old"), [at("old")]);
-        assert_eq!(peers.present(&at("old")), at("old"), "it has gone back");
-    }
-}
+mod tests;

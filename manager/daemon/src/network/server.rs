@@ -1,7 +1,8 @@
 //! Serves the daemon's only port: accepts connections, terminates TLS, and serves the public API and the internal routes over HTTP/1.1 and
 //! HTTP/2. Each request knows which node sent it. The controller is told when a node's report connection closes.
 
-use crate::pki;
+use super::key_list::{KeyList, NotAPeer};
+use crate::pki::presented::Presented;
 use crate::stop_signal::stopped;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
@@ -33,12 +34,21 @@ static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
 #[derive(Debug)]
 pub struct Connection {
     pub id: u64,
-    /// The node whose certificate the client presented, if any.
+    /// The node that the client was accepted as when it connected, if any.
     pub peer: Option<NodeId>,
+    /// The client's certificates, if they name a node.
+    pub presented: Option<Presented>,
     /// Whether a node's report has arrived on this connection.
     pub reports: AtomicBool,
     /// Whether a Raft message has arrived on this connection.
     pub raft: AtomicBool,
+}
+
+impl Connection {
+    /// Why the key list refuses the client at this moment. `None` if it is accepted, or does not claim to be a node.
+    pub fn refusal(&self, keys: &KeyList) -> Option<NotAPeer> {
+        keys.check(self.presented.as_ref()?).err()
+    }
 }
 
 /// The channels on which the server announces that a node's connection has closed.
@@ -61,6 +71,7 @@ pub struct Closed {
 pub async fn serve(
     listener: TcpListener,
     tls: Arc<ServerConfig>,
+    keys: KeyList,
     router: Router,
     listeners: CloseListeners,
     mut stop: watch::Receiver<bool>,
@@ -85,12 +96,12 @@ pub async fn serve(
             }
         };
         let Ok(handshake) = handshakes.clone().acquire_owned().await else { return };
-        let anonymous = anonymous.clone();
+        let (anonymous, keys) = (anonymous.clone(), keys.clone());
         let (acceptor, router, listeners, stop) = (acceptor.clone(), router.clone(), listeners.clone(), stop.clone());
         tokio::spawn(async move {
             let Some(tls) = handshaken(tcp, acceptor).await else { return };
             drop(handshake);
-            connection(tls, &anonymous, router, listeners, stop).await;
+            connection(tls, &keys, &anonymous, router, listeners, stop).await;
         });
     }
 }
@@ -108,13 +119,19 @@ async fn handshaken(tcp: TcpStream, acceptor: tokio_rustls::TlsAcceptor) -> Opti
 
 async fn connection(
     tls: TlsStream<TcpStream>,
+    keys: &KeyList,
     anonymous: &Semaphore,
     router: Router,
     listeners: CloseListeners,
     mut stop: watch::Receiver<bool>,
 ) {
-    let presented = tls.get_ref().1.peer_certificates().and_then(|certs| certs.first());
-    let peer = presented.and_then(|cert| pki::node_of(cert).ok());
+    let presented = keys.read(tls.get_ref().1.peer_certificates()).ok();
+    let verdict = presented.as_ref().map(|presented| keys.check(presented));
+    if verdict == Some(Err(NotAPeer::Cut)) {
+        return;
+    }
+    // Any other refused node is served like an anonymous client. The internal routes then tell it why.
+    let peer = presented.as_ref().filter(|_| matches!(verdict, Some(Ok(_)))).map(|presented| presented.node);
     let permit = anonymous.try_acquire();
     if peer.is_none() && permit.is_err() {
         tracing::warn!("too many connections without a node's certificate; closed one");
@@ -122,9 +139,17 @@ async fn connection(
     }
     let _permit = if peer.is_none() { permit.ok() } else { None };
     let id = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
-    let connection = Arc::new(Connection { id, peer, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
+    let connection =
+        Arc::new(Connection { id, peer, presented, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
     let address = tls.get_ref().0.peer_addr().ok().map(|at| at.ip().to_canonical());
-    let router = router.layer(axum::Extension(pgstead_api::origin::Origin { address, node: peer }));
+    // Check the node again for each request, because a removed node's connection stays open for a moment.
+    let caller = (keys.clone(), connection.clone());
+    let router = router.layer(axum::middleware::map_request(move |mut request: axum::extract::Request| {
+        let (keys, connection) = &caller;
+        let node = connection.peer.filter(|_| connection.refusal(keys).is_none());
+        request.extensions_mut().insert(pgstead_api::origin::Origin { address, node });
+        std::future::ready(request)
+    }));
     let service = TowerToHyperService::new(router.layer(axum::Extension(connection.clone())));
     let mut builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
@@ -132,8 +157,20 @@ async fn connection(
     builder.http2().keep_alive_interval(Some(HEAD_TIMEOUT)).keep_alive_timeout(HEAD_TIMEOUT);
     let serving = builder.serve_connection(TokioIo::new(tls), service);
     tokio::pin!(serving);
+    // A refused node that becomes accepted is disconnected too, so that it connects again as a node.
+    let verdict_changed = async {
+        let (Some(presented), Some(verdict)) = (&connection.presented, verdict) else {
+            return std::future::pending().await;
+        };
+        keys.verdict_changed(presented, verdict).await;
+        keys.time_to_finish(presented.node)
+    };
     tokio::select! {
         _ = &mut serving => {}
+        time_to_finish = verdict_changed => {
+            serving.as_mut().graceful_shutdown();
+            let _ = tokio::time::timeout(time_to_finish, serving).await;
+        }
         () = stopped(&mut stop) => {
             serving.as_mut().graceful_shutdown();
             let _ = tokio::time::timeout(Duration::from_secs(2), serving).await;

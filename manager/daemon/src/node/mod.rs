@@ -29,12 +29,13 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     let peers = host.peers()?;
     let consensus = open_raft_store::open(&host, peers.clone()).await?;
-    if consensus.record().removed_nodes.contains(&host.identity.node) {
+    let me = host.identity.node;
+    if consensus.record().removed_nodes.contains(&me) || peers.keys().is_removed(me) {
         bail!(Removed);
     }
     let reachability = Reachability::default();
-    let address = start_services::certify_address(&host, &consensus, &peers, &reachability)?;
     let (stopping, stop) = watch::channel(false);
+    let certificate = start_services::start_own_trust(&host, &consensus, &peers, &stop)?;
     let (controller, close_listeners) = start_services::start_controller(&host, &consensus, &peers, &stop);
 
     let instances = Instances::default();
@@ -42,10 +43,10 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let storage = open_pools::assemble(&host, drivers, &consensus, &instances);
     let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage);
     let backend = services.backend(revision);
-    let serving = services.start_server(listener, &address, &backend, close_listeners, &stop)?;
+    let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 
     open_raft_store::found_deployment(&host, &consensus).await?;
-    services.start_network_tasks(address, &stop);
+    services.start_network_tasks(&stop);
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);
 

@@ -14,6 +14,7 @@ use pgstead_consensus::{
 };
 use pgstead_types::WallTime;
 use pgstead_types::record::Command;
+use pgstead_types::trust::change::TrustChange;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -87,6 +88,17 @@ pub async fn found_deployment(host: &LocalHost, consensus: &Consensus<TokioRunti
         .await
         .context("cannot initialize the deployment")?;
     certificates::note_founded(consensus).await;
+    // A new deployment uses node keys from the start. Raft's answer may be a refusal: an interrupted start has recorded the key already,
+    // or a host has joined in between. The controller completes what is missing.
+    let root_pem = identity.signer()?.root_pem().to_string();
+    for change in [TrustChange::RecordKey { node: identity.node, root_pem }, TrustChange::EnforceKeys] {
+        let command = Command::Trust { at: WallTime::now(), change };
+        if consensus.record().nodes.len() == 1
+            && let Err(why) = consensus.propose(command, PROPOSE_TIMEOUT).await
+        {
+            tracing::info!(%why, "this node's key is not recorded yet");
+        }
+    }
     // The record now holds the CA's key, so the file with that key can go.
     std::fs::remove_file(layout.founding()).context("cannot remove the file with the deployment's initial state")
 }

@@ -3,10 +3,9 @@
 use crate::host::config::{NodeConfig, user_named};
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
+use crate::host::saved_keys::SavedKeys;
 use crate::host::{command, files};
-use crate::network::key_list::KeyList;
 use crate::network::peers::Peers;
-use crate::network::tls;
 use anyhow::{Context, bail};
 use pgstead_replication::RunAs;
 use pgstead_types::Tick;
@@ -23,6 +22,8 @@ pub struct LocalHost {
     pub config: NodeConfig,
     pub layout: Layout,
     pub identity: NodeIdentity,
+    /// The key list at the start of the daemon.
+    pub saved_keys: SavedKeys,
     /// The user that Postgres runs as. `None` means the daemon's own user.
     pub run_as: Option<RunAs>,
     /// The directory of Postgres' programs for each major version.
@@ -41,9 +42,10 @@ impl LocalHost {
             })?;
         layout.ensure().context("cannot create the data directory's subdirectories")?;
         let lock = lock(&layout, &config).await?;
+        let saved_keys = SavedKeys::load(&layout)?;
         let run_as = run_as(&config)?;
         let postgres = postgres(&config)?;
-        Ok(Self { config, layout, identity, run_as, postgres, _lock: lock })
+        Ok(Self { config, layout, identity, saved_keys, run_as, postgres, _lock: lock })
     }
 
     /// Binds the daemon's port. Call this before Raft starts, so that a port in use ends the start before the node has promised anything.
@@ -61,9 +63,7 @@ impl LocalHost {
 
     /// Creates the pool of connections to other nodes, which present this node's certificate.
     pub fn peers(&self) -> anyhow::Result<Peers> {
-        let tls = tls::client(&self.identity.ca_pem, &self.identity.pair())?;
-        let keys = KeyList::new(&self.identity.ca_pem, Default::default())?;
-        Ok(Peers::new(tls, keys).listening_on(self.identity.node, self.config.local_address()))
+        Ok(Peers::new(&self.identity, &self.saved_keys)?.listening_on(self.identity.node, self.config.local_address()))
     }
 }
 

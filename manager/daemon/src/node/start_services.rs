@@ -20,6 +20,7 @@ use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::network::own_address::OwnAddress;
+use crate::network::own_trust::OwnTrust;
 use crate::network::peers::Peers;
 use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
@@ -42,25 +43,19 @@ use tokio::task::JoinHandle;
 /// The signal that turns true when the daemon's tasks must stop.
 type Stop = watch::Receiver<bool>;
 
-/// Makes sure that the node's certificate names its configured address. The result holds the certificate that the server presents.
-pub fn certify_address(
+/// Updates the key list and the node's certificate from the record, and starts the task that keeps them so. Call this before the server
+/// starts. Returns the certificate that the server presents.
+pub fn start_own_trust(
     host: &LocalHost,
     consensus: &Consensus<TokioRuntime>,
     peers: &Peers,
-    reachability: &Reachability,
-) -> anyhow::Result<OwnAddress> {
-    let LocalHost { config, layout, identity, .. } = host;
-    let mut address = OwnAddress {
-        config: config.clone(),
-        layout: layout.clone(),
-        identity: identity.clone(),
-        consensus: consensus.clone(),
-        peers: peers.clone(),
-        certificate: NodeCertificate::new(&identity.ca_pem, &identity.pair())?,
-        reachability: reachability.clone(),
-    };
-    address.certify()?;
-    Ok(address)
+    stop: &Stop,
+) -> anyhow::Result<Arc<NodeCertificate>> {
+    let mut trust = OwnTrust::new(&host.config, &host.layout, &host.identity, &host.saved_keys, peers)?;
+    trust.follow(&consensus.record());
+    let certificate = trust.certificate.clone();
+    tokio::spawn(trust.run(consensus.clone(), stop.clone()));
+    Ok(certificate)
 }
 
 /// Starts the controller and the watch for a dead Raft leader. The server must tell both of closed connections through the listeners.
@@ -189,7 +184,7 @@ impl<'a> Services<'a> {
     pub fn start_server(
         &self,
         listener: TcpListener,
-        address: &OwnAddress,
+        certificate: Arc<NodeCertificate>,
         backend: &NodeBackend,
         close_listeners: server::CloseListeners,
         stop: &Stop,
@@ -206,19 +201,33 @@ impl<'a> Services<'a> {
             backups: self.backups.clone(),
             settings: self.settings.clone(),
         }));
-        let tls = tls::server(&self.host.identity.ca_pem, address.certificate.clone())?;
-        Ok(tokio::spawn(server::serve(listener, tls, router, close_listeners, stop.clone())))
+        let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
+        Ok(tokio::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
     }
 
     /// Starts the tasks that announce this node's address, track the other nodes' reachability, and keep links between regions open.
-    pub fn start_network_tasks(&self, address: OwnAddress, stop: &Stop) {
+    pub fn start_network_tasks(&self, stop: &Stop) {
+        let address = OwnAddress {
+            config: self.host.config.clone(),
+            layout: self.host.layout.clone(),
+            identity: self.host.identity.clone(),
+            consensus: self.consensus.clone(),
+            peers: self.peers.clone(),
+            reachability: self.reachability.clone(),
+        };
         tokio::spawn(address.run(stop.clone()));
         tokio::spawn(self.reachability.clone().run(self.consensus.clone(), self.peers.clone(), stop.clone()));
         tokio::spawn(region_links::keep_open(self.consensus.clone(), self.peers.clone(), stop.clone()));
     }
 
-    /// Starts the tasks that adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
+    /// Starts the tasks that record node keys, adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
     pub fn start_controller_tasks(&self, stop: &Stop) {
+        tokio::spawn(controller::node_keys::run(
+            self.consensus.clone(),
+            self.controller.clone(),
+            self.peers.clone(),
+            stop.clone(),
+        ));
         tokio::spawn(raft_membership::run(self.consensus.clone(), stop.clone()));
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }

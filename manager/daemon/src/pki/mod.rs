@@ -1,9 +1,10 @@
-//! Creates and inspects certificates. The deployment's CA covers connections between nodes and the API. Each cluster has its own CA for
-//! Postgres and its clients.
+//! Creates and inspects certificates. Node keys prove nodes to each other. The deployment's CA proves the API to its clients, and each
+//! cluster's own CA proves Postgres to its clients.
 
 pub mod cluster;
 mod error;
 pub mod node_key;
+pub mod node_leaf;
 mod parts;
 pub mod presented;
 pub mod validity;
@@ -11,15 +12,10 @@ pub mod validity;
 pub use cluster::make_server;
 pub use error::PkiError;
 pub use parts::Pair;
-pub use presented::node_of;
 
-use parts::{host_name, issuer, named, random_bytes};
-use pgstead_types::{DeploymentId, NodeId, Secret};
-use presented::NODE_URI;
-use rcgen::{
-    BasicConstraints, CertificateParams, CertificateSigningRequestParams, DistinguishedName, DnType,
-    ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose, SanType,
-};
+use parts::{named, random_bytes};
+use pgstead_types::{DeploymentId, Secret};
+use rcgen::{BasicConstraints, IsCa, KeyPair, KeyUsagePurpose};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
@@ -33,48 +29,6 @@ pub fn make_ca(common_name: &str) -> Result<Pair, PkiError> {
     let key = KeyPair::generate()?;
     let cert = params.self_signed(&key)?;
     Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
-}
-
-fn node_params<'a>(
-    params: &mut CertificateParams,
-    node: NodeId,
-    hosts: impl IntoIterator<Item = &'a str>,
-) -> Result<(), PkiError> {
-    let mut name = DistinguishedName::new();
-    name.push(DnType::CommonName, format!("node {node}"));
-    params.distinguished_name = name;
-    params.subject_alt_names = hosts.into_iter().map(host_name).collect::<Result<_, _>>()?;
-    params.subject_alt_names.push(SanType::URI(format!("{NODE_URI}{node}").as_str().try_into()?));
-    params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-    params.is_ca = IsCa::ExplicitNoCa;
-    Ok(())
-}
-
-/// Creates a key and a certificate for a node, on a host that has the CA's key.
-pub fn make_node<'a>(ca: &Pair, node: NodeId, hosts: impl IntoIterator<Item = &'a str>) -> Result<Pair, PkiError> {
-    let mut params = named("node")?;
-    node_params(&mut params, node, hosts)?;
-    let key = KeyPair::generate()?;
-    let cert = params.signed_by(&key, &issuer(&ca.cert_pem, &ca.key_pem)?)?;
-    Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
-}
-
-/// Creates a joining node's key and its certificate signing request. The signer takes only the key from the request, and sets the names
-/// itself.
-pub fn make_request() -> Result<(String, Secret), PkiError> {
-    let key = KeyPair::generate()?;
-    let request = CertificateParams::new(Vec::new())?.serialize_request(&key)?;
-    Ok((request.pem()?, Secret::new(key.serialize_pem())))
-}
-
-/// Signs a node's certificate signing request. The certificate names `node` and `host`, whatever names the request contains.
-pub fn sign_node(ca: &Pair, request_pem: &str, node: NodeId, host: &str) -> Result<String, PkiError> {
-    let mut request = CertificateSigningRequestParams::from_pem(request_pem)?;
-    let mut params = named("node")?;
-    node_params(&mut params, node, [host])?;
-    request.params = params;
-    Ok(request.signed_by(&issuer(&ca.cert_pem, &ca.key_pem)?)?.pem())
 }
 
 /// Whether a node's certificate is valid for a host name or address. The operator's commands check that, whereas nodes check each other's
@@ -120,16 +74,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_signed_request_carries_the_signers_names_only() {
-        let ca = make_ca("test").unwrap();
-        let (request, _key) = make_request().unwrap();
-        let node = NodeId::from_u128(5);
-        let cert = sign_node(&ca, &request, node, "127.0.1.1").unwrap();
-        let der = CertificateDer::from_pem_slice(cert.as_bytes()).unwrap();
-        assert_eq!(node_of(&der).unwrap(), node);
-    }
-
-    #[test]
     fn a_server_is_known_by_its_address_to_old_clients_as_well() {
         use rustls::client::danger::ServerCertVerifier;
         use rustls::pki_types::{ServerName, UnixTime};
@@ -166,7 +110,12 @@ mod tests {
     #[test]
     fn a_certificate_is_good_for_the_hosts_that_it_names() {
         let ca = make_ca("test").unwrap();
-        let pair = make_node(&ca, NodeId::from_u128(5), ["10.0.0.2", "fd00::2", "db2.example"]).unwrap();
+        let key = presented::PublicKey::of_request(&node_leaf::make_request(&node_leaf::make_key().unwrap()).unwrap())
+            .unwrap();
+        let hosts = ["10.0.0.2", "fd00::2", "db2.example"].map(String::from).into();
+        let node = pgstead_types::NodeId::from_u128(5);
+        let cert_pem = node_leaf::sign(ca.authority(), node, &key, &hosts, node_leaf::Lifetime::Century).unwrap();
+        assert_eq!(presented::PublicKey::of_pem(&cert_pem).unwrap(), key);
         for (host, named) in [
             ("10.0.0.2", true),
             ("fd00::2", true),
@@ -175,7 +124,7 @@ mod tests {
             ("10.0.0.3", false),
             ("db2", false),
         ] {
-            assert_eq!(names_host(&pair.cert_pem, host).unwrap(), named, "{host}");
+            assert_eq!(names_host(&cert_pem, host).unwrap(), named, "{host}");
         }
     }
 

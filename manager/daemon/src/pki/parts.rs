@@ -2,6 +2,7 @@
 
 use super::error::PkiError;
 use pgstead_types::Secret;
+use pgstead_types::trust::authority::Authority;
 use rcgen::{CertificateParams, DistinguishedName, DnType, Issuer, KeyPair, SanType};
 use rustix::rand::{GetRandomFlags, getrandom};
 use std::net::IpAddr;
@@ -11,6 +12,13 @@ use std::net::IpAddr;
 pub struct Pair {
     pub cert_pem: String,
     pub key_pem: Secret,
+}
+
+impl Pair {
+    /// This pair as a CA.
+    pub fn authority(&self) -> Authority<'_> {
+        Authority { cert_pem: &self.cert_pem, key_pem: &self.key_pem }
+    }
 }
 
 /// The parameters of a certificate with this common name. It lasts until 2124, unless the caller sets other dates.

@@ -8,7 +8,7 @@ use super::node_key::{NodeSigner, ROOT_NAME};
 use super::parts::named;
 use super::validity::undated;
 use pgstead_types::NodeId;
-use rcgen::Issuer;
+use rcgen::{CertificateSigningRequestParams, Issuer, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use x509_parser::prelude::{FromDer, GeneralName, SubjectPublicKeyInfo, X509Certificate, X509Name};
@@ -28,6 +28,19 @@ impl PublicKey {
     /// The key of the first certificate in the text.
     pub fn of_pem(cert_pem: &str) -> Result<Self, PkiError> {
         Ok(Self::of(&parse(&first_of(cert_pem)?)?))
+    }
+
+    pub fn of_signer(signer: &NodeSigner) -> Self {
+        Self(signer.issuer().key().subject_public_key_info())
+    }
+
+    /// The key of a certificate signing request. The request's signature proves that its sender holds the key.
+    pub fn of_request(request_pem: &str) -> Result<Self, PkiError> {
+        Ok(Self(CertificateSigningRequestParams::from_pem(request_pem)?.public_key.subject_public_key_info()))
+    }
+
+    pub(super) fn to_sign(&self) -> Result<rcgen::SubjectPublicKeyInfo, PkiError> {
+        Ok(rcgen::SubjectPublicKeyInfo::from_der(&self.0)?)
     }
 
     fn of(cert: &X509Certificate<'_>) -> Self {
@@ -102,7 +115,7 @@ pub fn endorse(signer: &NodeSigner, admitted: &NodeRoot) -> Result<String, PkiEr
     params.is_ca = rcgen::IsCa::ExplicitNoCa;
     undated(&mut params);
     let endorser = Issuer::new(named(&format!("{ENDORSER_NAME}{}", signer.node()))?, signer.issuer().key());
-    Ok(params.signed_by(&rcgen::SubjectPublicKeyInfo::from_der(&admitted.key.0)?, &endorser)?.pem())
+    Ok(params.signed_by(&admitted.key.to_sign()?, &endorser)?.pem())
 }
 
 /// One link of a chain: `by` has admitted `node` with `key`. Its signature is not checked yet.

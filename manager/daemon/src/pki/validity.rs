@@ -103,6 +103,13 @@ impl SigningClock {
         self.test_offset_file.is_some()
     }
 
+    /// The median of the nodes' clocks, if it was noted in the last seconds.
+    pub fn median(&self) -> Option<WallTime> {
+        let heard = (*self.heard.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let age = Tick::now().since(heard.at);
+        (age <= MEDIAN_FRESH).then(|| heard.median.plus(age))
+    }
+
     /// Notes the current median of the nodes' clocks.
     pub fn note_median(&self, median: WallTime) {
         let heard = Heard { median, own: self.uncorrected(), at: Tick::now() };

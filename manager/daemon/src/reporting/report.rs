@@ -146,7 +146,7 @@ impl Reporter {
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             backups,
             record_form: pgstead_types::record::FORM,
-            trust: Default::default(),
+            trust: crate::network::own_trust::seen(&self.peers, &record),
         };
         self.gateway.add_to(&mut report.trust);
         let sent = Tick::now();
