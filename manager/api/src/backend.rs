@@ -1,6 +1,7 @@
 //! The interface between the API and the node that it runs on. The daemon implements it, and the tests have a fake.
 
 use crate::access::AccessService;
+use crate::audit::AuditService;
 use crate::backups::BackupService;
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -123,6 +124,8 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<SnapshotSeen, Rejected>;
     async fn remove_snapshot(&self, node: NodeId, snapshot: SnapshotId) -> Result<(), Rejected>;
 
+    /// The audit, and this node's journal of events.
+    fn audit(&self) -> &dyn AuditService;
     /// Repositories, backups and restores.
     fn backups(&self) -> Result<&dyn BackupService, Rejected>;
 

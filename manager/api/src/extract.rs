@@ -6,6 +6,7 @@ use axum::extract::{FromRequest, FromRequestParts, Request};
 use bytes::Bytes;
 use http::request::Parts;
 use http::{HeaderMap, header};
+use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
@@ -177,6 +178,15 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
         .ok()
         .and_then(|signed| Duration::try_from(signed).ok())
         .ok_or_else(|| format!("{text:?} is not a duration; expected a number with a unit, such as 30s, 5m or 1h"))
+}
+
+/// A time in the past, given as an age such as `7d` or in RFC 3339.
+pub fn parse_since(text: &str, now: WallTime) -> Result<WallTime, String> {
+    let ago = |age: Duration| WallTime(now.0.saturating_sub(i64::try_from(age.as_millis()).unwrap_or(i64::MAX)).max(0));
+    parse_duration(text).map(ago).or_else(|_| WallTime::parse(text)).map_err(|_| {
+        let text: String = text.chars().take(40).collect();
+        format!("{text:?} is not an age or a time; expected an age such as 12h or 7d, or a time such as 2026-11-29T02:00:00Z")
+    })
 }
 
 /// The cluster of that name or id.

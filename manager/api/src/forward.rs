@@ -4,19 +4,19 @@
 
 use crate::backend::{Backend, Rejected};
 use crate::extract::{BODY_BYTES_MAX, too_large};
+use crate::origin::ClientAddress;
 use crate::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http::{HeaderName, HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pgstead_types::NodeId;
 use std::sync::Arc;
 
-/// Marks a forwarded request. The receiving node answers or refuses it, and never forwards it again.
-pub const FORWARDED: HeaderName = HeaderName::from_static("pgstead-forwarded");
+pub use crate::origin::FORWARDED;
 
 pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
     let controller = backend.controller();
@@ -69,10 +69,15 @@ pub async fn ask(
     to: NodeId,
     mut request: http::Request<Bytes>,
 ) -> Result<http::Response<Bytes>, Rejected> {
+    let from = match request.extensions().get::<ClientAddress>() {
+        Some(ClientAddress(address)) => format!("{} {address}", backend.node()),
+        None => backend.node().to_string(),
+    };
     // Drop the path parameters that this node's router has attached to the request.
     request.extensions_mut().clear();
-    let from = backend.node().to_string();
-    request.headers_mut().insert(FORWARDED, HeaderValue::from_str(&from).expect("a UUID is plain text"));
+    request
+        .headers_mut()
+        .insert(FORWARDED, HeaderValue::from_str(&from).expect("a UUID and an address are plain text"));
     // These headers apply to a single connection, and the next connection sets its own.
     for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST, header::UPGRADE] {
         request.headers_mut().remove(name);

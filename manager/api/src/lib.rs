@@ -4,15 +4,18 @@
 //! has a file per resource; `forward` takes a request to the node that can answer it.
 
 pub mod access;
+pub mod audit;
 pub mod backend;
 pub mod backups;
 pub mod caller;
 pub mod client;
 
 mod app;
+mod audit_layers;
 mod authority;
 mod authorize;
 mod backend_answers;
+mod effects;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
@@ -27,6 +30,7 @@ mod page;
 pub mod percent;
 pub mod permissions;
 pub mod problem;
+pub mod retry_headers;
 mod route_table;
 mod router;
 mod routes;
@@ -42,7 +46,7 @@ mod whole_body;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };
-pub use extract::parse_duration;
+pub use extract::{parse_duration, parse_since};
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;

@@ -50,6 +50,10 @@ codes! {
     /// It contradicts the present state.
     Conflict = "conflict", CONFLICT, "The request conflicts with the current state";
     Exists = "exists", CONFLICT, "The name is taken";
+    /// The request repeats one that has taken effect, and the first answer is not kept.
+    AlreadyDone = "already_done", CONFLICT, "The request was carried out already";
+    /// The `Idempotency-Key` belongs to another request.
+    KeyReused = "key_reused", UNPROCESSABLE_ENTITY, "The key belongs to another request";
     /// `If-Match` named another revision than the present one.
     RevisionChanged = "revision_changed", PRECONDITION_FAILED, "It changed meanwhile";
     TooLarge = "too_large", PAYLOAD_TOO_LARGE, "The request is too large";

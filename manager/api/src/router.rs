@@ -1,5 +1,7 @@
 //! Combines the routes with the middleware.
 
+use crate::audit_layers::arrival;
+use crate::audit_layers::changes::{self, Changes};
 use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
 use crate::problem::{Code, Problem};
@@ -19,20 +21,27 @@ use tracing::Level;
 pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
     let forward = || from_fn_with_state(backend.clone(), forward::to_controller);
     let in_scope = || from_fn_with_state(backend.clone(), authorize::require_scope);
+    let running = Changes::new(backend.clone());
+    let audit = || from_fn_with_state(running.clone(), changes::run);
     let with_token = controller_routes()
+        .layer(audit())
         .layer(in_scope())
         .layer(forward())
-        .merge(local_routes().layer(in_scope()))
+        .merge(local_routes().layer(audit()).layer(in_scope()))
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))
         .layer(from_fn_with_state(backend.clone(), authorize::require_token));
     // A new node has a join token and no access token yet.
-    let without_token =
-        routes::join::routes().layer(forward()).layer(from_fn(unknown_input::refuse)).merge(openapi::routes());
+    let without_token = routes::join::routes()
+        .layer(audit())
+        .layer(forward())
+        .layer(from_fn(unknown_input::refuse))
+        .merge(openapi::routes());
     let (api, _) = with_token.merge(without_token).split_for_parts();
     api.merge(routes::health::routes())
         .fallback(no_such_route)
         .method_not_allowed_fallback(method_not_allowed)
+        .layer(from_fn_with_state(backend.clone(), arrival::observe))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(whole_body::read))
         .layer(CatchPanicLayer::custom(guard::after_panic))

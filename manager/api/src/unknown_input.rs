@@ -21,9 +21,11 @@ struct Takes {
     query: Vec<String>,
     if_match: bool,
     body: bool,
+    /// The statuses with which the route reports success.
+    successes: Vec<u16>,
 }
 
-/// The input that each route takes, by lower-case method and path. The first request with any input builds the map.
+/// The input that each route takes, by lower-case method and path. The first request with any input or effect builds the map.
 static ROUTES: LazyLock<BTreeMap<(String, String), Takes>> = LazyLock::new(|| {
     let description = openapi::description();
     let mut routes = BTreeMap::new();
@@ -42,7 +44,10 @@ impl Takes {
             all.filter(|one| one["in"] == place).filter_map(|one| one["name"].as_str()).map(str::to_string).collect()
         };
         let if_match = names("header").iter().any(|name| name == "if-match");
-        Self { query: names("query"), if_match, body: operation["requestBody"].is_object() }
+        let statuses = operation["responses"].as_object().into_iter().flat_map(|responses| responses.keys());
+        let successes =
+            statuses.filter(|status| status.starts_with('2')).filter_map(|status| status.parse().ok()).collect();
+        Self { query: names("query"), if_match, body: operation["requestBody"].is_object(), successes }
     }
 
     fn check_query(&self, parts: &Parts) -> Result<(), Problem> {
@@ -90,6 +95,11 @@ pub async fn refuse(request: Request, next: Next) -> Result<Response, Problem> {
         takes.check_body(&body)?;
     }
     Ok(next.run(Request::from_parts(parts, Body::from(body))).await)
+}
+
+/// The statuses with which the request's route reports success. It is empty for a method that the path does not have.
+pub(crate) fn successes(parts: &Parts) -> &'static [u16] {
+    route_of(parts).map(|takes| takes.successes.as_slice()).unwrap_or_default()
 }
 
 /// `None` for a method that the path does not have. The router answers that.

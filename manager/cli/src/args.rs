@@ -241,6 +241,12 @@ pub struct EventsArgs {
     /// Only events after this sequence number
     #[arg(long, value_name = "SEQUENCE")]
     pub after: Option<u64>,
+    /// Only events that this token caused, by name or id
+    #[arg(long, value_name = "TOKEN")]
+    pub by: Option<String>,
+    /// Only events from this time on: an age such as 7d, or a time such as 2026-11-29T02:00:00Z
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| pgstead_api::parse_since(text, pgstead_types::WallTime::now()))]
+    pub since: Option<pgstead_types::WallTime>,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -77,6 +77,7 @@ impl From<ClientError> for Failure {
             ClientError::Lost { .. } | ClientError::BadAnswer { .. } => Exit::Failed,
             ClientError::Problem(problem) => match problem.code {
                 Code::NotFound => Exit::NotFound,
+                Code::AlreadyDone | Code::KeyReused => Exit::Failed,
                 Code::Conflict
                 | Code::Exists
                 | Code::RevisionChanged

@@ -13,6 +13,8 @@ use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_api::access::AccessService;
+use pgstead_api::audit::AuditService;
+use pgstead_api::audit::context::will_accept;
 use pgstead_api::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
@@ -239,6 +241,7 @@ impl Backend for NodeBackend {
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         let planned = self.cluster(cluster)?.planned.restart;
         let operation = planned.ok_or_else(|| Rejected::Conflict { why: "no restart is planned".into() })?;
+        will_accept(operation, cluster);
         self.change(cluster, None, ClusterChange::CancelPlannedRestart).await?;
         Ok(Accepted { operation, cluster })
     }
@@ -366,6 +369,10 @@ impl Backend for NodeBackend {
         })
     }
 
+    fn audit(&self) -> &dyn AuditService {
+        self
+    }
+
     fn backups(&self) -> Result<&dyn BackupService, Rejected> {
         Ok(self)
     }
@@ -383,7 +390,7 @@ impl Backend for NodeBackend {
             controller: raft.leader,
             raft: &seen,
         };
-        crate::reporting::metrics::render(&world, raft, has_quorum, view.as_ref(), Tick::now())
+        crate::reporting::metrics::render(&world, raft, has_quorum, view.as_ref(), Tick::now()) + &self.audit.metrics()
     }
 
     fn ready(&self) -> Result<(), String> {

@@ -3,6 +3,7 @@
 
 use crate::admin_requests::access_tokens;
 use crate::admin_requests::node_backend::NodeBackend;
+use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
@@ -26,6 +27,7 @@ use axum::routing::post;
 use axum::{Extension, Json, Router};
 use pgstead_api::Rejected;
 use pgstead_consensus::{Consensus, RaftRpc, TokioRuntime};
+use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::access::tokens::Presented;
 use pgstead_types::lease::RefusalRequest;
 use pgstead_types::objects::ObjectsAsked;
@@ -50,6 +52,7 @@ pub struct Internal {
     pub peers: Peers,
     pub reachability: Reachability,
     pub settings: SettingsCheck,
+    pub audit: Audit,
     pub backups: Backups,
 }
 
@@ -63,6 +66,8 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/members/{member}/objects", post(objects))
         .route(access_tokens::APPLIED_PATH, post(applied))
         .route(access_tokens::RECOVER_PATH, post(recover_access))
+        .route(audit::DEFERRED_PATH, post(deferred_events))
+        .route(audit::JOURNAL_PATH, post(journal))
         .route("/internal/refusal", post(refusal))
         .route("/internal/log", post(wal_segment))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
@@ -272,6 +277,22 @@ async fn check_settings(State(internal): State<Internal>, Json(asked): Json<Sett
     match internal.settings.check(&asked).await {
         Ok(answer) => Json(answer).into_response(),
         Err(why) => (StatusCode::CONFLICT, why).into_response(),
+    }
+}
+
+/// Records the events of the audit that have waited on another node's disk.
+async fn deferred_events(State(internal): State<Internal>, Json(events): Json<Vec<DeferredEvent>>) -> Response {
+    match internal.audit.record_deferred(events).await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
+    }
+}
+
+/// Sends events to a node whose journal has a gap.
+async fn journal(State(internal): State<Internal>, Json(wanted): Json<std::ops::Range<u64>>) -> Response {
+    match internal.audit.read(wanted, None).await {
+        Ok(events) => Json(events).into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
     }
 }
 

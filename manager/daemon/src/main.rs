@@ -5,6 +5,7 @@
 mod printing;
 
 mod admin_requests;
+mod audit;
 mod backend;
 mod backups;
 mod controller;

@@ -3,7 +3,6 @@
 use super::answer::parse;
 use super::{ANSWER_TIMEOUT, Ask, COPY_TIMEOUT, Client, ClientError};
 use crate::backend::{JoinAnswer, JoinRequest};
-use crate::page::LIMIT_MAX;
 use crate::percent::encode;
 use crate::problem::{Code, Problem};
 use crate::routes::clusters::{ForkCluster, TrashBody};
@@ -19,7 +18,7 @@ use crate::routes::snapshots::TakeSnapshot;
 use crate::routes::tokens::NewToken;
 use crate::spec_change::SpecChange;
 use crate::view::{
-    AcceptedView, ChangedView, ClusterSummary, ClusterView, ConnectionView, DatabaseView, EventsView, ExtensionView,
+    AcceptedView, ChangedView, ClusterSummary, ClusterView, ConnectionView, DatabaseView, ExtensionView,
     FailoverCheckView, MemberView, NodeServiceView, NodeView, OperationView, PasswordView, PlacementView, RoleView,
     SnapshotView, SwitchoverCheckView, TokenView, UnchangedView, VolumeView,
 };
@@ -300,22 +299,6 @@ impl Client {
     /// With `wait` (up to 60 s) the answer comes when the operation has ended or the time is over.
     pub async fn operation(&self, id: OperationId, wait: Duration) -> Result<OperationView, ClientError> {
         let path = format!("/v1/operations/{id}?wait={}ms", wait.as_millis());
-        parse(self.answer(Ask { timeout: ANSWER_TIMEOUT + wait, ..Ask::get(&path) }).await?)
-    }
-    /// Events after `after`. With `wait` (up to 60 s) the answer comes with the next one or when the time is over.
-    pub async fn events(
-        &self,
-        after: Option<u64>,
-        cluster: Option<&str>,
-        wait: Duration,
-    ) -> Result<EventsView, ClientError> {
-        let mut path = format!("/v1/events?limit={LIMIT_MAX}&wait={}ms", wait.as_millis());
-        if let Some(after) = after {
-            path.push_str(&format!("&after={after}"));
-        }
-        if let Some(cluster) = cluster {
-            path.push_str(&format!("&cluster={}", encode(cluster)));
-        }
         parse(self.answer(Ask { timeout: ANSWER_TIMEOUT + wait, ..Ask::get(&path) }).await?)
     }
     pub async fn join(&self, request: &JoinRequest) -> Result<JoinAnswer, ClientError> {

@@ -35,6 +35,10 @@ impl ClientError {
         let by_code = self.code().is_some_and(|code| [Code::NoController, Code::ControllerUnreachable].contains(&code));
         by_code || matches!(self, ClientError::Unreachable { .. })
     }
+    /// The request may or may not have taken effect.
+    pub(super) fn leaves_doubt(&self) -> bool {
+        matches!(self, ClientError::Lost { .. }) || self.code() == Some(Code::OutcomeUnknown)
+    }
     /// The problem's code, if a node answered with one.
     pub fn code(&self) -> Option<Code> {
         match self {

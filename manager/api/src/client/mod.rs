@@ -1,7 +1,7 @@
 //! The typed client: asks the servers of a profile in turn, over TLS that is pinned to the deployment's CA.
 //!
 //! If a server is unreachable or knows no controller, it has done nothing, and the client asks the next one.
-//! A write that may have been sent is retried only if it has an id that makes the repetition harmless.
+//! A write that may have been sent is retried only if an id or an `Idempotency-Key` makes the repetition harmless.
 
 mod access;
 mod answer;
@@ -9,23 +9,27 @@ mod backups;
 mod calls;
 mod clients;
 mod error;
+mod events;
 mod https;
 mod profile;
+mod repeating;
 
 pub use calls::Updated;
 pub use error::ClientError;
+pub use events::EventQuery;
 pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
 pub use profile::{Profile, ProfileError};
 
 use crate::page::{LIMIT_MAX, Page};
 use crate::problem::{Code, Problem};
-use crate::servers;
+use crate::{retry_headers, servers};
 use answer::{Answer, describe, parse, problem};
 use bytes::Bytes;
 use http::{Method, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1::SendRequest;
 use pgstead_types::{Secret, Tick};
+use repeating::{KeySupport, Retry};
 use rustls::ClientConfig;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -58,6 +62,7 @@ pub struct Client {
     token: Option<Secret>,
     /// The servers that the deployment named in its latest answer.
     named: std::sync::Mutex<Vec<String>>,
+    key_support: KeySupport,
     /// The last good connection, with its server's index in `servers`.
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
 }
@@ -91,6 +96,7 @@ impl Client {
             tls: pinned_tls(ca_pem)?,
             token,
             named: Default::default(),
+            key_support: KeySupport::default(),
             kept: Mutex::new(None),
         })
     }
@@ -180,10 +186,36 @@ impl Client {
             let why = "a name in this request is far too long; names have at most 63 characters";
             return Err(ClientError::Problem(Problem::new(Code::Malformed, why)));
         }
+        match ask.method.is_safe() || self.token.is_none() {
+            true => self.answer_after_election(&ask, None).await,
+            false => self.write(&ask).await,
+        }
+    }
+
+    /// Sends a write with a key, and repeats it while its outcome is unknown, if the deployment honours the key.
+    async fn write(&self, ask: &Ask<'_>) -> Result<Answer, ClientError> {
+        let retry = Retry::new();
+        let first = match self.answer_after_election(ask, Some(&retry)).await {
+            Err(error) if error.leaves_doubt() && retry.is_safe() => error,
+            answer => return answer,
+        };
+        let begun = Tick::now();
+        while Tick::now().since(begun) < repeating::PATIENCE {
+            tokio::time::sleep(ASK_AGAIN).await;
+            match self.answer_once(ask, Some(&retry), true).await {
+                // "Nothing was done" is true only of the repetition.
+                Err(error) if error.leaves_doubt() || error.was_not_sent() => {}
+                answer => return answer,
+            }
+        }
+        Err(first)
+    }
+
+    async fn answer_after_election(&self, ask: &Ask<'_>, retry: Option<&Retry>) -> Result<Answer, ClientError> {
         let begun = Tick::now();
         loop {
             let last = Tick::now().since(begun) >= ELECTION_PATIENCE;
-            match self.answer_once(&ask, last).await {
+            match self.answer_once(ask, retry, last).await {
                 // Nothing was done. The nodes are electing a controller, or do not know the result yet.
                 Err(ClientError::Problem(problem))
                     if matches!(problem.code, Code::NoController | Code::ControllerUnreachable) && !last =>
@@ -197,7 +229,7 @@ impl Client {
 
     /// Asks the servers in turn. With `everywhere`, it also tries servers that the user did not configure after a configured one knew no
     /// controller.
-    async fn answer_once(&self, ask: &Ask<'_>, everywhere: bool) -> Result<Answer, ClientError> {
+    async fn answer_once(&self, ask: &Ask<'_>, retry: Option<&Retry>, everywhere: bool) -> Result<Answer, ClientError> {
         let mut tried = Vec::new();
         let mut refused = None;
         let kept = self.kept.lock().await.take();
@@ -222,13 +254,23 @@ impl Client {
                     }
                 },
             };
-            let mut result = self.send(server, &mut sender, ask).await;
+            if let Some(retry) = retry {
+                // A lost answer cannot say whether the key was honoured, so the client must know that before it sends the write.
+                if !self.key_support.is_known()
+                    && let Err(why) = self.send(server, &mut sender, &Ask::get("/healthz"), None).await
+                {
+                    tried.push((server.to_string(), why));
+                    continue;
+                }
+                retry.note_sending(&self.key_support);
+            }
+            let mut result = self.send(server, &mut sender, ask, retry).await;
             if reused && result.is_err() {
                 // Only reads get here, so it is safe to retry once on a new connection.
                 match https::connect(server, &self.tls).await {
                     Ok(fresh) => {
                         sender = fresh;
-                        result = self.send(server, &mut sender, ask).await;
+                        result = self.send(server, &mut sender, ask, retry).await;
                     }
                     Err(error) => {
                         tried.push((server.to_string(), error.to_string()));
@@ -260,6 +302,7 @@ impl Client {
         server: &Server,
         sender: &mut SendRequest<Full<Bytes>>,
         ask: &Ask<'_>,
+        retry: Option<&Retry>,
     ) -> Result<Answer, String> {
         let mut request = http::Request::builder()
             .method(ask.method.clone())
@@ -272,6 +315,9 @@ impl Client {
         if let Some(revision) = ask.revision {
             request = request.header(header::IF_MATCH, format!("\"{revision}\""));
         }
+        if let Some(retry) = retry {
+            request = request.header(retry_headers::KEY, retry.key());
+        }
         if ask.body.is_some() {
             request = request.header(header::CONTENT_TYPE, "application/json");
         }
@@ -281,6 +327,7 @@ impl Client {
             sender.ready().await.map_err(|error| describe(&error))?;
             let answer = sender.send_request(request).await.map_err(|error| describe(&error))?;
             let status = answer.status();
+            self.key_support.learn(answer.headers());
             let named = servers::named_in(answer.headers());
             if !named.is_empty() {
                 *self.named.lock().unwrap_or_else(PoisonError::into_inner) = named;

@@ -49,7 +49,7 @@ impl AccessService for Fake {
         let reads = record.events.iter().filter(|event| event.kind == "password_read");
         reads
             .filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id)))
-            .cloned()
+            .map(|event| EventRecord::clone(event))
             .collect()
     }
 }

@@ -31,6 +31,7 @@ use tokio::sync::watch;
 use tower::ServiceExt;
 
 mod access;
+mod audit;
 mod listener;
 mod placement;
 mod sample;
@@ -70,6 +71,9 @@ pub struct State {
     pub asked_by: Vec<String>,
     /// Roles, databases and extensions by kind and name.
     pub made: BTreeSet<(&'static str, String)>,
+    /// The events that have left the record.
+    pub journal: Vec<pgstead_types::record::EventRecord>,
+    pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.
     pub panic: Option<String>,
 }
@@ -116,7 +120,7 @@ impl Fake {
     pub fn apply(&self, command: &Command) -> Result<(), Refusal> {
         let mut held = self.record.lock().expect("no test panics while it holds the record");
         let mut record = (**held).clone();
-        let applied = record.apply(command)?;
+        let applied = record.apply(&crate::audit::context::attributed(command.clone(), &held))?;
         *held = Arc::new(record);
         self.revision.send_replace(applied.revision);
         Ok(())
@@ -585,6 +589,9 @@ impl Backend for Fake {
         let (parts, body) = answer.into_parts();
         let body = body.collect().await.map_err(|error| Rejected::Unknown { why: error.to_string() })?.to_bytes();
         Ok(http::Response::from_parts(parts, body))
+    }
+    fn audit(&self) -> &dyn crate::audit::AuditService {
+        self
     }
     fn backups(&self) -> Result<&dyn crate::backups::BackupService, Rejected> {
         Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })

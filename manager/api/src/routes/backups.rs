@@ -1,6 +1,7 @@
 //! `/v1/clusters/{cluster}/backups`, `restore-points` and `restore`.
 
 use crate::app::App;
+use crate::audit::context::job_id;
 use crate::backend::Rejected;
 use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, TakeBackup, VerifyBackups};
 use crate::caller::Caller;
@@ -110,7 +111,7 @@ async fn verify(
         Ok(cluster) => run(&app, cluster, body.repository, body.id, JobAsked::Verify).await,
         // No leader writes to these backups, so the controller reads them.
         Err(problem) => {
-            let id = body.id.unwrap_or_else(|| BackupId::from_uuid(uuid::Uuid::now_v7()));
+            let id = body.id.unwrap_or_else(|| BackupId::from_uuid(job_id()));
             let Ok(backups) = app.backups() else { return Err(problem) };
             backups.verify_stored(asked, body.repository, id).await?.map(Json).ok_or(problem)
         }
@@ -124,7 +125,7 @@ async fn run(
     id: Option<BackupId>,
     job: JobAsked,
 ) -> Result<Json<JobView>, Problem> {
-    let id = id.unwrap_or_else(|| BackupId::from_uuid(uuid::Uuid::now_v7()));
+    let id = id.unwrap_or_else(|| BackupId::from_uuid(job_id()));
     let repository = repository_of(cluster, repository.as_deref())?;
     Ok(Json(app.backups()?.run_job(cluster.id, repository, id, job).await?))
 }

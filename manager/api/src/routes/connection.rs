@@ -2,11 +2,15 @@
 
 use super::listed_roles::listed_roles;
 use crate::app::App;
+use crate::audit::sender::requester;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
 use crate::view::{ConnectionView, Login};
 use axum::Json;
 use axum::extract::State;
+use http::request::Parts;
+use pgstead_types::WallTime;
+use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::spec::CONSUMER_ROLE;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -38,6 +42,7 @@ async fn show(
     State(app): State<App>,
     Asked(asked): Asked,
     Params(ConnectionParams { role, database }): Params<ConnectionParams>,
+    parts: Parts,
 ) -> Result<Json<ConnectionView>, Problem> {
     let record = app.record();
     let cluster = find_cluster(&record, &asked)?;
@@ -58,5 +63,12 @@ async fn show(
         );
         return Err(Problem::new(Code::Conflict, text));
     }
-    Ok(Json(ConnectionView::new(&record, cluster, &login)))
+    let view = ConnectionView::new(&record, cluster, &login);
+    if record.knows_access() {
+        for role in [Some(&view.user), view.consumer.as_ref().map(|consumer| &consumer.user)].into_iter().flatten() {
+            let read = DeferredEvent::password_read(WallTime::now(), cluster.id, role, requester(&parts));
+            app.audit().defer_event(read).await;
+        }
+    }
+    Ok(Json(view))
 }

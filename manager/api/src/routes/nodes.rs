@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::app::App;
+use crate::audit::context::will_answer;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_node};
 use crate::page::{Page, PageParams, cut};
@@ -75,7 +76,10 @@ async fn set_service(
     Asked(asked): Asked,
     Body(body): Body<ServiceBody>,
 ) -> Result<Json<NodeView>, Problem> {
-    let node = find_node(&app.record(), &asked)?.id;
+    let before = Look::take(&*app).await;
+    let expected = NodeRecord { service: body.service.into(), ..find_node(&before.record, &asked)?.clone() };
+    will_answer(200, &NodeView::new(&before.world(), &expected));
+    let node = expected.id;
     app.set_node_service(node, body.service.into()).await?;
     let look = Look::take(&*app).await;
     Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &node.to_string())?)))

@@ -3,6 +3,7 @@
 
 use super::listed_roles::listed_roles;
 use crate::app::App;
+use crate::audit::context::will_answer;
 use crate::backend::PasswordAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
@@ -189,6 +190,7 @@ async fn change_password(
         (None, Some(new)) => PasswordAsked::Set(checked_new_password(new)?),
         (None, None) => PasswordAsked::Rotate,
     };
+    will_answer(200, &PasswordView { role: role.clone(), in_effect: false, expired: false });
     let in_effect = app.change_password(cluster.id, role.clone(), password).await?;
     let listed = listed_roles(&app, cluster.id).await.unwrap_or_default();
     let expired = listed.iter().any(|one| one.name == role && one.expired);

@@ -1,6 +1,7 @@
 //! `/v1/clusters/{cluster}/backups/check-removal` and `remove`: deleting backups before retention would.
 
 use crate::app::App;
+use crate::audit::context::job_id;
 use crate::extract::{Asked, Body};
 use crate::problem::Problem;
 use crate::stores::{PlanRemoval, RemoveBackups};
@@ -42,6 +43,6 @@ async fn remove(
     Asked(asked): Asked,
     Body(body): Body<RemoveBackups>,
 ) -> Result<Json<JobView>, Problem> {
-    let id = body.id.unwrap_or_else(|| BackupId::from_uuid(uuid::Uuid::now_v7()));
+    let id = body.id.unwrap_or_else(|| BackupId::from_uuid(job_id()));
     Ok(Json(app.backups()?.remove_backups(asked, id, body).await?))
 }

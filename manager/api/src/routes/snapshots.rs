@@ -2,6 +2,7 @@
 
 use super::Look;
 use crate::app::App;
+use crate::audit::context::job_id;
 use crate::backend::SnapshotOf;
 use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, find_cluster, find_member, parse_duration};
@@ -106,8 +107,8 @@ async fn take(
     };
     let look = Look::take(&*app).await;
     // Asked for again, when another member leads perhaps.
-    if let Some(id) = body.id
-        && let Ok((node, taken)) = find(&look, &id.to_string())
+    let id = body.id.unwrap_or_else(|| SnapshotId::from_uuid(job_id()));
+    if let Ok((node, taken)) = find(&look, &id.to_string())
         && taken.cluster == find_cluster(&look.record, &asked)?.id
     {
         return Ok((StatusCode::CREATED, Json(SnapshotView::new(&look.world(), node, &taken))));
@@ -130,7 +131,7 @@ async fn take(
         };
         (cluster.id, of)
     };
-    let taken = app.take_snapshot(cluster, of, body.id, keep).await?;
+    let taken = app.take_snapshot(cluster, of, Some(id), keep).await?;
     let look = Look::take(&*app).await;
     let node = match of {
         SnapshotOf::Orphan { node, .. } => Some(node),

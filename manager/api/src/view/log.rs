@@ -1,12 +1,11 @@
-//! Operations and events as the API shows them. Both come from the record alone, so any node has them.
+//! Operations as the API shows them. They come from the record alone, so any node has them.
 
 use super::world::member_name;
 use super::{ClusterRef, World};
+use pgstead_types::OperationId;
 use pgstead_types::record::{
-    ClusterRecord, EventRecord, Leadership, MemberRecord, OperationKind, OperationRecord, OperationState, Record,
-    Standing,
+    ClusterRecord, Leadership, MemberRecord, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
-use pgstead_types::{ClusterId, NodeId, OperationId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -170,69 +169,6 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
             format!("scheduled for {}", begins.unwrap_or_default())
         }
         (_, None, None) => leading(),
-    }
-}
-
-/// Something that happened.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EventView {
-    /// To resume, pass the last sequence number that you saw as `after`.
-    pub sequence: u64,
-    pub at: String,
-    /// In snake case, such as `leader_confirmed`.
-    pub kind: String,
-    pub message: String,
-    #[schema(value_type = Option<String>, format = "uuid")]
-    pub cluster: Option<ClusterId>,
-    /// `null` if the event has no cluster, or the cluster no longer exists.
-    pub cluster_name: Option<String>,
-    #[schema(value_type = Option<String>, format = "uuid")]
-    pub node: Option<NodeId>,
-}
-
-impl EventView {
-    fn new(record: &Record, event: &EventRecord) -> Self {
-        let cluster_name =
-            event.cluster.and_then(|id| record.clusters.get(&id)).map(|cluster| cluster.spec.name.clone());
-        Self {
-            sequence: event.sequence,
-            at: event.at.to_string(),
-            kind: event.kind.clone(),
-            message: event.message.clone(),
-            cluster: event.cluster,
-            cluster_name,
-            node: event.node,
-        }
-    }
-}
-
-/// Events in order.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct EventsView {
-    pub events: Vec<EventView>,
-    /// Pass this as `after` in the next request. `null` if there has never been an event.
-    pub next_after: Option<u64>,
-    /// Number of requested events that are no longer retained. It is an upper bound if the record was recovered
-    /// meanwhile, because a recovery skips numbers.
-    pub missed: u64,
-}
-
-impl EventsView {
-    /// At most `limit` events after `after`, of one cluster if asked so. Without `after`, from the oldest that is kept.
-    pub fn new(record: &Record, after: Option<u64>, limit: usize, cluster: Option<ClusterId>) -> Self {
-        let first = after.map_or(0, |after| after.saturating_add(1));
-        let oldest = record.events.front().map_or(record.next_event, |event| event.sequence);
-        let missed = if after.is_some() { oldest.saturating_sub(first) } else { 0 };
-        let wanted = |event: &&EventRecord| cluster.is_none() || event.cluster == cluster;
-        let mut rest = record.events.iter().filter(|event| event.sequence >= first).filter(wanted);
-        let events: Vec<EventView> = rest.by_ref().take(limit).map(|event| EventView::new(record, event)).collect();
-        // When nothing is left over, everything up to the newest event has been looked at, wanted or not.
-        let looked = if rest.next().is_some() {
-            events.last().map(|event| event.sequence)
-        } else {
-            record.next_event.checked_sub(1)
-        };
-        Self { events, next_after: looked.max(after), missed }
     }
 }
 

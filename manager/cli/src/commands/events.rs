@@ -4,7 +4,7 @@ use crate::args::EventsArgs;
 use crate::exit::Failure;
 use crate::render;
 use crate::screen::Screen;
-use pgstead_api::client::{Client, ClientError};
+use pgstead_api::client::{Client, ClientError, EventQuery};
 use pgstead_api::view::EventsView;
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ const WAIT: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(2);
 
 pub async fn run(args: &EventsArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let cluster = args.cluster.as_deref();
-    let mut view = client.events(args.after, cluster, Duration::ZERO).await?;
+    let query =
+        EventQuery { after: args.after, cluster: args.cluster.as_deref(), by: args.by.as_deref(), since: args.since };
+    let mut view = client.all_events(query).await?;
     if !args.follow {
         note_missed(&view, screen)?;
         return screen.show(&view, |view, width| render::events(&view.events, width));
     }
-    if args.after.is_none() {
+    if args.after.is_none() && args.since.is_none() {
         let skip = view.events.len().saturating_sub(BEFORE);
         view.events.drain(..skip);
     }
@@ -32,7 +33,7 @@ pub async fn run(args: &EventsArgs, client: &Client, screen: &mut Screen<'_>) ->
         let after = view.next_after;
         view = loop {
             let asked = tokio::select! {
-                asked = client.events(after, cluster, WAIT) => asked,
+                asked = client.event_page(EventQuery { after, ..query }, WAIT) => asked,
                 // Following ends by this; it is no failure.
                 Ok(()) = tokio::signal::ctrl_c() => return Ok(()),
             };
@@ -54,6 +55,8 @@ pub async fn run(args: &EventsArgs, client: &Client, screen: &mut Screen<'_>) ->
 fn note_missed(view: &EventsView, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match view.missed {
         0 => Ok(()),
-        missed => screen.note(&format!("{missed} older events were discarded; no more history is kept")),
+        missed => screen.note(&format!(
+            "up to {missed} events are missing here: they have expired, or this node's journal has a gap"
+        )),
     }
 }

@@ -50,5 +50,9 @@ pub fn events(all: &[EventView], _width: u16) -> String {
 /// Formats an event as one line, so that following and searching work.
 pub fn event(one: &EventView) -> String {
     let about = one.cluster_name.as_ref().map_or_else(String::new, |name| format!("{name}: "));
-    one_line(&format!("{:>6}  {}  {about}{} [{}]", one.sequence, one.at, one.message, one.kind))
+    let by = one.by.as_ref().map_or_else(String::new, |by| match &by.address {
+        Some(address) => format!(" by {} from {address}", by.name),
+        None => format!(" by {}", by.name),
+    });
+    one_line(&format!("{:>6}  {}  {about}{} [{}]{by}", one.sequence, one.at, one.message, one.kind))
 }

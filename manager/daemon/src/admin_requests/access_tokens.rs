@@ -6,8 +6,10 @@ use crate::pki;
 use async_trait::async_trait;
 use futures::future::join_all;
 use pgstead_api::access::AccessService;
+use pgstead_api::audit::context::on_behalf_of;
 use pgstead_api::backend::Rejected;
 use pgstead_api::servers::servers_of;
+use pgstead_types::access::audit::Requester;
 use pgstead_types::access::tokens::{AccessChange, Presented};
 use pgstead_types::record::{ACCESS, Command, EventRecord, NodeRecord, Refusal};
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
@@ -51,12 +53,7 @@ impl AccessService for NodeBackend {
     }
 
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
-        let record = self.consensus.record();
-        let reads = record.events.iter().filter(|event| event.kind == "password_read");
-        reads
-            .filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id)))
-            .cloned()
-            .collect()
+        self.audit.password_reads(tokens).await
     }
 }
 
@@ -105,7 +102,14 @@ impl NodeBackend {
             Some(controller) if node == me => return self.recover_at(controller, &token).await,
             _ => return Err(Rejected::NotController),
         }
-        match self.change_tokens(AccessChange::Recover { token: token.clone(), node }).await {
+        let host = self.consensus.record().nodes.get(&node).cloned();
+        let by = Requester {
+            name: format!("root on {}", host.as_ref().map_or_else(|| node.to_string(), |host| host.name.clone())),
+            token: None,
+            address: host.and_then(|host| host.host.parse().ok()),
+            request_id: token.id.to_string(),
+        };
+        match on_behalf_of(by, self.change_tokens(AccessChange::Recover { token: token.clone(), node })).await {
             Ok(_) | Err(Rejected::Refused(Refusal::Exists { .. })) => {}
             Err(rejected) => return Err(rejected),
         }

@@ -2,6 +2,7 @@
 
 pub mod access_tokens;
 pub mod admit_nodes;
+mod audit;
 pub mod backups;
 pub mod client_rules;
 pub mod forking;

@@ -5,6 +5,7 @@ use super::in_progress::drills::Drills;
 use super::in_progress::forks::Forks;
 use super::in_progress::rollbacks::PendingRollbacks;
 use super::new_cluster::{free_ports, make_secrets};
+use crate::audit::Audit;
 use crate::backups::Backups;
 use crate::controller::ControllerHandle;
 use crate::member::settings_check::SettingsCheck;
@@ -46,6 +47,7 @@ pub struct NodeBackend {
     pub draining: Draining,
     pub rollbacks: PendingRollbacks,
     pub forks: Forks,
+    pub audit: Audit,
     pub backups: Backups,
     pub drills: Drills,
     /// Checks Postgres settings with this node's own Postgres programs.
@@ -54,7 +56,9 @@ pub struct NodeBackend {
 }
 
 impl NodeBackend {
+    /// Proposes a command. If the calling task works for a request, the Raft entry names the request's sender.
     pub(crate) async fn propose(&self, command: Command) -> Result<u64, Rejected> {
+        let command = pgstead_api::audit::context::attributed(command, &self.consensus.record());
         match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
             Ok(Ok(applied)) => Ok(applied.revision),
             Ok(Err(refusal)) => Err(Rejected::Refused(refusal)),

@@ -81,6 +81,7 @@ impl NodeBackend {
             return Err(Rejected::Conflict { why: format!("no rollback of {name} is under way{undo}") });
         };
         let operation = place.operation;
+        pgstead_api::audit::context::will_accept(operation, cluster);
         self.change(taker.id, None, abandon(taker, operation, "it was cancelled".to_string())).await?;
         Ok(Accepted { operation, cluster })
     }

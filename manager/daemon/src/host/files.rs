@@ -52,6 +52,10 @@ impl Layout {
     pub fn record_made(&self) -> PathBuf {
         self.secrets().join("record-made")
     }
+    /// The directory of the journal, which has the events of the last 90 days.
+    pub fn journal(&self) -> PathBuf {
+        self.root.join("journal")
+    }
     /// The directory of the members' notes, such as their promises. It has one file per member, and is outside every volume.
     pub fn members(&self) -> PathBuf {
         self.root.join("members")

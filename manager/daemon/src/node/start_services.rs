@@ -6,6 +6,7 @@ use crate::admin_requests::in_progress::drills::Drills;
 use crate::admin_requests::in_progress::forks::Forks;
 use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
 use crate::admin_requests::node_backend::NodeBackend;
+use crate::audit::Audit;
 use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;
@@ -124,6 +125,7 @@ pub struct Services<'a> {
     instances: Instances,
     storage: Pools,
     settings: SettingsCheck,
+    audit: Audit,
     backups: Backups,
     leases: Leases,
     refusal_requests: RefusalQueues,
@@ -143,8 +145,10 @@ impl<'a> Services<'a> {
     ) -> Self {
         let settings = SettingsCheck::new(&host.postgres, host.run_as, &host.layout.run(), instances.clone());
         let backups = Backups::new(Nodes { consensus: consensus.clone(), peers: peers.clone() }, instances.clone());
+        let audit = Audit::new(host.layout.journal(), consensus.clone(), peers.clone());
         Self {
             host,
+            audit,
             consensus: consensus.clone(),
             peers,
             reachability,
@@ -173,6 +177,7 @@ impl<'a> Services<'a> {
             draining: Draining::default(),
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
+            audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
             reachability: self.reachability.clone(),
@@ -198,6 +203,7 @@ impl<'a> Services<'a> {
             storage: self.storage.clone(),
             peers: self.peers.clone(),
             reachability: self.reachability.clone(),
+            audit: self.audit.clone(),
             backups: self.backups.clone(),
             settings: self.settings.clone(),
         }));
@@ -232,8 +238,9 @@ impl<'a> Services<'a> {
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 
-    /// Starts the tasks for node drains, restore drills, backups and rollbacks.
+    /// Starts the tasks for the audit, node drains, restore drills, backups and rollbacks.
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
+        self.audit.start(stop);
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));

@@ -1,8 +1,25 @@
-//! The audit: who asked for a change, and the keys that make a request safe to repeat.
+//! The audit: who asked for a change, and the events about requests that change nothing in the record.
 
 use crate::ids::{AccessTokenId, ClusterId};
+use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
+
+pub use super::retries::RetryKey;
+
+/// The kind of the event that says that a password was given out.
+pub const PASSWORD_READ: &str = "password_read";
+/// The kind of the event that says that a known token was refused.
+pub const REQUEST_REFUSED: &str = "request_refused";
+/// The kind of the event that precedes an action outside the record, such as dropping a database.
+pub const ACTION_BEGAN: &str = "action_began";
+/// The kind of the event that says that an action has succeeded.
+pub const ACTION_DONE: &str = "action_done";
+/// The kind of the event that says that an action has failed, or that its outcome is unknown.
+pub const ACTION_FAILED: &str = "action_failed";
+
+/// Password reads and refusals make one event in this time. Otherwise a script in a loop would flood the Raft log and the journal.
+pub const QUIET_MS: u64 = 60_000;
 
 /// The sender of a request to the admin API.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -16,11 +33,33 @@ pub struct Requester {
     pub request_id: String,
 }
 
-/// A request's `Idempotency-Key`, with a hash that tells a repetition from another request under the same key.
+/// An event that a node keeps on its disk until the record has it. The request was answered without waiting for a quorum.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct RetryKey {
-    pub key: String,
-    pub request_sha256: String,
+pub struct DeferredEvent {
+    pub at: WallTime,
+    pub kind: String,
+    pub message: String,
+    pub cluster: Option<ClusterId>,
+    pub by: Requester,
+}
+
+impl DeferredEvent {
+    pub fn password_read(at: WallTime, cluster: ClusterId, role: &str, by: Requester) -> Self {
+        let message = format!("the password of role {role} was read");
+        Self { at, kind: PASSWORD_READ.into(), message, cluster: Some(cluster), by }
+    }
+
+    /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.
+    pub fn repeats(&self, at: WallTime, kind: &str, message: &str, cluster: Option<ClusterId>, by: &Requester) -> bool {
+        let is_alike = kind == self.kind && cluster == self.cluster && by.token == self.by.token;
+        let is_near = at.0.abs_diff(self.at.0) < QUIET_MS;
+        is_alike
+            && match kind {
+                REQUEST_REFUSED => is_near,
+                PASSWORD_READ => is_near && message == self.message,
+                _ => at == self.at && message == self.message,
+            }
+    }
 }
 
 /// An entry of the audit that no other change of the record produces.
@@ -29,4 +68,8 @@ pub struct RetryKey {
 pub enum AuditChange {
     /// Adds an event about an action outside the record.
     Note { kind: String, message: String, cluster: Option<ClusterId> },
+    /// Adds the events that have waited on a node's disk. Repetitions are left out, so a node may deliver an event twice.
+    Deferred { events: Vec<DeferredEvent> },
+    /// Adds no event. The surrounding [`crate::record::Command::Requested`] carries the answer that a repeated request gets.
+    KeepAnswer,
 }

@@ -3,4 +3,5 @@
 pub mod audit;
 pub mod expiry;
 pub mod privileged;
+pub mod retries;
 pub mod tokens;

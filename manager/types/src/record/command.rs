@@ -477,6 +477,7 @@ impl Command {
     pub fn has_seeds(&self) -> bool {
         match self {
             Self::ForkCluster { forked, .. } | Self::RollBackCluster { forked, .. } => !forked.seeds.is_empty(),
+            Self::Requested { command, .. } => command.has_seeds(),
             _ => false,
         }
     }

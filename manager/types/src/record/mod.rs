@@ -7,6 +7,7 @@ mod command;
 mod exposure;
 mod newer_fields;
 mod refusal;
+mod shared_events;
 mod state;
 mod transitions;
 
@@ -29,8 +30,10 @@ pub use transitions::apply::Applied;
 pub use transitions::members::DEPARTED_MAX;
 pub use transitions::operator_requests::ASKED_BY_MAX;
 pub use transitions::passwords::PasswordHeld;
+pub use transitions::quorum_recovery::EVENTS_SKIPPED;
 pub use transitions::soft_delete::{KEEP_DEFAULT, KEEP_MAX};
 
+use crate::access::retries::Retries;
 use crate::access::tokens::Tokens;
 use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
 use crate::secret::Secret;
@@ -40,6 +43,7 @@ use crate::trust::authority::{Authorities, Authority};
 use crate::trust::deployment::DeploymentTrust;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
 
 /// The record keeps only this many of the newest events. At a few hundred bytes each, they take well under a megabyte.
 pub const EVENTS_MAX: usize = 1000;
@@ -86,8 +90,8 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub drills: BTreeMap<String, BTreeMap<ClusterId, Drilled>>,
     /// The recent events, oldest first.
-    #[serde(default)]
-    pub events: VecDeque<EventRecord>,
+    #[serde(default, with = "shared_events")]
+    pub events: VecDeque<Arc<EventRecord>>,
     /// Sequence number of the next event; never reused.
     #[serde(default)]
     pub next_event: u64,
@@ -96,6 +100,9 @@ pub struct Record {
     pub form: u32,
     #[serde(default, skip_serializing_if = "is_default")]
     pub tokens: Tokens,
+    /// The recent requests that had an `Idempotency-Key`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub retries: Retries,
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: DeploymentTrust,
 }

@@ -131,6 +131,7 @@ impl NodeBackend {
         if asked.dry_run {
             Record::clone(&record).apply(&command)?;
         } else {
+            pgstead_api::audit::context::will_answer(200, &view);
             self.propose(command).await?;
         }
         Ok(view)

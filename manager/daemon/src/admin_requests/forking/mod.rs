@@ -136,6 +136,7 @@ impl NodeBackend {
             recorded.map(|()| accepted)
         };
         // Spawn the work, so that it continues if the client disconnects. A snapshot may be a long copy.
+        let make = pgstead_api::audit::context::carried(make);
         let begun = async { tokio::spawn(make).await.map_err(internal).and_then(|recorded| recorded) };
         match id {
             Some(id) => self.outcome(id, &name, self.forks.first(id, begun.boxed().shared())).await,

@@ -49,6 +49,9 @@ pub struct EventRecord {
     pub message: String,
     #[serde(default)]
     pub cluster: Option<ClusterId>,
+    /// The name that the cluster had at the time. Events from before the format version [`crate::record::ACCESS`] have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_name: Option<String>,
     #[serde(default)]
     pub node: Option<NodeId>,
     /// The sender of the request that caused the event. `None` if pgstead acted automatically.

@@ -15,6 +15,7 @@ use crate::record::{
 };
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
+use std::sync::Arc;
 
 /// The command took effect, or it was a repetition and changed nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -281,6 +282,8 @@ impl Record {
         }
         let sequence = self.next_event;
         self.next_event += 1;
-        self.events.push_back(EventRecord { sequence, at, kind: kind.to_string(), message, cluster, node, by: None });
+        let (kind, cluster_name) = (kind.to_string(), cluster.and_then(|id| self.name_for_event(id)));
+        let event = EventRecord { sequence, at, kind, message, cluster, cluster_name, node, by: None };
+        self.events.push_back(Arc::new(event));
     }
 }

@@ -18,7 +18,7 @@ pub(super) mod operator_requests;
 mod outcome;
 mod own_certificate;
 pub(super) mod passwords;
-mod quorum_recovery;
+pub(super) mod quorum_recovery;
 mod recreated_objects;
 mod rollback;
 mod setting_overrides;

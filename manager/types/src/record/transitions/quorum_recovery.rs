@@ -17,7 +17,7 @@ const NUMBERS_SKIPPED: u32 = 1000;
 
 /// A recovery of the record skips this many event numbers. Clients may have read events from the lost Raft entries, and would miss new
 /// events that reused those numbers.
-const EVENTS_SKIPPED: u64 = 1_000_000;
+pub const EVENTS_SKIPPED: u64 = 1_000_000;
 
 impl Record {
     pub(crate) fn skip_event_numbers(&mut self) {

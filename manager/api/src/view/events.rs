@@ -1,0 +1,139 @@
+//! Events as the API shows them, and the reading of one page of them from the journal and the record.
+
+use pgstead_types::access::audit::Requester;
+use pgstead_types::record::{EVENTS_SKIPPED, EventRecord, Record};
+use pgstead_types::{AccessTokenId, ClusterId, NodeId, WallTime};
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// Something that happened.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EventView {
+    /// To resume, pass the last sequence number that you saw as `after`.
+    pub sequence: u64,
+    pub at: String,
+    /// In snake case, such as `leader_confirmed`.
+    pub kind: String,
+    pub message: String,
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub cluster: Option<ClusterId>,
+    /// The name that the cluster had at the time. `null` if the event has no cluster. An event that version 0.2.0 recorded has the
+    /// cluster's present name, or `null` if the cluster no longer exists.
+    pub cluster_name: Option<String>,
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub node: Option<NodeId>,
+    /// The sender of the request that caused the event. Absent if pgstead acted automatically.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub by: Option<RequesterView>,
+}
+
+/// The sender of a request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RequesterView {
+    /// The name that the token had at the time.
+    pub name: String,
+    /// The token's id. `null` if the request needed no access token.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub token: Option<AccessTokenId>,
+    /// The IP address from which the request reached its first node.
+    pub address: Option<String>,
+    /// The request's `x-request-id`. The daemons' logs have it too.
+    pub request_id: String,
+}
+
+impl EventView {
+    fn new(record: &Record, event: &EventRecord) -> Self {
+        let present_name = || event.cluster.and_then(|id| record.clusters.get(&id)).map(|held| held.spec.name.clone());
+        let by = event.by.clone().map(|Requester { name, token, address, request_id }| RequesterView {
+            name,
+            token,
+            address: address.map(|address| address.to_string()),
+            request_id,
+        });
+        Self {
+            sequence: event.sequence,
+            at: event.at.to_string(),
+            kind: event.kind.clone(),
+            message: event.message.clone(),
+            cluster: event.cluster,
+            cluster_name: event.cluster_name.clone().or_else(present_name),
+            node: event.node,
+            by,
+        }
+    }
+}
+
+/// Events in order.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct EventsView {
+    pub events: Vec<EventView>,
+    /// Pass this as `after` in the next request. `null` if there has never been an event.
+    pub next_after: Option<u64>,
+    /// Number of requested events that are no longer retained. It is an upper bound: it ignores the filters, and a recovery of the
+    /// record skips numbers.
+    pub missed: u64,
+    /// `true` if the node stopped before the newest event, even with an empty page. Ask again with `next_after`. Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+}
+
+impl EventsView {
+    /// At most `limit` of the record's events after `after`, of one cluster if asked so.
+    pub fn new(record: &Record, after: Option<u64>, limit: usize, cluster: Option<ClusterId>) -> Self {
+        let mut page = EventPage::new(after, None, limit);
+        page.read_record(record, &|event| cluster.is_none() || event.cluster == cluster);
+        page.view
+    }
+}
+
+/// A page that is being read. It gets the events in order, and counts the numbers that are missing between them.
+pub(crate) struct EventPage {
+    pub(crate) view: EventsView,
+    since: Option<WallTime>,
+    limit: usize,
+}
+
+type Wanted<'a> = &'a dyn Fn(&EventRecord) -> bool;
+
+impl EventPage {
+    pub(crate) fn new(after: Option<u64>, since: Option<WallTime>, limit: usize) -> Self {
+        Self { view: EventsView { events: Vec::new(), next_after: after, missed: 0, more: false }, since, limit }
+    }
+
+    /// The first sequence number that has not been read.
+    pub(crate) fn next(&self) -> u64 {
+        self.view.next_after.map_or(0, |after| after.saturating_add(1))
+    }
+
+    pub(crate) fn read_record(&mut self, record: &Record, wanted: Wanted<'_>) {
+        self.read(record, record.events.iter().map(|event| &**event), wanted);
+    }
+
+    pub(crate) fn read<'a>(
+        &mut self,
+        record: &Record,
+        events: impl Iterator<Item = &'a EventRecord>,
+        wanted: Wanted<'_>,
+    ) {
+        for event in events {
+            if self.view.more {
+                return;
+            }
+            let Some(gap) = event.sequence.checked_sub(self.next()) else { continue };
+            let is_recent = self.since.is_none_or(|since| event.at >= since);
+            if is_recent && wanted(event) {
+                if self.view.events.len() == self.limit {
+                    self.view.more = true;
+                    return;
+                }
+                self.view.events.push(EventView::new(record, event));
+            }
+            // A reader without a cursor or a time asks for the retained events only, and so misses none before them.
+            if is_recent && (self.view.next_after.is_some() || self.since.is_some()) {
+                let skipped = if event.kind == "quorum_recovered" { EVENTS_SKIPPED } else { 0 };
+                self.view.missed += gap.saturating_sub(skipped);
+            }
+            self.view.next_after = Some(event.sequence);
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The node's part of the audit: its journal of events, and the events that wait on its disk for a quorum.
+//! Raft never waits for either. The tasks here read the record after Raft has applied an entry.
+
+mod deliver;
+mod journal;
+mod keep_journal;
+mod outbox;
+
+pub use deliver::DEFERRED_PATH;
+pub use keep_journal::JOURNAL_PATH;
+
+use crate::network::peers::Peers;
+use crate::stop_signal::stopped;
+use journal::Journal;
+use keep_journal::Keeper;
+use outbox::Outbox;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::access::audit::{DeferredEvent, PASSWORD_READ};
+use pgstead_types::record::EventRecord;
+use pgstead_types::{AccessTokenId, Tick, WallTime};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use tokio::sync::watch;
+
+/// How long a request waits for its event to reach the disk. A hung disk must not withhold a password.
+const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Clone)]
+pub struct Audit {
+    consensus: Consensus<TokioRuntime>,
+    peers: Peers,
+    journal: Arc<Journal>,
+    outbox: Arc<Outbox>,
+    unknown_tokens: Arc<AtomicU64>,
+}
+
+impl Audit {
+    pub fn new(directory: PathBuf, consensus: Consensus<TokioRuntime>, peers: Peers) -> Self {
+        let outbox = Arc::new(Outbox::open(directory.join("waiting.json")));
+        Self { consensus, peers, journal: Arc::new(Journal::new(directory)), outbox, unknown_tokens: Arc::default() }
+    }
+
+    /// Starts the task that writes the journal and delivers the waiting events.
+    pub fn start(&self, stop: &watch::Receiver<bool>) {
+        let (Self { consensus, peers, journal, outbox, .. }, mut stop) = (self.clone(), stop.clone());
+        tokio::spawn(async move {
+            let keeper = Keeper::new(consensus.clone(), peers.clone(), journal);
+            tokio::select! {
+                () = keeper.run() => {}
+                () = deliver::run(&consensus, &peers, &outbox) => {}
+                () = stopped(&mut stop) => {}
+            }
+        });
+    }
+
+    /// Keeps an event until the record has it, unless it repeats a recent one.
+    pub async fn defer(&self, event: DeferredEvent) {
+        if self.outbox.add(event, Tick::now()) {
+            let outbox = Arc::clone(&self.outbox);
+            let _late = tokio::time::timeout(SAVE_TIMEOUT, tokio::task::spawn_blocking(move || outbox.save())).await;
+        }
+    }
+
+    /// Records events that have waited on a node. Only the controller can.
+    pub async fn record_deferred(&self, events: Vec<DeferredEvent>) -> anyhow::Result<()> {
+        deliver::record(&self.consensus, events).await
+    }
+
+    /// The first events of the journal with these sequence numbers. See [`Journal::read`].
+    pub async fn read(&self, wanted: Range<u64>, since: Option<WallTime>) -> io::Result<Vec<EventRecord>> {
+        let journal = Arc::clone(&self.journal);
+        tokio::task::spawn_blocking(move || journal.read(wanted, since)).await?
+    }
+
+    /// The last read of each password by each of these tokens, oldest first, from the journal and the record.
+    pub async fn password_reads(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
+        let mut last = BTreeMap::new();
+        let mut take = |event: &EventRecord| {
+            let token = event.by.as_ref().and_then(|by| by.token).filter(|token| tokens.contains(token));
+            if token.is_some() && event.kind == PASSWORD_READ {
+                last.insert((token, event.cluster, event.message.clone()), event.clone());
+            }
+        };
+        let record = self.consensus.record();
+        let mut older = 0..record.events.front().map_or(0, |event| event.sequence);
+        while !older.is_empty() {
+            let events = self.read(older.clone(), None).await.unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot read the journal, so the list of passwords that were read may be incomplete");
+                Vec::new()
+            });
+            older.start = events.last().map_or(older.end, |event| event.sequence + 1);
+            events.iter().for_each(&mut take);
+        }
+        record.events.iter().map(|event| &**event).for_each(take);
+        let mut reads: Vec<EventRecord> = last.into_values().collect();
+        reads.sort_by_key(|event| event.sequence);
+        reads
+    }
+
+    pub fn count_unknown_token(&self) {
+        self.unknown_tokens.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// The audit's series, in Prometheus' text format.
+    pub fn metrics(&self) -> String {
+        let node = self.consensus.node();
+        let family = |name: &str, kind: &str, help: &str, value: u64| {
+            format!("# HELP {name} {help}\n# TYPE {name} {kind}\n{name}{{node=\"{node}\"}} {value}\n")
+        };
+        let unknown = self.unknown_tokens.load(Ordering::Relaxed);
+        let (waiting, dropped) = self.outbox.counts();
+        [
+            family("pgstead_api_unknown_tokens_total", "counter", "Requests with a token that is not known.", unknown),
+            family("pgstead_audit_waiting_events", "gauge", "Events that wait on this node for a quorum.", waiting),
+            family(
+                "pgstead_audit_dropped_events_total",
+                "counter",
+                "Events dropped because too many were waiting.",
+                dropped,
+            ),
+            family(
+                "pgstead_journal_failing",
+                "gauge",
+                "Whether this node cannot write its journal.",
+                self.journal.is_failing().into(),
+            ),
+        ]
+        .concat()
+    }
+}

@@ -1,0 +1,135 @@
+//! The events that this node has yet to bring into the record, such as password reads. A file keeps them across restarts.
+
+use crate::host::files::{ensure_dir, read_json, write_json};
+use pgstead_types::Tick;
+use pgstead_types::access::audit::{DeferredEvent, QUIET_MS};
+use std::collections::VecDeque;
+use std::path::PathBuf;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use tokio::sync::Notify;
+
+/// Further events are dropped and counted. The file is rewritten for each event, and has about 1.5 MB at this length.
+const WAITING_MAX: usize = 5000;
+
+pub(super) struct Outbox {
+    path: PathBuf,
+    state: Mutex<State>,
+    /// Held while the file is written, so that an older list cannot replace a newer one.
+    saving: Mutex<()>,
+    /// Is notified when an event was added.
+    pub(super) added: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    waiting: VecDeque<DeferredEvent>,
+    /// The events of the last minute, delivered or not.
+    recent: VecDeque<(Tick, DeferredEvent)>,
+    dropped: u64,
+}
+
+impl Outbox {
+    pub(super) fn open(path: PathBuf) -> Self {
+        let waiting: Option<VecDeque<DeferredEvent>> = read_json(&path).unwrap_or_else(|error| {
+            tracing::error!(%error, "the audit's events in {} cannot be read, and are lost", path.display());
+            None
+        });
+        let state = State { waiting: waiting.unwrap_or_default(), ..State::default() };
+        Self { path, state: Mutex::new(state), saving: Mutex::default(), added: Notify::new() }
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds an event in memory. Returns false if it repeats a recent event, or if there is no room.
+    pub(super) fn add(&self, event: DeferredEvent, now: Tick) -> bool {
+        let mut state = self.state();
+        state.recent.retain(|(at, _)| now.since(*at).as_millis() < u128::from(QUIET_MS));
+        if state
+            .recent
+            .iter()
+            .any(|(_, held)| event.repeats(held.at, &held.kind, &held.message, held.cluster, &held.by))
+        {
+            return false;
+        }
+        if state.recent.len() >= WAITING_MAX {
+            state.recent.pop_front();
+        }
+        state.recent.push_back((now, event.clone()));
+        if state.waiting.len() >= WAITING_MAX {
+            state.dropped += 1;
+            tracing::warn!(token = %event.by.name, "too many events wait for a quorum, so this one is only logged: {}", event.message);
+            return false;
+        }
+        state.waiting.push_back(event);
+        self.added.notify_one();
+        true
+    }
+
+    pub(super) fn oldest(&self, count: usize) -> Vec<DeferredEvent> {
+        self.state().waiting.iter().take(count).cloned().collect()
+    }
+
+    /// Forgets the oldest events, which the record has now.
+    pub(super) fn remove_oldest(&self, count: usize) {
+        let mut state = self.state();
+        let count = count.min(state.waiting.len());
+        state.waiting.drain(..count);
+    }
+
+    /// The numbers of waiting events and of dropped events.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        let state = self.state();
+        (state.waiting.len() as u64, state.dropped)
+    }
+
+    /// Writes the file. It blocks. After a failure, the events are still delivered from memory.
+    pub(super) fn save(&self) {
+        let _saving = self.saving.lock().unwrap_or_else(PoisonError::into_inner);
+        let waiting = self.oldest(WAITING_MAX);
+        let directory = self.path.parent().map_or(Ok(()), |directory| ensure_dir(directory, 0o700));
+        if let Err(error) = directory.and_then(|()| write_json(&self.path, &waiting)) {
+            tracing::warn!(%error, "cannot write {}; the audit's events wait in memory only", self.path.display());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::access::audit::Requester;
+    use pgstead_types::{ClusterId, WallTime};
+
+    fn add(outbox: &Outbox, second: u32, role: &str) -> bool {
+        let by = Requester { name: "ci".into(), token: None, address: None, request_id: second.to_string() };
+        let event = DeferredEvent::password_read(WallTime(i64::from(second) * 1000), ClusterId::from_u128(1), role, by);
+        outbox.add(event, Tick::from_millis(u64::from(second) * 1000))
+    }
+
+    #[test]
+    fn one_read_a_minute_waits_across_a_restart() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("journal/waiting.json");
+        let outbox = Outbox::open(path.clone());
+        let added =
+            [(0, "app"), (59, "app"), (59, "etl"), (60, "app")].map(|(second, role)| add(&outbox, second, role));
+        assert_eq!(added, [true, false, true, true]);
+        outbox.remove_oldest(1);
+        outbox.save();
+        let waiting = Outbox::open(path.clone()).oldest(10);
+        assert_eq!(waiting.iter().map(|event| event.at.0).collect::<Vec<_>>(), [59_000, 60_000]);
+        std::fs::write(&path, "[{").unwrap();
+        assert_eq!(Outbox::open(path).counts(), (0, 0), "a damaged file does not stop the daemon");
+    }
+
+    #[test]
+    fn events_beyond_the_limit_are_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let outbox = Outbox::open(dir.path().join("waiting.json"));
+        for minute in 0..5002 {
+            add(&outbox, minute * 60, "app");
+        }
+        assert_eq!(outbox.counts(), (5000, 2));
+    }
+}
