@@ -8,7 +8,7 @@ use rustls::{ClientConfig, RootCertStore};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio_postgres::config::{SslMode, TargetSessionAttrs};
+use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
 use tokio_postgres::{Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -112,7 +112,7 @@ impl Target {
         if let Some(options) = self.config.get_options() {
             config.options(options);
         }
-        config.ssl_mode(self.config.get_ssl_mode());
+        config.ssl_mode(self.config.get_ssl_mode()).channel_binding(self.config.get_channel_binding());
         config.target_session_attrs(self.config.get_target_session_attrs());
         config.connect_timeout(CONNECT_TIMEOUT);
         Self { config, tls: self.tls.clone() }
@@ -121,6 +121,12 @@ impl Target {
     /// Options of the session, such as `-c synchronous_commit=off`.
     pub fn with_options(mut self, options: &str) -> Self {
         self.config.options(options);
+        self
+    }
+
+    /// The same place, with `channel_binding=require`.
+    pub fn with_channel_binding(mut self) -> Self {
+        self.config.channel_binding(ChannelBinding::Require);
         self
     }
 

@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod client_certificates;
 mod copy_wal;
 mod election_promise;
 mod failover_risks;

@@ -1,12 +1,14 @@
 //! `upgrade EARLIER` tests a rolling upgrade from the earlier `pgstead` binary while clients write, following docs/operating/upgrading.md.
-//! It then restarts the members. If the earlier build supports backups, this build continues and restores its backup.
+//! It then replaces the gateways and restarts the members. If the earlier build supports backups, this build continues its backup and
+//! restores it. The earlier build's connection strings and profile must work throughout.
 //! It prints each step's longest time without an acknowledged write. The last line is the verdict.
 
 use anyhow::{Context, bail, ensure};
-use pgstead_cluster_tests::{Acknowledged, Load, Place, Setup, Testbed, Writers, check, pgstead_binary};
+use pgstead_cluster_tests::{Acknowledged, Load, Place, Setup, Target, Testbed, Writers, check, pgstead_binary, run};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
-use std::path::PathBuf;
+use rustix::process::Signal;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 const NODES: usize = 3;
@@ -33,6 +35,7 @@ async fn main() -> anyhow::Result<()> {
     let writers = Writers::start(&target, LOAD).await?;
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     let has_backup = try_back_up(&bed).await?;
+    let old = OldClients::save(&bed, &earlier).await?;
     bed.use_binary(&pgstead_binary()?);
     let leader = bed.leader_node("app").await?;
     for number in 1..=NODES {
@@ -42,12 +45,17 @@ async fn main() -> anyhow::Result<()> {
         are_reachable(&bed, false).await?;
         bed.wait_healthy("app", PATIENCE).await?;
         writers.all_write_again(Tick::now(), PATIENCE).await?;
+        old.check_all(&bed).await?;
         let what = if number == leader { " (the leader's)" } else { "" };
         println!("host {number} upgraded{what}: {} ms", writers.longest_gap(begun).length.as_millis());
     }
     are_reachable(&bed, true).await?;
     println!("every host runs {}", version(&bed).await?);
     ensure!(bed.leader_node("app").await? == leader, "the leader has changed, and nobody has asked for that");
+
+    if old.share_certificate {
+        leave_shared_certificate(&mut bed, &old, &writers).await?;
+    }
 
     let begun = Tick::now();
     bed.pgstead(&["cluster", "restart", "app"]).await?.output()?;
@@ -61,6 +69,7 @@ async fn main() -> anyhow::Result<()> {
         println!("{set}, with restarts: {} ms", writers.longest_gap(begun).length.as_millis());
     }
 
+    old.check_all(&bed).await?;
     let written = writers.stop().await;
     let checked = check(&bed.read_write("app").await?, &written.acknowledged).await?;
     if checked.acknowledged == 0 || !checked.lost.is_empty() {
@@ -71,6 +80,125 @@ async fn main() -> anyhow::Result<()> {
     }
     println!("upgraded: {} acknowledged rows, none lost", checked.acknowledged);
     Ok(())
+}
+
+/// The connection strings, `ca.pem`, profile and program that users have kept from the earlier build.
+struct OldClients {
+    /// For each node, the strings for its gateway's two ports and for its member. All require channel binding.
+    strings: Vec<Vec<Target>>,
+    profile: String,
+    program: PathBuf,
+    /// True if the earlier build gives all members and gateways one certificate.
+    share_certificate: bool,
+}
+
+impl OldClients {
+    async fn save(bed: &Testbed, program: &Path) -> anyhow::Result<Self> {
+        let view = bed.connection("app").await?;
+        let mut strings = Vec::new();
+        for node in bed.nodes() {
+            let mut of_node = Vec::new();
+            for port in [view.read_write.port, view.read_only.port, view.direct.port] {
+                of_node.push(Target::under_name(&view, &node.host, node.host.parse()?, port)?.with_channel_binding());
+            }
+            strings.push(of_node);
+        }
+        let profile = bed.folder().join("earlier-profile.json");
+        std::fs::copy(bed.profile(), &profile)?;
+        let run_dir = bed.node(1).data_dir().join("run").join(bed.member_on("app", 1).await?.id.short());
+        let share_certificate = !run_dir.join("tls/roots.crt").exists();
+        Ok(Self { strings, profile: profile.display().to_string(), program: program.into(), share_certificate })
+    }
+
+    /// Logs in once with each string of these nodes. Nothing is retried.
+    async fn log_in(&self, nodes: &[usize]) -> anyhow::Result<()> {
+        for number in nodes {
+            for (target, port) in self.strings[number - 1].iter().zip(["read-write", "read-only", "members'"]) {
+                target
+                    .connect()
+                    .await
+                    .with_context(|| format!("the old string for the {port} port of host {number}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the strings of these nodes, and the profile with the earlier program and the present one.
+    async fn check(&self, bed: &Testbed, nodes: &[usize]) -> anyhow::Result<()> {
+        self.log_in(nodes).await?;
+        for program in [self.program.as_path(), bed.binary()] {
+            let said = run(program, &["cluster", "list"], &[("PGSTEAD_PROFILE", &self.profile)]).await?;
+            said.output().with_context(|| format!("the old profile with {}", program.display()))?;
+        }
+        Ok(())
+    }
+
+    async fn check_all(&self, bed: &Testbed) -> anyhow::Result<()> {
+        self.check(bed, &Vec::from_iter(1..=NODES)).await
+    }
+}
+
+/// Takes the cluster to certificates that each host signs. A host that is off delays that, and so does the last old gateway.
+async fn leave_shared_certificate(bed: &mut Testbed, old: &OldClients, writers: &Writers) -> anyhow::Result<()> {
+    let (begun, leader) = (Tick::now(), bed.leader_node("app").await?);
+    let standbys: Vec<usize> = (1..=NODES).filter(|number| *number != leader).collect();
+    let (off, last) = (standbys[0], standbys[1]);
+    waits_for(bed, &Vec::from_iter(1..=NODES)).await?;
+
+    bed.kill_node(off)?;
+    restart_gateway(bed, leader)?;
+    waits_for(bed, &standbys).await?;
+    let listens = async || old.log_in(&[leader]).await.map_err(|error| format!("{error:#}"));
+    bed.wait_for("the new gateway listens", PATIENCE, listens).await?;
+    // The read-only port may still route to the standby that is off, and then tries the next member.
+    old.check(bed, &[leader, last]).await?;
+
+    bed.start_daemon(off)?;
+    waits_for(bed, &[last]).await?;
+    bed.wait_healthy("app", PATIENCE).await?;
+    old.check_all(bed).await?;
+    ensure!(!events(bed).await?.contains("certificates_advanced"), "a stage began while an old gateway ran");
+
+    restart_gateway(bed, last)?;
+    let mut rounds = 0;
+    while !events(bed).await?.contains("the shared certificate is erased") {
+        ensure!(Tick::now().since(begun) < PATIENCE, "the stages do not end\n{}", bed.describe().await);
+        old.log_in(&[leader, off]).await?;
+        rounds += 1;
+    }
+    bed.wait_healthy("app", PATIENCE).await?;
+    writers.all_write_again(Tick::now(), PATIENCE).await?;
+    old.check_all(bed).await?;
+    ensure!(bed.leader_node("app").await? == leader, "the new certificates have caused a change of leader");
+    let gap = writers.longest_gap(begun).length.as_millis();
+    println!(
+        "gateways replaced, and each host signs its certificates: {gap} ms; {rounds} rounds of old strings, no error"
+    );
+    Ok(())
+}
+
+/// Ends a node's gateway as an operator does. The daemon starts a new one.
+fn restart_gateway(bed: &Testbed, number: usize) -> anyhow::Result<()> {
+    let gateway = bed.processes(number).into_iter().find(|process| process.role() == "gateway");
+    ensure!(gateway.is_some_and(|gateway| gateway.signal(Signal::TERM)), "host {number} has no gateway");
+    Ok(())
+}
+
+/// Waits until the cluster's finding names exactly these nodes as the reason for its shared certificate.
+async fn waits_for(bed: &Testbed, nodes: &[usize]) -> anyhow::Result<()> {
+    let client = bed.client()?;
+    let names_them = async || {
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        let finding =
+            view.findings.into_iter().find(|finding| finding.code == "certificate_shared").ok_or("no finding")?;
+        let named = bed.nodes().iter().filter(|node| finding.message.contains(&node.name)).map(|node| node.number);
+        if named.eq(nodes.iter().copied()) { Ok(()) } else { Err(finding.message) }
+    };
+    bed.wait_for(&format!("the cluster waits for the hosts {nodes:?}"), PATIENCE, names_them).await
+}
+
+async fn events(bed: &Testbed) -> anyhow::Result<String> {
+    bed.pgstead(&["events", "--output", "json"]).await?.output()
 }
 
 /// Gives the cluster an encrypted repository and waits for its first backup. Returns false if the earlier build does not support backups.

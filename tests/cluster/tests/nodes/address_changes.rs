@@ -36,8 +36,6 @@ async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> a
         bed.start_daemon(number)?;
         wait_known_at_new_address(&bed, number).await?;
         bed.wait_healthy("app", LATER).await?;
-        // Connection strings list an address only when the cluster's certificate covers it. That certificate is renewed after the address
-        // is recorded.
         let named = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let hosts = &connection.read_write.hosts;
@@ -45,7 +43,7 @@ async fn hosts_change_their_addresses_one_by_one_and_clients_keep_writing() -> a
         };
         let strings = serde_json::to_string(&bed.wait_for("the strings name the new address", SOON, named).await?)?;
         ensure!(!strings.contains(&old), "{old} is still named: {strings}");
-        // Connect only through this node's gateway, and verify the certificate that members and gateways share.
+        // Connect only through this node's gateway, and verify that its certificate names the new address.
         let through_gateway = async || {
             let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
             let host = &bed.node(number).host;

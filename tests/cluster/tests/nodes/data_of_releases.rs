@@ -83,7 +83,14 @@ async fn data_stored_by_each_release_opens_completely() -> anyhow::Result<()> {
         let exported = async || check_metrics(&bed, &before["metrics"]).await;
         bed.wait_for("the metrics of the release are exported", SOON, exported).await?;
 
-        let client = session(&bed.read_write("app").await?).await?;
+        // The cluster leaves its shared certificate automatically. Its CA stays, so the release's connection strings keep working.
+        let has_own_leaves = async || {
+            let events = says(&["events"]).await.map_err(|error| format!("{error:#}"))?.to_string();
+            if events.contains("the shared certificate is erased") { Ok(()) } else { Err(events) }
+        };
+        bed.wait_for("the members trust only node keys", SOON, has_own_leaves).await?;
+
+        let client = session(&bed.read_write("app").await?.with_channel_binding()).await?;
         let row = client.query_one("SELECT count(*), max(text) FROM kept WHERE text = md5(id::text)", &[]).await?;
         ensure!(row.get::<_, i64>(0) == 1000, "rows are missing");
         // The cluster that an old release created must also accept changes: a new setting and a rotated password.

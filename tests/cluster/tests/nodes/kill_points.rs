@@ -26,7 +26,7 @@ const RESTART_INTERVAL: Duration = Duration::from_millis(100);
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Operation {
     Creation,
-    /// Another node joins, which renews the certificates of every cluster.
+    /// Another node joins, so every member reloads its roots.
     Joining,
     Switchover,
     /// The leader's node dies and later returns.
@@ -254,7 +254,7 @@ fn every_step_is_killed_before_and_after() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn creation_certificate_renewal_and_deletion_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
+async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() -> anyhow::Result<()> {
     let config = LONG_LEASE.to_string();
     let mut bed = Bed::found(Setup { nodes: 4, config, ..Setup::default() }, 3).await?;
     let three = [1, 2, 3];
@@ -269,7 +269,7 @@ async fn creation_certificate_renewal_and_deletion_finish_though_daemons_die_at_
     let daemons = CrashingDaemons::begin(&mut bed, Operation::Joining, &three).await?;
     daemons.bed.join(4).await?;
     let fourth = daemons.bed.node(4).host.clone();
-    daemons.until_all_died_and(async |bed| every_member_presents(bed, &fourth).await).await?;
+    daemons.until_all_died_and(async |bed| every_member_trusts(bed, &fourth).await).await?;
     bed.nothing_is_lost(writers).await?;
 
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Deletion, &three).await?;
@@ -288,16 +288,22 @@ async fn creation_certificate_renewal_and_deletion_finish_though_daemons_die_at_
         .await
 }
 
-/// Checks that every member's certificate covers `host`, by connecting to each member under that name.
-async fn every_member_presents(bed: &Testbed, host: &str) -> Result<(), String> {
+/// Checks that every member has the roots of all nodes, and that the gateway at `host` can log in with its node's key.
+async fn every_member_trusts(bed: &Testbed, host: &str) -> Result<(), String> {
     let view = healthy_view(bed).await?;
-    let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
     for member in &view.members {
         let node = bed.nodes().iter().find(|node| node.name == member.node.name).ok_or("a member of no node")?;
-        let address = node.host.parse().map_err(|error| format!("{error}"))?;
-        let target = Target::under_name(&connection, host, address, connection.direct.port);
-        let client = target.map_err(|error| error.to_string())?.connect().await;
-        client.map_err(|error| format!("{} as {host}: {error}", member.name))?;
+        let roots = node.data_dir().join("run").join(member.id.short()).join("tls/roots.crt");
+        let count = fs::read_to_string(roots).map_err(|error| error.to_string())?.matches("BEGIN CERTIFICATE").count();
+        if count != bed.nodes().len() {
+            return Err(format!("{} has {count} roots", member.name));
+        }
+    }
+    let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
+    let address = host.parse().map_err(|error| format!("{error}"))?;
+    for port in [connection.read_write.port, connection.read_only.port] {
+        let target = Target::under_name(&connection, host, address, port).map_err(|error| error.to_string())?;
+        target.with_channel_binding().connect().await.map_err(|error| format!("{host}:{port}: {error}"))?;
     }
     Ok(())
 }
@@ -313,6 +319,12 @@ fn nothing_is_left(bed: &Testbed) -> Result<(), String> {
             if !left.is_empty() {
                 return Err(format!("{left:?} are left"));
             }
+        }
+        let secrets = fs::read_dir(node.data_dir().join("secrets")).into_iter().flatten().flatten();
+        if let Some(key) =
+            secrets.map(|entry| entry.file_name()).find(|name| name.to_string_lossy().starts_with("member-"))
+        {
+            return Err(format!("{key:?} is left"));
         }
         let left: Vec<String> = bed
             .processes(node.number)

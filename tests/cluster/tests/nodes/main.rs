@@ -1,6 +1,7 @@
 //! End-to-end tests on real nodes with real Postgres and real faults, one file per subject.
 //! Every test waits for conditions with a deadline, and reports the last observed state when a deadline passes.
 
+mod access;
 mod address_changes;
 mod backups;
 mod bad_input;
