@@ -6,6 +6,7 @@
 mod support;
 
 mod client_certificates;
+mod client_rules;
 mod copy_wal;
 mod election_promise;
 mod failover_risks;

@@ -80,6 +80,27 @@ async fn a_fenced_leader_that_diverged_is_rewound_right_after_the_promotion() {
 }
 
 #[tokio::test]
+async fn rules_that_admit_no_client_do_not_break_a_rewind_or_a_base_backup() {
+    let cluster = Cluster::new();
+    let (old, new) = diverged(&cluster).await;
+    for member in [&old, &new] {
+        crate::client_rules::enforce(member, serde_json::json!({ "allow": [] })).await;
+    }
+    old.instance.fence().await.unwrap();
+    let divergence = take_over(&old, &new).await;
+    new.instance.open_clients().await.unwrap();
+    assert_eq!(new.app().await.unwrap_err().code().map(|code| code.code()), Some("28000"));
+    let source = cluster.source(&new, &old, 2);
+    old.instance.rewind_from(&source, divergence, &|_| ()).await.unwrap();
+    // A second data directory for the same incarnation, which the leader already admits.
+    let copy = cluster.member(3).await;
+    let config =
+        pgstead_replication::InstanceConfig { incarnation: old.incarnation(), ..(*copy.instance.config()).clone() };
+    copy.instance.set_config(config);
+    cluster.join(&new, &copy, 2).await;
+}
+
+#[tokio::test]
 async fn timeouts_set_by_users_do_not_break_a_rewind() {
     let cluster = Cluster::new();
     let (old, new) = diverged(&cluster).await;

@@ -391,7 +391,7 @@ impl Member {
         tokio::spawn(connection);
         Ok(client)
     }
-    fn tls_client(&self) -> tokio_postgres_rustls::MakeRustlsConnect {
+    pub fn tls_client(&self) -> tokio_postgres_rustls::MakeRustlsConnect {
         use rustls::pki_types::pem::PemObject;
         let mut roots = rustls::RootCertStore::empty();
         let ca = self.instance.config().tls.ca_pem.clone();

@@ -1,3 +1,5 @@
 //! Tests of access and trust: tokens, the audit, keys, certificates, and rules for clients.
 
+mod client_rules;
+mod directory;
 mod member_certificates;
