@@ -1,4 +1,4 @@
-//! The profile: a file with a deployment's servers, CA and admin token, which only its owner may read.
+//! The profile: a file with a deployment's servers, CA and an access token, which only its owner may read.
 
 use pgstead_types::Secret;
 use serde::{Deserialize, Serialize};
@@ -6,7 +6,7 @@ use std::io::{Read, Write};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The servers of one deployment, its CA and the admin token.
+/// The servers of one deployment, its CA and an access token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Profile {
@@ -24,14 +24,14 @@ pub struct Profile {
 pub enum ProfileError {
     #[error(
         "there is no profile at {}; expected the file that `pgstead init` writes: copy it there with mode 600, or name \
-         it with --profile or PGSTEAD_PROFILE",
+         it with --profile or PGSTEAD_PROFILE. If every profile is lost, run `pgstead access recover` as root on a host",
         .0.display()
     )]
     Missing(PathBuf),
     #[error("no home directory is known (HOME is not set); name the profile with --profile or PGSTEAD_PROFILE")]
     NoHome,
     #[error(
-        "the profile {} has mode {mode:03o} and can be read by others, but it holds the admin token; expected 600: run \
+        "the profile {} has mode {mode:03o} and can be read by others, but it holds a token; expected 600: run \
          chmod 600 {}",
         path.display(), path.display()
     )]

@@ -5,12 +5,18 @@ use crate::access::AccessService;
 use crate::backend::{Backend, Rejected};
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, token_text};
-use pgstead_types::record::{Command, EventRecord};
+use pgstead_types::record::{Command, EventRecord, Record};
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use uuid::Uuid;
 
 impl Fake {
+    /// Undoes all changes of the record since `earlier`.
+    pub fn reset_to(&self, earlier: &Arc<Record>) {
+        *self.record.lock().expect("no test panics while it holds the record") = Arc::clone(earlier);
+    }
+
     /// Records a child of the token `admin`, and returns its text.
     pub fn add_token(&self, name: &str, role: Role, scope: Scope, expires_at: Option<WallTime>) -> String {
         let id = AccessTokenId::from_uuid(Uuid::now_v7());

@@ -1,9 +1,11 @@
 //! The routes as programs meet them: requests in, answers out, on a fake node.
 
+mod access_tokens;
 mod agreement;
 mod client;
 mod description;
 mod forwarding;
+mod permissions;
 mod released;
 mod repeating;
 mod requests;
@@ -65,5 +67,12 @@ async fn get(router: &Router, path: &str) -> Answer {
 
 async fn post(router: &Router, path: &str, body: &str) -> Answer {
     let request = request("POST", path).header(header::CONTENT_TYPE, "application/json");
+    send(router, request.body(Body::from(body.to_string())).unwrap()).await
+}
+
+/// Sends a request with another token than `admin`.
+async fn send_as(router: &Router, token: &str, method: &str, path: &str, body: &Value) -> Answer {
+    let request = Request::builder().method(method).uri(path).header(header::AUTHORIZATION, format!("Bearer {token}"));
+    let request = request.header(header::CONTENT_TYPE, "application/json");
     send(router, request.body(Body::from(body.to_string())).unwrap()).await
 }

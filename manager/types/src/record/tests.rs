@@ -6,6 +6,7 @@ use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
 use crate::spec::ClusterSpec;
 
+pub(super) mod access_tokens;
 mod node_keys;
 mod recovered;
 mod upstreams;

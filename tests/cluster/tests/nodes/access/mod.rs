@@ -3,3 +3,4 @@
 mod client_rules;
 mod directory;
 mod member_certificates;
+mod tokens;

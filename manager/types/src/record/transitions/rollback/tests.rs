@@ -226,3 +226,24 @@ fn a_cluster_that_was_changed_since_it_was_copied_is_asked_for_again() {
         assert!(refused.unwrap_err().to_string().contains("changed meanwhile"));
     }
 }
+
+#[test]
+fn a_clusters_token_keeps_its_cluster_through_a_rollback() {
+    use crate::access::tokens::{Role, Scope};
+    let add = |record: &mut Record, n, ids| {
+        let token = crate::record::tests::access_tokens::token(n, Role::Viewer, Scope::Cluster { ids });
+        record.tokens.by_id.insert(token.id, token);
+    };
+    let sees_new = |record: &Record| Vec::from_iter(record.tokens.by_id.values().map(|held| held.scope.contains(NEW)));
+    let mut record = confirmed();
+    record.clusters.get_mut(&APP).unwrap().creating = None;
+    add(&mut record, 1, [APP].into());
+    add(&mut record, 2, [ClusterId::from_u128(77)].into());
+    roll_back(&mut record, asked("app-kept")).unwrap();
+    add(&mut record, 3, [APP].into());
+    assert_eq!(sees_new(&record), [true, false, false]);
+    change(&mut record, ClusterChange::SetAside { to: NEW }).unwrap();
+    take(&mut record, NEW, APP).unwrap();
+    assert_eq!(sees_new(&record), [true, false, true]);
+    assert_eq!(record.ids_of_name(NEW), [APP, NEW].into());
+}

@@ -1,0 +1,214 @@
+//! Every operation of the description with every role, inside and outside the token's scope, and the values that need an admin.
+
+use super::agreement::{filled, right_body};
+use super::{Answer, post, router, send_as};
+use crate::fake::{APP, Fake, orphan};
+use crate::permissions::{ROUTES, Reach, of_route};
+use crate::{Backend, authorize, openapi};
+use http::StatusCode;
+use pgstead_types::Finding;
+use pgstead_types::access::tokens::{Role, Scope};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// The method, the path and the name of each operation that takes a token.
+fn operations() -> Vec<(String, String, String)> {
+    let mut all = Vec::new();
+    for (path, item) in openapi::description()["paths"].as_object().unwrap() {
+        for (method, operation) in item.as_object().unwrap() {
+            all.push((method.to_uppercase(), path.clone(), operation["operationId"].as_str().unwrap().to_string()));
+        }
+    }
+    all.retain(|(.., name)| name != "join");
+    all
+}
+
+/// A deployment with the clusters `app` and `other`, and the scope of `other`.
+async fn two_clusters() -> (Arc<Fake>, Scope) {
+    let fake = Fake::new(1);
+    let spec = pgstead_types::spec::ClusterSpec::named("other");
+    let other = fake.create_cluster(spec).await.unwrap().cluster;
+    (fake, Scope::Cluster { ids: [other].into() })
+}
+
+fn of_app() -> Scope {
+    Scope::Cluster { ids: [APP].into() }
+}
+
+#[test]
+fn every_operation_has_exactly_one_line_in_the_table() {
+    let described: BTreeSet<String> = operations().iter().map(|(method, path, _)| format!("{method} {path}")).collect();
+    let listed: BTreeSet<String> = ROUTES.iter().map(|(method, path, ..)| format!("{method} {path}")).collect();
+    let different = Vec::from_iter(described.symmetric_difference(&listed));
+    assert!(different.is_empty(), "these are only in the description or only in permissions.rs: {different:?}");
+    assert_eq!(listed.len(), ROUTES.len());
+    for (method, path, role, reach) in ROUTES {
+        assert!(*method == "GET" || *role > Role::Viewer, "a viewer may {method} {path}");
+        let checks_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
+        assert!(checks_cluster == path.contains("{cluster}") || *reach == Reach::Deployment, "{method} {path}");
+    }
+}
+
+#[tokio::test]
+async fn a_route_that_the_table_lacks_is_refused_even_for_an_admin() {
+    let app: crate::app::App = Fake::new(1);
+    let api = axum::Router::new()
+        .route("/v1/new", axum::routing::get(|| async { "open" }))
+        .layer(axum::middleware::from_fn_with_state(app, authorize::require_token));
+    assert_eq!(super::get(&api, "/v1/new").await.problem(), "forbidden");
+}
+
+/// Sends every operation with one role, with the three kinds of scope.
+async fn walk(role: Role) {
+    let (fake, other) = two_clusters().await;
+    let mut scopes = vec![("deployment", Scope::Deployment)];
+    if role != Role::Admin {
+        scopes.extend([("inside", of_app()), ("outside", other)]);
+    }
+    let tokens =
+        Vec::from_iter(scopes.into_iter().map(|(place, scope)| (place, fake.add_token(place, role, scope, None))));
+    let (api, start) = (router(&fake), fake.record());
+    for (method, path, name) in operations() {
+        let (needs, reach) = of_route(&method.parse().unwrap(), &path).unwrap_or_else(|| panic!("{name} has no role"));
+        let names_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
+        for (place, token) in &tokens {
+            fake.reset_to(&start);
+            let mut body = right_body(&name);
+            if name == "createAccessToken" && *place != "deployment" {
+                body["cluster"] = if *place == "inside" { "app" } else { "other" }.into();
+            }
+            let answer = send_as(&api, token, &method, &filled(&path), &body).await;
+            let context = format!("{name} as {role}, {place}: {}", answer.text);
+            let is_hidden = answer.status == StatusCode::NOT_FOUND && answer.detail().starts_with("no cluster \"app\"");
+            if names_cluster && *place == "outside" {
+                assert!(is_hidden, "{context}");
+            } else if role < needs || reach == Reach::Deployment && *place != "deployment" {
+                assert_eq!(answer.status, StatusCode::FORBIDDEN, "{context}");
+            } else {
+                assert!(!is_hidden && ![401, 403, 500].contains(&answer.status.as_u16()), "{context}");
+                continue;
+            }
+            let now = fake.record();
+            assert!(
+                (&now.clusters, &now.nodes, &now.tokens) == (&start.clusters, &start.nodes, &start.tokens),
+                "{context}"
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn every_operation_answers_each_role_as_the_table_says() {
+    for role in Role::ALL {
+        walk(role).await;
+    }
+}
+
+#[tokio::test]
+async fn no_read_shows_a_password_below_owner() {
+    let fake = Fake::new(1);
+    let (api, token) = (router(&fake), fake.add_token("ops", Role::Operator, Scope::Deployment, None));
+    let mut answered = 0;
+    for (method, path, name) in operations().into_iter().filter(|(method, ..)| method == "GET") {
+        let answer = send_as(&api, &token, &method, &filled(&path), &Value::Null).await;
+        answered += usize::from(answer.status.is_success());
+        for secret in [crate::fake::PASSWORD, "cluster-key", "deployment-key"] {
+            assert!(!answer.text.contains(secret), "{name}");
+        }
+    }
+    assert!(answered >= 15, "{answered}");
+}
+
+#[tokio::test]
+async fn another_cluster_is_missing_from_every_read() {
+    let (fake, other) = two_clusters().await;
+    let api = router(&fake);
+    let snapshot = post(&api, "/v1/clusters/app/snapshots", "{}").await.json()["id"].as_str().unwrap().to_string();
+    {
+        let mut state = fake.state();
+        let observed = state.observed.as_mut().unwrap();
+        let on_node = Finding::warning("pool_full", "app-1 fills the pool").on_node(crate::fake::node(1));
+        observed.findings.extend([on_node.clone(), on_node.on_cluster(APP), Finding::info("token_expiring", "app-1")]);
+        observed.storage.values_mut().for_each(|storage| storage.orphans.push(orphan()));
+    }
+    let token = fake.add_token("tenant", Role::Owner, other, None);
+    let hidden = [APP.to_string(), "app-1".to_string(), snapshot.clone(), orphan().id.to_string()];
+    let mut own = 0;
+    for (method, path, name) in operations().into_iter().filter(|(method, ..)| method == "GET") {
+        let path = filled(&path.replace("{cluster}", "other").replace("{node}", "n1"));
+        let answer = send_as(&api, &token, &method, &path, &Value::Null).await;
+        assert!(hidden.iter().all(|text| !answer.text.contains(text)), "{name}: {}", answer.text);
+        own += usize::from(answer.status.is_success() && answer.text.contains("other"));
+    }
+    assert!(own >= 8, "its own cluster is in only {own} answers");
+    let operation = fake.record().operations.values().find(|held| held.cluster == APP).unwrap().id;
+    for (method, path, body) in [
+        ("GET", format!("/v1/operations/{operation}"), Value::Null),
+        ("GET", format!("/v1/clusters/{APP}"), Value::Null),
+        ("GET", "/v1/clusters/%61pp/connection".to_string(), Value::Null),
+        ("GET", "/v1/events?cluster=app".to_string(), Value::Null),
+        ("DELETE", format!("/v1/snapshots/{snapshot}"), Value::Null),
+        ("POST", "/v1/clusters/other/forks".to_string(), json!({ "name": "copy", "snapshot": snapshot })),
+        ("POST", "/v1/clusters/other/rollback".to_string(), json!({ "snapshot": snapshot })),
+        ("POST", "/v1/access-tokens".to_string(), json!({ "name": "x", "role": "viewer", "cluster": "app" })),
+    ] {
+        let answer = send_as(&api, &token, method, &path, &body).await;
+        assert_eq!(answer.status, StatusCode::NOT_FOUND, "{path}: {}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn only_an_admin_reaches_the_backups_of_a_cluster_that_the_record_lacks() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    // The fake has no backups, and says so with 409.
+    for (name, role, scope, status) in [
+        ("a", Role::Admin, Scope::Deployment, 409),
+        ("b", Role::Owner, Scope::Deployment, 403),
+        ("c", Role::Owner, of_app(), 404),
+    ] {
+        let answer =
+            send_as(&api, &fake.add_token(name, role, scope, None), "POST", "/v1/clusters/gone/restore", &json!({}))
+                .await;
+        assert_eq!(answer.status.as_u16(), status, "{}", answer.text);
+    }
+}
+
+#[tokio::test]
+async fn an_owner_cannot_reach_the_host_but_may_keep_the_values_of_an_admin() {
+    let fake = Fake::new(1);
+    let (api, owner) = (router(&fake), fake.add_token("owner", Role::Owner, Scope::Deployment, None));
+    let is_refused = |answer: Answer| {
+        assert!(answer.status == 403 && answer.detail().contains("needs the role admin"), "{}", answer.text)
+    };
+    let parts = [
+        json!({ "settings": { "archive_cleanup_command": "true" } }),
+        json!({ "settings": { "session_preload_libraries": "plperl" } }),
+        json!({ "roles": { "etl": { "member_of": ["pg_execute_server_program"] } } }),
+        json!({ "databases": { "shop": { "extensions": ["file_fdw"] } } }),
+    ];
+    for part in &parts {
+        let mut spec = part.clone();
+        spec["name"] = "new".into();
+        is_refused(send_as(&api, &owner, "POST", "/v1/clusters", &spec).await);
+        is_refused(send_as(&api, &owner, "PATCH", "/v1/clusters/app", part).await);
+        is_refused(send_as(&api, &owner, "POST", "/v1/clusters/app/check-update", part).await);
+        is_refused(send_as(&api, &owner, "POST", "/v1/clusters/app/restore", &json!({ "spec": part })).await);
+    }
+    for (path, body) in [
+        ("roles", json!({ "name": "etl", "member_of": ["pg_read_server_files"] })),
+        ("databases", json!({ "name": "shop", "extensions": ["dblink"] })),
+        ("extensions", json!({ "name": "plpython3u" })),
+        ("extensions/adminpack/update", Value::Null),
+    ] {
+        is_refused(send_as(&api, &owner, "POST", &format!("/v1/clusters/app/{path}"), &body).await);
+    }
+
+    let mut spec = parts[0].clone();
+    spec["name"] = "set-up".into();
+    assert_eq!(post(&api, "/v1/clusters", &spec.to_string()).await.status, StatusCode::ACCEPTED);
+    spec["settings"]["work_mem"] = "8MB".into();
+    let check = send_as(&api, &owner, "POST", "/v1/clusters/set-up/check-update", &spec).await;
+    assert_eq!(check.json()["differences"][0]["name"], "settings.work_mem", "{}", check.text);
+}
