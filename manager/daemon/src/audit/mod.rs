@@ -66,6 +66,10 @@ impl Audit {
         }
     }
 
+    pub fn has_waiting_events(&self) -> bool {
+        self.outbox.counts().0 > 0
+    }
+
     /// Records events that have waited on a node. Only the controller can.
     pub async fn record_deferred(&self, events: Vec<DeferredEvent>) -> anyhow::Result<()> {
         deliver::record(&self.consensus, events).await
