@@ -56,6 +56,33 @@ pub struct NodeConfig {
     pub timing: TimingConfig,
     #[serde(default)]
     pub gateway: GatewayConfig,
+    #[serde(default, skip_serializing_if = "ApiConfig::is_empty")]
+    pub api: ApiConfig,
+}
+
+/// The user's own certificate for the API. Clients that ask for one of its names get it.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct ApiConfig {
+    /// The server's certificate, followed by its intermediates, in PEM.
+    pub cert_file: Option<PathBuf>,
+    /// The certificate's key in PEM, without a passphrase.
+    pub key_file: Option<PathBuf>,
+}
+
+impl ApiConfig {
+    fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The files themselves are not checked here: a bad certificate must not keep the daemon from starting.
+    fn check(&self) -> Result<(), String> {
+        match (&self.cert_file, &self.key_file) {
+            (None, None) => Ok(()),
+            (Some(cert), Some(key)) if cert.is_absolute() && key.is_absolute() => Ok(()),
+            _ => Err("[api] needs both cert_file and key_file, each as an absolute path".to_string()),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -313,6 +340,7 @@ impl NodeConfig {
         named(check_name("node name", &self.name))?;
         named(check_name("region", &self.region))?;
         named(check_name("zone", &self.zone))?;
+        self.api.check()?;
         if let Some(inner) = self.host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return Err(format!("host = {:?} has brackets; write an IPv6 address without them: {inner:?}", self.host));
         }

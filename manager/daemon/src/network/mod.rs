@@ -2,6 +2,7 @@
 
 pub mod address_check;
 pub mod credentials;
+pub mod api_certificate;
 pub mod join_token;
 pub mod key_list;
 pub mod own_address;

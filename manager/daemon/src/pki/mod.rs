@@ -2,33 +2,31 @@
 //! cluster's own CA proves Postgres to its clients.
 
 pub mod cluster;
+pub mod authority;
 mod error;
 pub mod node_key;
 pub mod node_leaf;
 mod parts;
 pub mod presented;
+pub mod summary;
+pub mod supplied;
 pub mod validity;
 
 pub use cluster::make_server;
+pub use authority::ca_name;
 pub use error::PkiError;
 pub use parts::Pair;
 
-use parts::{named, random_bytes};
-use pgstead_types::{DeploymentId, Secret};
-use rcgen::{BasicConstraints, IsCa, KeyPair, KeyUsagePurpose};
+use parts::random_bytes;
+use pgstead_types::Secret;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 use std::net::IpAddr;
 
-/// Creates a key and a self-signed CA certificate.
+/// Creates a CA by this host's own clock, for a host that knows no other clock.
 pub fn make_ca(common_name: &str) -> Result<Pair, PkiError> {
-    let mut params = named(common_name)?;
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-    params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign, KeyUsagePurpose::DigitalSignature];
-    let key = KeyPair::generate()?;
-    let cert = params.self_signed(&key)?;
-    Ok(Pair { cert_pem: cert.pem(), key_pem: Secret::new(key.serialize_pem()) })
+    authority::make_ca_at(common_name, pgstead_types::WallTime::now())
 }
 
 /// Whether a node's certificate is valid for a host name or address. The operator's commands check that, whereas nodes check each other's
@@ -62,11 +60,6 @@ fn hex(bytes: &[u8]) -> String {
 /// 256 random bits from the kernel in hexadecimal, for admin tokens, join secrets and passwords.
 pub fn random_secret() -> Secret {
     Secret::new(hex(&random_bytes()))
-}
-
-/// The deployment CA's common name.
-pub fn ca_name(deployment: DeploymentId) -> String {
-    format!("pgstead deployment {deployment}")
 }
 
 #[cfg(test)]

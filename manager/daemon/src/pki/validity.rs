@@ -26,7 +26,7 @@ const MEDIAN_FRESH: Duration = Duration::from_secs(5);
 /// For tests: the variable names a file with a number of seconds, which is added to the signing clock.
 const TEST_CLOCK: &str = "PGSTEAD_TEST_CLOCK";
 
-fn set_dates(params: &mut CertificateParams, from_second: i64, until_second: i64) {
+pub(super) fn set_dates(params: &mut CertificateParams, from_second: i64, until_second: i64) {
     let date = |second: i64| {
         rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(second.clamp(0, LAST_SECOND).unsigned_abs())
     };

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
-const TOML_TABLES: [&str; 4] = ["pool", "ports", "timing", "gateway"];
+const TOML_TABLES: [&str; 5] = ["pool", "ports", "timing", "gateway", "api"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
@@ -67,6 +67,7 @@ fn the_node_file_page_has_every_key() {
         set_table(&mut page, "ports", &node.ports, &Value::Null),
         set_table(&mut page, "timing", &node.timing, &Value::Null),
         set_table(&mut page, "gateway", &node.gateway, &Value::Null),
+        set_table(&mut page, "api", &node.api, &Value::Null),
     ]
     .concat();
     page.assert_current();

@@ -333,6 +333,7 @@ impl ClusterSpec {
         self.check_creation()?;
         self.window()?;
         self.io_limits.check()?;
+        self.tls.check()?;
         self.check_bounds()?;
         self.check_placement()?;
         if self.repositories.len() > REPOSITORIES_MAX {

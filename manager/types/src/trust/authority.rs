@@ -4,6 +4,9 @@ use crate::secret::Secret;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 
+/// The common name of every CA of a deployment begins with this. A profile tells these CAs from the user's own by it.
+pub const DEPLOYMENT_CA_PREFIX: &str = "pgstead deployment ";
+
 /// A rotation that has begun. It ends when the old CA is retired.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Rotation {

@@ -1,6 +1,7 @@
 //! The certificates of one cluster: who signs them, the rotation of its CA, and the user's own certificate.
 
 use super::authority::Rotation;
+use super::server_name::is_covered;
 use crate::secret::Secret;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -54,7 +55,7 @@ impl ClusterTrust {
 }
 
 /// A certificate that the user supplied. Only gateways present it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct OwnCertificate {
     /// The server's certificate, followed by its intermediates.
     pub chain_pem: String,
@@ -62,5 +63,37 @@ pub struct OwnCertificate {
     /// If true, clients that send no server name get this certificate too.
     pub without_sni: bool,
     pub not_before: WallTime,
+    /// The earliest end of a certificate in the chain.
     pub not_after: WallTime,
+    /// The DNS names and addresses in the certificate. They may be wildcards.
+    #[serde(default)]
+    pub names: Vec<String>,
+    /// The root of the chain, if the user supplied it. Connection strings then come with it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub root_pem: Option<String>,
+}
+
+/// How much of a certificate's life is left.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Remaining {
+    Enough,
+    /// A fifth or less. Renewal tools act at a third, so one of them has failed.
+    Little,
+    Expired,
+}
+
+impl OwnCertificate {
+    /// The names among `wanted` for which this certificate is valid. The other names keep the certificate of the cluster's CA.
+    pub fn covered(&self, wanted: &[String]) -> Vec<String> {
+        wanted.iter().filter(|name| is_covered(&self.names, name)).cloned().collect()
+    }
+
+    pub fn remaining(&self, now: WallTime) -> Remaining {
+        let (left, life) = (self.not_after.0.saturating_sub(now.0), self.not_after.0.saturating_sub(self.not_before.0));
+        match left {
+            ..0 => Remaining::Expired,
+            _ if left <= life / 5 => Remaining::Little,
+            _ => Remaining::Enough,
+        }
+    }
 }

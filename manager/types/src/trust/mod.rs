@@ -8,3 +8,4 @@ pub mod deployment;
 pub mod key_list;
 pub mod lock_out;
 pub mod seen;
+pub mod server_name;

@@ -241,6 +241,8 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         sync_replicas: source.sync_replicas.filter(|_| members == source.members),
         zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,
+        // The server names lead to the source, often through a load balancer that knows only the source's ports.
+        tls: Default::default(),
         settings,
         ..source.clone()
     }
