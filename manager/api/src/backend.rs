@@ -3,6 +3,7 @@
 use crate::access::AccessService;
 use crate::audit::AuditService;
 use crate::backups::BackupService;
+use crate::certificates::CertificateService;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
@@ -128,6 +129,8 @@ pub trait Backend: Send + Sync + 'static {
     fn audit(&self) -> &dyn AuditService;
     /// Repositories, backups and restores.
     fn backups(&self) -> Result<&dyn BackupService, Rejected>;
+    /// The rotation of CAs, and users' own certificates.
+    fn certificates(&self) -> Result<&dyn CertificateService, Rejected>;
 
     /// Sends a request as it is to another node's API and brings back its answer. The bearer token travels along and is
     /// checked again there. `Rejected::Unreachable` when nothing was sent, `Rejected::Unknown` when it may have been.

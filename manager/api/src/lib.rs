@@ -7,7 +7,9 @@ pub mod access;
 pub mod audit;
 pub mod backend;
 pub mod backups;
+pub mod ca_bundle;
 pub mod caller;
+pub mod certificates;
 pub mod client;
 
 mod app;

@@ -18,7 +18,7 @@ use utoipa_axum::router::OpenApiRouter;
         description = "Postgres clusters on local disks. Any node answers. Errors are application/problem+json with a \
                        stable `code`. A route refuses parameters and fields that it does not know. \
                        Lists are paginated with `limit` and `after`. The response header \
-                       `pgstead-servers` names up to eight nodes to ask."
+                       `pgstead-servers` names up to eight nodes to ask, and `pgstead-ca` holds the deployment's CAs in base64."
     ),
     components(schemas(Problem)),
     modifiers(&Token),

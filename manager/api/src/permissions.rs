@@ -49,6 +49,14 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
+    // CAs and certificates.
+    ("GET", "/v1/ca", Viewer, Filtered),
+    ("POST", "/v1/ca/steps", Admin, Deployment),
+    ("GET", "/v1/clusters/{cluster}/ca", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/ca/steps", Admin, Cluster),
+    ("GET", "/v1/clusters/{cluster}/certificate", Viewer, Cluster),
+    ("PUT", "/v1/clusters/{cluster}/certificate", Owner, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/certificate", Owner, Cluster),
     // Members and leaders.
     ("GET", "/v1/members", Viewer, Filtered),
     ("GET", "/v1/clusters/{cluster}/members", Viewer, Cluster),

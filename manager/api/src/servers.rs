@@ -30,13 +30,14 @@ pub fn servers_of(record: &Record) -> Vec<String> {
     nodes.iter().take(SERVERS_MAX).map(|(_, node)| format!("https://{}", authority(&node.host, node.port))).collect()
 }
 
-/// Names them in every answer.
+/// Names them in every answer, together with the CAs that prove them.
 pub async fn name(State(backend): State<App>, request: Request, next: Next) -> Response {
     let mut answer = next.run(request).await;
     // A host's name that is no text for a header is none that a client could ask.
     if let Ok(servers) = HeaderValue::try_from(servers_of(&backend.record()).join(",")) {
         answer.headers_mut().insert(HEADER, servers);
     }
+    crate::ca_bundle::add_header(&backend.record(), answer.headers_mut());
     answer
 }
 

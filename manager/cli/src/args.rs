@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod certificates;
 mod clients;
 mod cluster;
 mod common;
@@ -16,6 +17,7 @@ pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
 };
+pub use certificates::{CaArgs, CaCommands, CertificateCommands};
 pub use clients::ClientsArgs;
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use common::{GlobalArgs, WaitArgs};
@@ -48,6 +50,9 @@ pub enum Commands {
     /// Create, list and revoke join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
+    /// Show and rotate the certificate authorities of the deployment and of clusters
+    #[command(subcommand)]
+    Ca(CaCommands),
     /// List members, and move them to other nodes
     #[command(subcommand)]
     Member(MemberCommands),

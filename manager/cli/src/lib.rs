@@ -37,6 +37,10 @@ pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
         let printed = Screen::with_real(global.output, commands::repository::print_new_key);
         return printed.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS);
     }
+    if let Commands::Ca(args::CaCommands::Trust { file }) = command {
+        let trusted = Screen::with_real(global.output, |screen| commands::ca::trust(file, global, screen));
+        return trusted.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS);
+    }
     enter(global, async |client, screen| commands::run(command, client, screen).await)
 }
 
@@ -72,7 +76,7 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
         // Dropping it would wait for the lookup of a name that was given up long ago.
         runtime.shutdown_background();
         // The command has finished. If the profile cannot be updated, it still works as before.
-        let _ = profile.learn(&path, client.named());
+        let _ = profile.learn(&path, client.named(), client.ca_pem());
         result
     })();
     match result {

@@ -47,6 +47,9 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.recovery_window = args.backup.recovery_window.unwrap_or(spec.recovery_window);
     spec.drills = args.backup.drills.unwrap_or(spec.drills);
     spec.build_from = args.backup.build_from.clone().or(spec.build_from).filter(|name| name != "none");
+    if !args.server_names.is_empty() {
+        spec.tls.names.clone_from(&args.server_names);
+    }
     let placement = &args.placement;
     if !placement.regions.is_empty() {
         spec.regions = placement.regions.iter().cloned().collect();

@@ -1,5 +1,6 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
+use crate::admin_requests::certificates;
 use crate::admin_requests::client_rules;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
@@ -21,6 +22,7 @@ use pgstead_api::backend::{
     SwitchoverAsked, SwitchoverChecked,
 };
 use pgstead_api::backups::BackupService;
+use pgstead_api::certificates::CertificateService;
 use pgstead_core::{Connection, PlacementRequest, place};
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
@@ -100,6 +102,9 @@ impl Backend for NodeBackend {
             .extend(crate::controller::clocks::Clocks::of(&record, &view.observed, now).findings(&record));
         observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
         observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
+        let signing_time = self.peers.clock().now();
+        observations.findings.extend(certificates::schedule::findings(&record, self.consensus.node(), signing_time));
+        observations.findings.extend(certificates::own::findings(&record, signing_time));
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
@@ -374,6 +379,10 @@ impl Backend for NodeBackend {
     }
 
     fn backups(&self) -> Result<&dyn BackupService, Rejected> {
+        Ok(self)
+    }
+
+    fn certificates(&self) -> Result<&dyn CertificateService, Rejected> {
         Ok(self)
     }
 

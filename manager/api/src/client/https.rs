@@ -99,6 +99,11 @@ pub enum ConnectError {
     Name(#[source] InvalidDnsNameError),
     #[error("its certificate is not one of this deployment: {0}")]
     Certificate(rustls::CertificateError),
+    #[error(
+        "its certificate is not one of this deployment, as far as the profile knows. If the CA was rotated, run `pgstead \
+         ca status --pem > ca.pem` with a current profile, and `pgstead ca trust ca.pem` with this one"
+    )]
+    UnknownCa,
     #[error("no TLS connection: {0}")]
     Tls(std::io::Error),
     #[error("no HTTP connection: {0}")]
@@ -130,6 +135,7 @@ async fn dial(server: &Server, tls: &Arc<ClientConfig>) -> Result<SendRequest<Fu
 fn tls_error(error: std::io::Error) -> ConnectError {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     match inner {
+        Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)) => ConnectError::UnknownCa,
         Some(rustls::Error::InvalidCertificate(why)) => ConnectError::Certificate(why.clone()),
         _ => ConnectError::Tls(error),
     }

@@ -7,6 +7,7 @@ mod access;
 mod answer;
 mod backups;
 mod calls;
+mod certificates;
 mod clients;
 mod error;
 mod events;
@@ -58,7 +59,8 @@ pub struct Client {
     servers: Vec<Server>,
     /// The number of leading `servers` that the user has configured. The deployment named the others, which may be unreachable from here.
     chosen: usize,
-    tls: Arc<ClientConfig>,
+    /// The trusted CAs in PEM, and the TLS configuration that pins them. Both follow a rotation of the deployment's CA.
+    trusted: std::sync::Mutex<(String, Arc<ClientConfig>)>,
     token: Option<Secret>,
     /// The servers that the deployment named in its latest answer.
     named: std::sync::Mutex<Vec<String>>,
@@ -93,7 +95,7 @@ impl Client {
         Ok(Self {
             chosen: servers.len(),
             servers,
-            tls: pinned_tls(ca_pem)?,
+            trusted: std::sync::Mutex::new((ca_pem.to_string(), pinned_tls(ca_pem)?)),
             token,
             named: Default::default(),
             key_support: KeySupport::default(),
@@ -104,6 +106,24 @@ impl Client {
     /// Servers that the deployment has named, for [`Profile::learn`].
     pub fn named(&self) -> Vec<String> {
         self.named.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The CAs that the client trusts after the answers so far, for [`Profile::learn`].
+    pub fn ca_pem(&self) -> String {
+        self.trusted.lock().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    fn tls(&self) -> Arc<ClientConfig> {
+        self.trusted.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    fn learn_cas(&self, headers: &http::HeaderMap) {
+        let mut trusted = self.trusted.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(pem) = crate::ca_bundle::learn(&trusted.0, headers)
+            && let Ok(tls) = pinned_tls(&pem)
+        {
+            *trusted = (pem, tls);
+        }
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, ClientError> {
@@ -246,7 +266,7 @@ impl Client {
             let reused = kept.is_some();
             let mut sender = match kept.take() {
                 Some(sender) => sender,
-                None => match https::connect(server, &self.tls).await {
+                None => match https::connect(server, &self.tls()).await {
                     Ok(sender) => sender,
                     Err(error) => {
                         tried.push((server.to_string(), error.to_string()));
@@ -267,7 +287,7 @@ impl Client {
             let mut result = self.send(server, &mut sender, ask, retry).await;
             if reused && result.is_err() {
                 // Only reads get here, so it is safe to retry once on a new connection.
-                match https::connect(server, &self.tls).await {
+                match https::connect(server, &self.tls()).await {
                     Ok(fresh) => {
                         sender = fresh;
                         result = self.send(server, &mut sender, ask, retry).await;
@@ -328,6 +348,7 @@ impl Client {
             let answer = sender.send_request(request).await.map_err(|error| describe(&error))?;
             let status = answer.status();
             self.key_support.learn(answer.headers());
+            self.learn_cas(answer.headers());
             let named = servers::named_in(answer.headers());
             if !named.is_empty() {
                 *self.named.lock().unwrap_or_else(PoisonError::into_inner) = named;

@@ -15,7 +15,7 @@ pub struct Profile {
     /// The servers that the deployment last named, which are tried after `servers`. [`Profile::learn`] writes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub named: Vec<String>,
-    /// The deployment's CA; no other is trusted.
+    /// The deployment's CAs, and those that the user has added; no other is trusted.
     pub ca_pem: String,
     pub token: Secret,
 }
@@ -77,10 +77,11 @@ impl Profile {
         Ok(profile)
     }
 
-    /// Saves the servers that the deployment has named, so that commands still work when the configured servers are gone.
-    /// It writes nothing if the list is unchanged, or if another user owns the profile.
-    pub fn learn(&self, path: &Path, named: Vec<String>) -> Result<(), ProfileError> {
-        if named.is_empty() || named == self.named {
+    /// Saves the servers that the deployment has named, and its CAs. Commands then still work when the configured servers
+    /// or the old CA are gone. It writes nothing if both are unchanged, or if another user owns the profile.
+    pub fn learn(&self, path: &Path, named: Vec<String>, ca_pem: String) -> Result<(), ProfileError> {
+        let named = if named.is_empty() { self.named.clone() } else { named };
+        if named == self.named && ca_pem == self.ca_pem {
             return Ok(());
         }
         let io = |source| ProfileError::Io { path: path.to_path_buf(), source };
@@ -89,7 +90,7 @@ impl Profile {
         let mine = std::fs::metadata(&path).map_err(io)?.uid() == rustix::process::geteuid().as_raw();
         // A command may have run for days, and this be the profile of another deployment by now.
         match mine && Self::load(&path)? == *self {
-            true => Self { named, ..self.clone() }.save(&path),
+            true => Self { named, ca_pem, ..self.clone() }.save(&path),
             false => Ok(()),
         }
     }
@@ -154,12 +155,12 @@ mod tests {
         profile().save(&path).unwrap();
         std::os::unix::fs::symlink(&path, &link).unwrap();
         let named = vec!["https://a:7480".to_string(), "https://b:7480".to_string()];
-        profile().learn(&link, named.clone()).unwrap();
+        profile().learn(&link, named.clone(), "y".into()).unwrap();
         assert!(link.is_symlink());
         let kept = Profile::load(&path).unwrap();
-        assert_eq!(kept, Profile { named, ..profile() });
-        kept.learn(&link, Vec::new()).unwrap();
-        profile().learn(&link, vec!["https://c:7480".to_string()]).unwrap();
+        assert_eq!(kept, Profile { named, ca_pem: "y".into(), ..profile() });
+        kept.learn(&link, Vec::new(), "y".into()).unwrap();
+        profile().learn(&link, vec!["https://c:7480".to_string()], "z".into()).unwrap();
         assert_eq!(Profile::load(&path).unwrap(), kept, "an old node names none, and others have changed it meanwhile");
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
     }

@@ -593,6 +593,9 @@ impl Backend for Fake {
     fn audit(&self) -> &dyn crate::audit::AuditService {
         self
     }
+    fn certificates(&self) -> Result<&dyn crate::certificates::CertificateService, Rejected> {
+        Err(Rejected::Conflict { why: "this node signs no certificates".into() })
+    }
     fn backups(&self) -> Result<&dyn crate::backups::BackupService, Rejected> {
         Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })
     }

@@ -2,6 +2,7 @@
 
 pub mod access_tokens;
 pub mod backups;
+pub mod certificates;
 mod client_warnings;
 pub mod clients;
 pub mod clusters;

@@ -63,6 +63,8 @@ pub(super) fn right_body(operation: &str) -> Value {
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "createExtension" => json!({ "name": "hstore" }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
+        "stepCa" | "stepClusterCa" => json!({ "step": "rotate" }),
+        "setCertificate" => json!({ "chain_pem": "chain", "key_pem": "key" }),
         "moveMember" => json!({ "member": "app-2" }),
         "rollBackCluster" => json!({ "undo": true }),
         "trashCluster" => json!({ "keep": "24h" }),

@@ -62,7 +62,8 @@ pub struct LdapSchema {
 #[schema(as = TlsSpec)]
 #[serde(deny_unknown_fields)]
 pub struct TlsSchema {
-    /// DNS names or addresses for the server certificates, besides those of the hosts: for example a load balancer's.
+    /// Up to 16 DNS names or IP addresses that lead to the gateways, such as that of a load balancer. The server
+    /// certificates are valid for all of them, and connection strings use the first. A node's host is refused.
     #[schema(required = false)]
     names: Vec<String>,
 }

@@ -17,6 +17,10 @@ const HOSTS_MAX: usize = 8;
 /// direct connection to a member would not.
 const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 
+/// The public CAs on Debian and Ubuntu. Every driver reads a file, whereas only libpq 16 and later knows `sslrootcert=system`.
+pub const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
+const CA_FILE: &str = "ca.pem";
+
 /// Connection strings for libpq and compatible drivers. Save `ca_pem` as the file that `sslrootcert` names.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ConnectionView {
@@ -32,8 +36,26 @@ pub struct ConnectionView {
     /// For consumers of logical slots; absent unless the spec enables `logical_replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<ConsumerView>,
-    /// The cluster's own CA.
+    /// The cluster's own CA, or the old and the new one during a rotation.
     pub ca_pem: String,
+    /// The strings with the first of the spec's `tls.names`; absent if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named: Option<NamedView>,
+}
+
+/// Connection strings that reach the gateways by the cluster's own name.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct NamedView {
+    pub read_write: Endpoints,
+    pub read_only: Endpoints,
+    /// For consumers of logical slots, with their password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer_url: Option<String>,
+    /// The file for `sslrootcert`: the cluster's CAs, and the root of the user's certificate if there is one.
+    /// It is `null` if that certificate came without its root. The strings then name the CAs of the operating system.
+    pub ca_pem: Option<String>,
+    /// Gateways present the user's certificate also to clients that connect to an IP address.
+    pub without_sni: bool,
 }
 
 /// How consumers of logical slots connect. Whoever has this password can stream from any database of the cluster, as a standby does.
@@ -97,33 +119,56 @@ impl ConnectionView {
                 cluster.secrets.trust.stage.has_own_leaves() || cluster.secrets.server_hosts.contains(*host)
             };
             let hosts: Vec<String> = hosts.iter().filter(named).take(HOSTS_MAX).cloned().collect();
-            Endpoints { url: url(login, &hosts, port, more), hosts, port }
+            Endpoints { url: url(login, &hosts, port, CA_FILE, more), hosts, port }
         };
         let read_write = end(&gateways, cluster.ports.read_write, THROUGH_GATEWAYS);
         Self {
             database: login.database.to_string(),
             user: login.user.to_string(),
             password: login.password.expose().to_string(),
-            consumer: consumer(cluster, login.database, &read_write),
+            consumer: consumer(cluster, login.database, &read_write, CA_FILE),
+            named: by_name(record, cluster, login),
             read_write,
             read_only: end(&gateways, cluster.ports.read_only, THROUGH_GATEWAYS),
             direct: end(&members, cluster.ports.postgres, "&target_session_attrs=read-write"),
-            ca_pem: cluster.secrets.ca_cert_pem.clone(),
+            ca_pem: cluster.secrets.authorities().bundle(),
         }
     }
 }
 
-fn consumer(cluster: &ClusterRecord, database: &str, read_write: &Endpoints) -> Option<ConsumerView> {
+fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Option<NamedView> {
+    let name = cluster.spec.tls.names.first()?;
+    let covered = cluster.names_of_own_certificate(record);
+    let own = cluster.secrets.trust.certificate.as_ref().filter(|_| !covered.is_empty());
+    let is_address = name.parse::<std::net::IpAddr>().is_ok();
+    let bundle = cluster.secrets.authorities().bundle();
+    let ca_pem = match own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) }) {
+        Some(own) => own.root_pem.as_ref().map(|root| format!("{}\n{root}", bundle.trim_end())),
+        None => Some(bundle),
+    };
+    let (hosts, ca) = (std::slice::from_ref(name), if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS });
+    let end = |port| Endpoints { url: url(login, hosts, port, ca, THROUGH_GATEWAYS), hosts: hosts.to_vec(), port };
+    let read_write = end(cluster.ports.read_write);
+    Some(NamedView {
+        consumer_url: consumer(cluster, login.database, &read_write, ca).map(|consumer| consumer.url),
+        read_write,
+        read_only: end(cluster.ports.read_only),
+        ca_pem,
+        without_sni: own.is_some_and(|own| own.without_sni),
+    })
+}
+
+fn consumer(cluster: &ClusterRecord, database: &str, read_write: &Endpoints, ca: &str) -> Option<ConsumerView> {
     let password = cluster.secrets.consumer_password.as_ref()?;
     let login = Login { user: CONSUMER_ROLE, password, database };
-    let url = url(&login, &read_write.hosts, read_write.port, THROUGH_GATEWAYS);
+    let url = url(&login, &read_write.hosts, read_write.port, ca, THROUGH_GATEWAYS);
     Some(ConsumerView { user: CONSUMER_ROLE.to_string(), password: password.expose().to_string(), url })
 }
 
-fn url(login: &Login<'_>, hosts: &[String], port: u16, more: &str) -> String {
+fn url(login: &Login<'_>, hosts: &[String], port: u16, ca: &str, more: &str) -> String {
     let hosts: Vec<String> = hosts.iter().map(|host| authority(host, port)).collect();
     format!(
-        "postgresql://{}:{}@{}/{}?sslmode=verify-full&sslrootcert=ca.pem{more}",
+        "postgresql://{}:{}@{}/{}?sslmode=verify-full&sslrootcert={ca}{more}",
         encode(login.user),
         encode(login.password.expose()),
         hosts.join(","),

@@ -4,6 +4,7 @@
 
 mod access;
 mod backups;
+mod certificates;
 mod clients;
 mod cluster;
 mod connection;
@@ -32,9 +33,10 @@ pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,
 };
+pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
 pub use clients::{AdmissionView, ClientRulesSchema, ClientsView, SessionView, TlsSchema};
 pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
-pub use connection::{ConnectionView, ConsumerView, Endpoints, Login};
+pub use connection::{ConnectionView, ConsumerView, Endpoints, Login, NamedView, SYSTEM_CAS};
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::FindingView;

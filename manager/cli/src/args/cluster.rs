@@ -1,6 +1,7 @@
 //! `pgstead cluster`, as it is typed.
 
 use super::backups::moment;
+use super::certificates::CertificateCommands;
 use super::common::setting;
 use super::{
     BackupPolicyArgs, ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs, TargetArgs, WaitArgs,
@@ -121,6 +122,9 @@ pub enum ClusterCommands {
         --endpoint read-only\n  pgstead cluster connection app --role reporter --database shop"
     )]
     Connection(ConnectionArgs),
+    /// Set, show and remove your own certificate for the cluster's server names
+    #[command(subcommand)]
+    Certificate(CertificateCommands),
     /// Show the rules for clients and the open sessions with their real addresses, or say whether one client is admitted
     #[command(
         after_help = "Examples:\n  pgstead cluster clients app\n  pgstead cluster clients app --from 10.1.2.3 --role etl"
@@ -261,6 +265,10 @@ pub struct CreateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// A DNS name or address by which clients reach the gateways, such as that of a load balancer; may be repeated.
+    /// Certificates are valid for it, and connection strings use the first one
+    #[arg(long = "server-name", value_name = "NAME")]
+    pub server_names: Vec<String>,
     #[command(flatten)]
     pub placement: PlacementArgs,
     #[command(flatten)]
@@ -388,6 +396,12 @@ pub struct UpdateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// A DNS name or address by which clients reach the gateways; may be repeated. These names replace the present ones
+    #[arg(long = "server-name", value_name = "NAME", conflicts_with = "no_server_names")]
+    pub server_names: Vec<String>,
+    /// Remove all server names
+    #[arg(long)]
+    pub no_server_names: bool,
     /// Place new members in this region only; may be repeated. Members that are elsewhere stay until they are moved
     #[arg(long = "region", value_name = "REGION", conflicts_with = "any_region")]
     pub regions: Vec<String>,

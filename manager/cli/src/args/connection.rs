@@ -18,6 +18,9 @@ pub struct ConnectionArgs {
     /// Print only the cluster's CA certificate, for `> ca.pem`
     #[arg(long, conflicts_with_all = ["format", "endpoint", "save", "ca_file"])]
     pub ca: bool,
+    /// List the nodes' hosts in the strings, although the cluster has a server name
+    #[arg(long)]
+    pub hosts: bool,
     /// Print one connection string, in the format for this driver or program
     #[arg(long, value_enum, value_name = "FORM")]
     pub format: Option<Format>,

@@ -75,6 +75,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Failover(args) => leaders::failover(args, client, screen).await,
         ClusterCommands::Connection(args) => connection::run(args, client, screen).await,
         ClusterCommands::Clients(args) => super::clients::run(args, client, screen).await,
+        ClusterCommands::Certificate(command) => super::certificate::run(command, client, screen).await,
         ClusterCommands::Password(args) => objects::password(args, client, screen).await,
     }
 }

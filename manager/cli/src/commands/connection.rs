@@ -1,21 +1,32 @@
 //! `pgstead cluster connection`.
 
 use crate::args::ConnectionArgs;
-use crate::connection::{CA_NAME, Format, Login, absolute, save, with_ca};
+use crate::connection::{CA_NAME, Format, Login, absolute, by_server_name, needs_system_cas, save, with_ca};
 use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::ConnectionParams;
 use pgstead_api::client::Client;
-use pgstead_api::view::ConnectionView;
+use pgstead_api::view::{ConnectionView, SYSTEM_CAS};
 use pgstead_types::text::shell_word;
 use serde_json::json;
 use std::path::Path;
 
 pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let view = of(client, &args.name, args.role.as_ref(), args.database.as_ref()).await?;
+    let mut view = if args.hosts { ConnectionView { named: None, ..view } } else { by_server_name(view) };
     if args.ca {
         return screen.text(&view.ca_pem);
+    }
+    let lacks_root = needs_system_cas(&view);
+    if lacks_root && args.ca_file.is_some() {
+        // The user names the file that has the root.
+        view.named = None;
+    } else if lacks_root {
+        screen.note(&format!(
+            "The gateways present your own certificate under the server name, so sslrootcert must hold its root. These \
+             strings name {SYSTEM_CAS}, the public CAs of Debian and Ubuntu. Name another file with --ca-file."
+        ))?;
     }
     let ca = match (&args.save, &args.ca_file) {
         (Some(folder), _) => absolute(&folder.join(CA_NAME))?,
@@ -28,7 +39,7 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
         let files = save(folder, &view, args.format.unwrap_or(Format::Uri))?;
         let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
         screen.note(&format!("written, readable only by you: {}", names.join(", ")))?;
-    } else if args.format.is_some() && args.ca_file.is_none() {
+    } else if args.format.is_some() && args.ca_file.is_none() && !lacks_root {
         tell_where_ca_belongs(&args.name, &view, &ca, screen)?;
     }
     match text {

@@ -2,6 +2,8 @@
 
 pub mod access;
 pub mod backup;
+pub mod ca;
+mod certificate;
 mod clients;
 mod cluster;
 mod connection;
@@ -55,6 +57,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
             client.revoke_join_token(*id).await?;
             screen.show(&serde_json::json!({ "revoked": id }), |_, _| format!("join token {id} is revoked"))
         }
+        Commands::Ca(command) => ca::run(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,

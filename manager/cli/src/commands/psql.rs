@@ -64,8 +64,15 @@ impl Files {
 fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> Vec<(&'static str, OsString)> {
     // The same descriptor has the same number in psql.
     let path = |file: &File| OsString::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
-    let endpoints = if read_only { &connection.read_only } else { &connection.read_write };
-    vec![
+    // If gateways present the user's certificate to every client, only the members prove the cluster's CA.
+    let is_direct = connection.named.as_ref().is_some_and(|named| named.without_sni);
+    let (endpoints, wanted) = match (is_direct, read_only) {
+        (false, false) => (&connection.read_write, None),
+        (false, true) => (&connection.read_only, None),
+        (true, false) => (&connection.direct, Some("read-write")),
+        (true, true) => (&connection.direct, Some("prefer-standby")),
+    };
+    let mut all: Vec<(&'static str, OsString)> = vec![
         ("PGHOST", endpoints.hosts.join(",").into()),
         ("PGPORT", endpoints.port.to_string().into()),
         ("PGUSER", connection.user.clone().into()),
@@ -75,7 +82,9 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
         ("PGPASSFILE", path(&files.passwords)),
         // A dead host must not hold up the next one for minutes.
         ("PGCONNECT_TIMEOUT", "10".into()),
-    ]
+    ];
+    all.extend(wanted.map(|wanted| ("PGTARGETSESSIONATTRS", OsString::from(wanted))));
+    all
 }
 
 #[expect(clippy::disallowed_methods, reason = "the one program that the operator's commands run")]
@@ -134,6 +143,7 @@ mod tests {
             direct: end(6000),
             consumer: None,
             ca_pem: "ca".into(),
+            named: None,
         };
         let files = Files::write(&connection).unwrap();
         let environment = environment(&connection, true, &files);

@@ -11,6 +11,7 @@ use pgstead_api::view::ClusterView;
 use pgstead_api::{Code, DifferenceView, SpecChange, UpdateCheckView, check_spec_size};
 use pgstead_types::size::VolumeSize;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::tls::TlsSpec;
 
 /// More than the controller takes steps in a row.
 const TRIES_MAX: usize = 10;
@@ -176,6 +177,8 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
     };
     let regions = (args.any_region || !args.regions.is_empty()).then(|| args.regions.iter().cloned().collect());
     let io_limits = args.io_limits.is_said().then(|| args.io_limits.over(file.io_limits.unwrap_or(held.io_limits)));
+    let tls =
+        (args.no_server_names || !args.server_names.is_empty()).then(|| TlsSpec { names: args.server_names.clone() });
     let mut settings = file.settings;
     settings.extend(args.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     settings.extend(args.unset.iter().map(|name| (name.clone(), None)));
@@ -203,9 +206,9 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         recovery_window: args.backup.recovery_window.or(file.recovery_window),
         drills: args.backup.drills.or(file.drills),
         build_from: args.backup.build_from.clone().or(file.build_from),
+        tls: tls.or(file.tls),
         roles: file.roles,
         databases: file.databases,
-        tls: file.tls,
         clients: file.clients,
         settings,
         memory: args.memory.or(file.memory),

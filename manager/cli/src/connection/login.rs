@@ -1,7 +1,7 @@
 //! The hosts, the role and the options that every format of a connection string is made of.
 
 use clap::ValueEnum;
-use pgstead_api::view::ConnectionView;
+use pgstead_api::view::{ConnectionView, SYSTEM_CAS};
 
 /// While there is another host to try. In this time an ordinary failover is over, too.
 const ONE_OF_SEVERAL_SECS: u32 = 5;
@@ -48,6 +48,11 @@ pub struct Login<'a> {
     pub finds_leader: bool,
 }
 
+/// Whether the gateways' strings lead to a certificate of the user whose root pgstead does not have.
+pub fn needs_system_cas(view: &ConnectionView) -> bool {
+    view.named.as_ref().is_some_and(|named| named.ca_pem.is_none())
+}
+
 impl<'a> Login<'a> {
     /// `None`: the cluster's spec asks for no consumers.
     pub fn new(view: &'a ConnectionView, endpoint: Endpoint, ca: &'a str) -> Option<Self> {
@@ -69,7 +74,7 @@ impl<'a> Login<'a> {
             database: &view.database,
             hosts: &end.hosts,
             port: end.port,
-            ca,
+            ca: if endpoint != Endpoint::Direct && needs_system_cas(view) { SYSTEM_CAS } else { ca },
             finds_leader: endpoint == Endpoint::Direct,
         })
     }

@@ -6,10 +6,20 @@ mod login;
 mod save;
 
 pub use formats::Format;
-pub use login::{Endpoint, Login};
+pub use login::{Endpoint, Login, needs_system_cas};
 pub use save::{CA_NAME, absolute, save};
 
 use pgstead_api::view::ConnectionView;
+
+/// The answer with the cluster's server name in place of the nodes' hosts, if it has one.
+pub fn by_server_name(mut view: ConnectionView) -> ConnectionView {
+    let Some(named) = view.named.clone() else { return view };
+    (view.read_write, view.read_only) = (named.read_write, named.read_only);
+    if let Some((consumer, url)) = view.consumer.as_mut().zip(named.consumer_url) {
+        consumer.url = url;
+    }
+    ConnectionView { ca_pem: named.ca_pem.unwrap_or(view.ca_pem), ..view }
+}
 
 /// The answer with URIs that name this file, and say how long to try each host.
 pub fn with_ca(view: &ConnectionView, ca: &str) -> ConnectionView {

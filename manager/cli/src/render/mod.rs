@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod certificates;
 mod clients;
 mod cluster;
 mod layout;
@@ -17,6 +18,7 @@ pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked
 pub use backups::{
     archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
 };
+pub use certificates::{ca, certificate};
 pub use clients::{admission, clients, sessions};
 pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
 pub use layout::table;

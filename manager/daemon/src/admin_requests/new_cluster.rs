@@ -3,10 +3,10 @@
 use crate::controller::certificates::server_hosts;
 use crate::pki;
 use pgstead_api::backend::Rejected;
-use pgstead_types::Secret;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::trust::cluster::{ClusterTrust, TrustStage};
+use pgstead_types::{Secret, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Finds three consecutive ports that no cluster uses.
@@ -30,9 +30,13 @@ pub(crate) fn free_ports(record: &Record) -> Result<ClusterPorts, Rejected> {
 }
 
 /// A new cluster's CA and passwords. It gets a shared server certificate only while some node or gateway may need one.
-pub(crate) fn make_secrets(record: &Record, spec: &ClusterSpec) -> Result<ClusterSecrets, pki::PkiError> {
+pub(crate) fn make_secrets(
+    record: &Record,
+    spec: &ClusterSpec,
+    now: WallTime,
+) -> Result<ClusterSecrets, pki::PkiError> {
     let name = &spec.name;
-    let ca = pki::make_ca(&format!("{}{name}", pki::cluster::CA_NAME))?;
+    let ca = pki::authority::make_ca_at(&pki::authority::cluster_ca_name(name), now)?;
     let (stage, hosts, server) = if record.trust.allows_own_leaves() {
         (TrustStage::NodeKeys, BTreeSet::new(), pki::Pair { cert_pem: String::new(), key_pem: Secret::default() })
     } else {

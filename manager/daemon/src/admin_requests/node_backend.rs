@@ -127,6 +127,7 @@ impl NodeBackend {
                 "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
             self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
         }
+        super::server_names::check(&self.consensus.record(), spec)?;
         self.consensus.record().check_repositories(spec)?;
         if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
     }
@@ -207,7 +208,7 @@ impl NodeBackend {
             standing: Standing::Settled,
         };
         let members = nodes.into_iter().enumerate().map(member).collect();
-        let secrets = make_secrets(&record, &spec).map_err(internal)?;
+        let secrets = make_secrets(&record, &spec, self.peers.clock().now()).map_err(internal)?;
         super::client_rules::check_spec(&spec, secrets.trust.stage)?;
         let id = ClusterId::from_uuid(Uuid::now_v7());
         let operation = OperationId::from_uuid(Uuid::now_v7());

@@ -61,6 +61,7 @@ fn route(
     let secrets = &cluster.secrets;
     let shared = (&secrets.server_cert_pem, &secrets.server_key_pem);
     let (certificate_pem, key_pem) = leaves.of(cluster.id).map_or(shared, |leaf| (&leaf.cert_pem, &leaf.key_pem));
+    let names = cluster.names_of_own_certificate(record);
     ClusterRoute {
         cluster: cluster.id,
         name: cluster.spec.name.clone(),
@@ -79,8 +80,8 @@ fn route(
         access: RouteAccess {
             stage: secrets.trust.stage,
             clients: cluster.spec.clients.clone(),
-            names: cluster.spec.tls.names.clone(),
-            own_certificate: secrets.trust.certificate.clone(),
+            own_certificate: secrets.trust.certificate.clone().filter(|_| !names.is_empty()),
+            names,
         },
     }
 }

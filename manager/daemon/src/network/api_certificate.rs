@@ -45,7 +45,9 @@ impl ApiCertificate {
     pub fn new(config: &NodeConfig) -> Self {
         let files = config.api.cert_file.clone().zip(config.api.key_file.clone());
         let host = config.host.clone();
-        Self(files.map(|(cert_file, key_file)| Arc::new(Watched { cert_file, key_file, host, state: Mutex::default() })))
+        Self(
+            files.map(|(cert_file, key_file)| Arc::new(Watched { cert_file, key_file, host, state: Mutex::default() })),
+        )
     }
 
     /// Makes the server choose between this certificate and the node's, and starts the task that reads the files.
@@ -141,7 +143,9 @@ impl Watched {
                 )),
                 Remaining::Expired => Some(Finding::error(
                     "api_certificate_expired",
-                    format!("the API's certificate expired at {until}, so clients refuse it; write a renewed one to {file}"),
+                    format!(
+                        "the API's certificate expired at {until}, so clients refuse it; write a renewed one to {file}"
+                    ),
                 )),
             }
         });
@@ -174,7 +178,10 @@ impl std::fmt::Debug for ByName {
 
 impl ResolvesServerCert for ByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        let own = hello.server_name().and_then(|name| self.watched.for_name(name));
+        // Another node may still know this one under an earlier host name, which the certificate may cover.
+        let is_node =
+            hello.alpn().is_some_and(|mut offered| offered.any(|protocol| protocol == super::tls::FROM_A_NODE));
+        let own = hello.server_name().filter(|_| !is_node).and_then(|name| self.watched.for_name(name));
         own.or_else(|| self.node.resolve(hello))
     }
 }

@@ -1,8 +1,8 @@
 //! Communication between nodes: the daemon's port, TLS, connections to peers, their addresses and their reachability.
 
 pub mod address_check;
-pub mod credentials;
 pub mod api_certificate;
+pub mod credentials;
 pub mod join_token;
 pub mod key_list;
 pub mod own_address;

@@ -18,7 +18,7 @@ use rustls::{ClientConfig, DistinguishedName, RootCertStore, ServerConfig};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// A node offers this protocol after HTTP/2, so that the server sends its endorsements. It is never selected.
-const FROM_A_NODE: &[u8] = b"pgstead-node";
+pub(super) const FROM_A_NODE: &[u8] = b"pgstead-node";
 
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {

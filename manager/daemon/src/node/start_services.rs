@@ -20,6 +20,7 @@ use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::network::api_certificate::ApiCertificate;
 use crate::network::own_address::OwnAddress;
 use crate::network::own_trust::OwnTrust;
 use crate::network::peers::Peers;
@@ -131,6 +132,7 @@ pub struct Services<'a> {
     refusal_requests: RefusalQueues,
     reports: Reports,
     software: Software,
+    api_certificate: ApiCertificate,
 }
 
 impl<'a> Services<'a> {
@@ -161,6 +163,7 @@ impl<'a> Services<'a> {
             refusal_requests: RefusalQueues::default(),
             reports: Reports::default(),
             software: Software::default(),
+            api_certificate: ApiCertificate::new(&host.config),
         }
     }
 
@@ -208,6 +211,7 @@ impl<'a> Services<'a> {
             settings: self.settings.clone(),
         }));
         let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
+        let tls = self.api_certificate.serve(tls, self.peers.clock().clone(), stop.clone());
         Ok(tokio::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
     }
 
@@ -238,11 +242,12 @@ impl<'a> Services<'a> {
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 
-    /// Starts the tasks for the audit, node drains, restore drills, backups and rollbacks.
+    /// Starts the tasks for the audit, node drains, restore drills, the rotation of CAs, backups and rollbacks.
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
         self.audit.start(stop);
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
+        tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
         tokio::spawn(backend.run_rollbacks(stop.clone()));
     }
@@ -289,6 +294,7 @@ impl<'a> Services<'a> {
             storage: self.storage,
             timing: self.host.config.timing,
             software: self.software,
+            api_certificate: self.api_certificate,
             session,
             leases: self.leases,
             instances: self.instances,

@@ -20,7 +20,7 @@ pub fn ca_name(deployment: DeploymentId) -> String {
 }
 
 pub fn cluster_ca_name(cluster: &str) -> String {
-    format!("pgstead cluster {cluster}")
+    format!("{}{cluster}", super::cluster::CA_NAME)
 }
 
 /// Creates a key and a self-signed CA certificate.

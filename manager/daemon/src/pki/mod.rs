@@ -1,8 +1,8 @@
 //! Creates and inspects certificates. Node keys prove nodes to each other. The deployment's CA proves the API to its clients, and each
 //! cluster's own CA proves Postgres to its clients.
 
-pub mod cluster;
 pub mod authority;
+pub mod cluster;
 mod error;
 pub mod node_key;
 pub mod node_leaf;
@@ -12,8 +12,8 @@ pub mod summary;
 pub mod supplied;
 pub mod validity;
 
-pub use cluster::make_server;
 pub use authority::ca_name;
+pub use cluster::make_server;
 pub use error::PkiError;
 pub use parts::Pair;
 

@@ -8,6 +8,7 @@ use crate::host::command;
 use crate::lease::{HeldLease, Leases};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::network::api_certificate::ApiCertificate;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::region_links;
@@ -70,6 +71,7 @@ pub struct Reporter {
     pub instances: Instances,
     pub reachability: Reachability,
     pub software: Software,
+    pub api_certificate: ApiCertificate,
     pub backups: Backups,
 }
 
@@ -123,6 +125,7 @@ impl Reporter {
         let is_own = leader == self.consensus.node();
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
+        findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));
         findings.extend(self.older_builds(&record).await);
         let round_trips = self.peers.round_trips();
         findings.extend(region_links::too_far(

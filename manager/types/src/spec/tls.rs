@@ -49,9 +49,13 @@ fn find_fault(name: &str) -> Option<&'static str> {
     let ends_in_number = name.rsplit('.').next().is_some_and(|last| last.bytes().all(|byte| byte.is_ascii_digit()));
     match () {
         () if name.contains('*') => Some("is a wildcard; expected each name that clients use, such as db.example.com"),
-        () if name.contains([':', '/', '[']) => Some("has a port, a scheme or brackets; expected only the name or address"),
+        () if name.contains([':', '/', '[']) => {
+            Some("has a port, a scheme or brackets; expected only the name or address")
+        }
         () if !name.is_ascii() => Some("has letters outside ASCII; expected the form that DNS uses, with xn--"),
-        () if name.bytes().any(|byte| byte.is_ascii_uppercase()) => Some("has upper-case letters; write it in lower case"),
+        () if name.bytes().any(|byte| byte.is_ascii_uppercase()) => {
+            Some("has upper-case letters; write it in lower case")
+        }
         () if name.ends_with('.') => Some("ends with a dot, which certificates do not have; leave the dot out"),
         () if name.len() > 253 || ends_in_number || !name.split('.').all(is_label) => {
             Some("is neither a DNS name nor an IP address; expected a name such as db.example.com")

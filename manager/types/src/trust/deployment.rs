@@ -15,6 +15,9 @@ pub struct DeploymentTrust {
     /// If true, nodes accept each other by their keys only, and no longer by the deployment's CA.
     #[serde(default)]
     pub keys_enforced: bool,
+    /// A node enforces keys once it has loaded this serial. It is 0 if every node has enforced them from its start.
+    #[serde(default)]
+    pub enforced_serial: u64,
     /// If true, every running gateway was seen to rebind SCRAM. It stays true, because a host of an older build cannot join.
     #[serde(default)]
     pub gateways_rebind: bool,

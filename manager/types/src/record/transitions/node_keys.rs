@@ -92,6 +92,7 @@ impl Record {
         }
         self.trust.keys_enforced = true;
         self.trust.serial += 1;
+        self.trust.enforced_serial = if self.nodes.len() > 1 { self.trust.serial } else { 0 };
         self.note(at, "node_keys_enforced", "nodes now accept each other only by their keys".into(), None, None);
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use crate::ids::ClusterId;
 use crate::record::refusal::not_found;
+use crate::record::state::cluster::ClusterRecord;
 use crate::record::{Record, Refusal};
 use crate::time::WallTime;
 use crate::trust::cluster::OwnCertificate;
@@ -30,5 +31,13 @@ impl Record {
         held.revision += 1;
         self.note(at, kind, message, Some(cluster), None);
         Ok(())
+    }
+}
+
+impl ClusterRecord {
+    /// The server names for which gateways present the user's certificate. A node that joined under such a name keeps the cluster's CA.
+    pub fn names_of_own_certificate(&self, record: &Record) -> Vec<String> {
+        let covered = self.secrets.trust.certificate.iter().flat_map(|own| own.covered(&self.spec.tls.names));
+        covered.filter(|name| !record.nodes.values().any(|node| node.host.eq_ignore_ascii_case(name))).collect()
     }
 }
