@@ -147,6 +147,15 @@ bench-failover: ## Measure failovers beside a plain Postgres pair, and the cost 
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-failover
 	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) target/release/bench-failover
 
+# Another pgstead binary that `bench-logins` measures in turn with this build.
+BESIDE ?=
+
+.PHONY: bench-logins
+bench-logins: ## Measure logins per second through a gateway, with channel binding (BESIDE names a binary to compare with)
+	@scripts/setup.sh build postgres
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-logins
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" target/release/bench-logins
+
 .PHONY: bench-regions
 bench-regions: ## Lose each of three distant regions in turn under pgbench, and print the write gaps, as root (PGSTEAD_BIN names a binary)
 	@scripts/setup.sh postgres faults

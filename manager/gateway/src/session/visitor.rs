@@ -9,7 +9,6 @@ use crate::routing_table::Cluster;
 use crate::tls::server::Handshake;
 use crate::tls::signer::Subject;
 use pgstead_types::WallTime;
-use pgstead_types::spec::GATEWAY_ROLE;
 use pgstead_types::spec::clients::{Client, Method, Verdict};
 use pgstead_types::trust::cluster::TrustStage;
 use std::net::IpAddr;
@@ -51,10 +50,6 @@ impl Visitor {
     }
 
     fn check_certificate(&self, cluster: &Cluster) -> Result<(), String> {
-        // The spec refuses this too. A certificate with this name could read all verifiers.
-        if self.startup.user == GATEWAY_ROLE {
-            return Err("this role belongs to pgstead".into());
-        }
         let handshake = self.handshake.as_ref().ok_or("the client does not use TLS")?;
         let client_ca = cluster.tls.as_ref().and_then(|tls| tls.server.client_ca.as_ref());
         let client_ca = client_ca.ok_or("the cluster has no usable clients.client_ca")?;

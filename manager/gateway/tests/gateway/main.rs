@@ -4,11 +4,15 @@
 
 mod cancelled_commits;
 mod cancels;
+mod client_rules;
 mod leader_changes;
+mod own_certificate;
+mod own_leaves;
 mod packets;
 mod postgres;
 mod programs;
 mod raw;
+mod rebinding;
 mod restarts;
 mod sessions;
 mod shared_snapshots;

@@ -29,6 +29,13 @@ fn give(path: &Path, mode: u32) {
     chown(path, Some(uid), Some(gid)).unwrap();
 }
 
+fn write_files(data: &Path, files: &[(&str, &str)]) {
+    for (name, text) in files {
+        fs::write(data.join(name), text).unwrap();
+        give(&data.join(name), 0o600);
+    }
+}
+
 /// An initialised data directory. Each test process makes one and removes it when it is told to by its last user.
 fn template() -> std::sync::Arc<tempfile::TempDir> {
     static TEMPLATE: OnceLock<std::sync::Mutex<std::sync::Weak<tempfile::TempDir>>> = OnceLock::new();
@@ -78,28 +85,31 @@ impl Postgres {
 
     /// With more settings, each `name=value`.
     pub async fn start_with(certificates: &Certificates, settings: &[&str]) -> Self {
-        Self::start_as(certificates, settings, Role::Primary).await
+        Self::start_with_files(certificates, settings, &[]).await
+    }
+
+    /// With more files in the data directory, each a name and its content.
+    pub async fn start_with_files(certificates: &Certificates, settings: &[&str], files: &[(&str, &str)]) -> Self {
+        Self::start_as(certificates, settings, files, Role::Primary).await
     }
 
     /// One that waits for the log of a primary that never comes.
     pub async fn start_standby(certificates: &Certificates) -> Self {
-        Self::start_as(certificates, &[], Role::Standby).await
+        Self::start_as(certificates, &[], &[], Role::Standby).await
     }
 
-    async fn start_as(certificates: &Certificates, settings: &[&str], role: Role) -> Self {
+    async fn start_as(certificates: &Certificates, settings: &[&str], files: &[(&str, &str)], role: Role) -> Self {
         let template = template();
         let dir = server_dir();
         let data = dir.path().join("data");
         programs::copy_tree(template.path().join("data").to_str().unwrap(), data.to_str().unwrap());
-        for (name, text) in [("server.crt", &certificates.certificate_pem), ("server.key", &certificates.key_pem)] {
-            fs::write(data.join(name), text).unwrap();
-            give(&data.join(name), 0o600);
-        }
+        write_files(&data, &[("server.crt", &certificates.certificate_pem), ("server.key", &certificates.key_pem)]);
         let rules = format!(
             "hostssl {TRUSTING} postgres 127.0.0.1/32 trust\nhostssl all {REFUSED} 127.0.0.1/32 reject\n\
              hostssl all all 127.0.0.1/32 scram-sha-256\n"
         );
         fs::write(data.join("pg_hba.conf"), rules).unwrap();
+        write_files(&data, files);
         let ready = match role {
             Role::Primary => "ready to accept connections",
             Role::Standby => {
@@ -130,6 +140,27 @@ impl Postgres {
 
     fn log(&self) -> PathBuf {
         self.dir.path().join("log")
+    }
+
+    pub fn logged(&self) -> String {
+        fs::read_to_string(self.log()).unwrap()
+    }
+
+    /// Runs SQL as the superuser, on the Unix socket. `pg_hba.conf` needs a line for that.
+    pub async fn sql(&self, sql: &str) -> String {
+        let conninfo = format!("host={} port={} user=postgres dbname=postgres", self.dir.path().display(), self.port);
+        let output = programs::client("psql", &["-XAtq", "-d", &conninfo, "-c", sql]).await;
+        assert!(output.status.success(), "{sql}: {}", String::from_utf8_lossy(&output.stderr));
+        String::from_utf8_lossy(&output.stdout).trim().to_string()
+    }
+
+    /// Replaces files in the data directory, and waits until new connections get them.
+    pub async fn reload(&self, files: &[(&str, &str)]) {
+        write_files(&self.dir.path().join("data"), files);
+        let loaded_at = "select pg_conf_load_time()";
+        let before = self.sql(loaded_at).await;
+        self.sql("select pg_reload_conf()").await;
+        eventually("Postgres has reloaded", async || self.sql(loaded_at).await != before).await;
     }
 
     pub fn endpoint(&self) -> Endpoint {

@@ -45,6 +45,13 @@ pub fn copy_tree(from: &str, to: &str) {
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
+/// Returns what `openssl` prints. It makes the kinds of certificate that rcgen cannot make.
+pub fn openssl(args: &[&str]) -> String {
+    let output = Command::new("openssl").args(args).output().expect("openssl is installed with Postgres");
+    assert!(output.status.success(), "openssl {args:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
 /// As `client`, for a task of its own.
 pub fn client_owned(program: &str, args: &[&str]) -> impl Future<Output = Output> + Send + 'static {
     let (program, args) = (program.to_string(), args.iter().map(ToString::to_string).collect::<Vec<_>>());
