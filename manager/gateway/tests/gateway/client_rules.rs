@@ -67,7 +67,8 @@ async fn rules_judge_the_real_address_and_end_the_sessions_that_they_refuse() {
 
 /// libpq's options for a login as `user` with this certificate.
 fn showing(cluster: &OwnLeaves, user: &str, certificate: &Certificates) -> String {
-    let (file, key) = (cluster.file("client.crt", &certificate.certificate_pem), cluster.file("client.key", &certificate.key_pem));
+    let (file, key) =
+        (cluster.file("client.crt", &certificate.certificate_pem), cluster.file("client.key", &certificate.key_pem));
     format!("user={user} sslcert={file} sslkey={key} channel_binding=prefer")
 }
 

@@ -39,7 +39,10 @@ async fn the_server_name_chooses_the_certificate_and_any_digest_binds() {
     cluster.world.routes.clusters[0].access.names = vec!["db.example.com".into()];
     cluster.world.routes.trust_serial = 7;
     cluster.world.push(|route| route.access.own_certificate = Some(certificate.clone())).await;
-    assert_eq!(report(&cluster), GatewayReport { form: pgstead_types::record::FORM, trust_serial: 7, ..Default::default() });
+    assert_eq!(
+        report(&cluster),
+        GatewayReport { form: pgstead_types::record::FORM, trust_serial: 7, ..Default::default() }
+    );
 
     let trusts_company = format!("sslrootcert={}", cluster.file("company.pem", &company.pem));
     let by_name = format!("{BY_NAME} {trusts_company}");

@@ -58,7 +58,8 @@ async fn postgres_still_decides_every_login_and_no_daemon_is_needed() {
     cluster.assert_refuses("password=wrong", WRONG).await;
     assert!(cluster.postgres.logged().contains("password authentication failed for user \"app\""));
     let member_leaf = CertificateDer::from_pem_slice(cluster.member_leaf.certificate_pem.as_bytes()).unwrap();
-    let of_member = ChannelBinding::tls_server_end_point(digest::digest(&digest::SHA384, &member_leaf).as_ref().to_vec());
+    let of_member =
+        ChannelBinding::tls_server_end_point(digest::digest(&digest::SHA384, &member_leaf).as_ref().to_vec());
     assert!(is_refused(&cluster, "SCRAM-SHA-256-PLUS", of_member, "28P01").await, "a binding for another certificate");
     assert!(is_refused(&cluster, "SCRAM-SHA-256", ChannelBinding::unrequested(), "28000").await, "a downgrade");
 

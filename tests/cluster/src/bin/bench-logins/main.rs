@@ -76,7 +76,9 @@ async fn bench(binaries: &[PathBuf], rounds: usize) -> anyhow::Result<()> {
         deployment.logins_per_second(CLIENTS[0]).await?;
         deployments.push(deployment);
     }
-    println!("\nLogins per second: the median of {rounds} rounds of {ROUND_SECONDS} s, with the lowest and the highest.\n");
+    println!(
+        "\nLogins per second: the median of {rounds} rounds of {ROUND_SECONDS} s, with the lowest and the highest.\n"
+    );
     println!("| clients | this build | beside | ratio within a round |\n|--:|--:|--:|--:|");
     for clients in CLIENTS {
         let mut rates = [Vec::new(), Vec::new()];
