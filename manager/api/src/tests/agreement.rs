@@ -230,7 +230,7 @@ async fn parameters_are_taken_as_they_are_described() {
                             request(&method.to_uppercase(), &format!("{}?{key}={}", filled(path), encode(&text)))
                         }
                         "header" => {
-                            request(&method.to_uppercase(), &filled(path)).header(key, text.replace('\u{1}', "x"))
+                            request(&method.to_uppercase(), &filled(path)).header(key, text.replace('\u{1}', "x y"))
                         }
                         _ => request(&method.to_uppercase(), &path.replace(&format!("{{{key}}}"), &encode(&text))),
                     };

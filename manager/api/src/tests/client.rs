@@ -114,7 +114,7 @@ async fn no_controller_anywhere_is_told_as_such() {
 }
 
 #[tokio::test]
-async fn a_broken_write_is_not_sent_again() {
+async fn a_server_that_hangs_up_gets_no_write() {
     let ca = ca();
     let fake = Fake::new(1);
     let good = serve(&fake, &ca).await;
@@ -130,8 +130,7 @@ async fn a_broken_write_is_not_sent_again() {
             let _read = tokio::io::AsyncReadExt::read(&mut stream, &mut some).await;
         }
     });
-    let client = client(&[&rude, &good], &ca);
-    let error = client.restart_cluster("app", None).await.unwrap_err();
-    assert!(matches!(error, ClientError::Lost { .. }), "{error}");
-    assert_eq!(client.nodes().await.unwrap().len(), 3, "a read goes on to the next server");
+    // Before its first write, a client asks whether the deployment honours keys. `retries` tests writes that break.
+    client(&[&rude, &good], &ca).restart_cluster("app", None).await.expect("the next server does it");
+    assert_eq!(client(&[&rude, &good], &ca).nodes().await.unwrap().len(), 3, "a read goes on to the next server");
 }

@@ -2,13 +2,16 @@
 
 mod access_tokens;
 mod agreement;
+mod audit;
 mod client;
 mod description;
+mod event_search;
 mod forwarding;
 mod permissions;
 mod released;
 mod repeating;
 mod requests;
+mod retries;
 mod unknown_input;
 mod waiting;
 
