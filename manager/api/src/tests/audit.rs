@@ -81,7 +81,9 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
                 let again = ask(&api, &token, &line, &body, &[("idempotency-key", "k")]).await;
                 assert!(fake.record() == recorded, "{name} ran again");
                 match name {
-                    "createToken" | "createAccessToken" | "rotateAccessToken" => assert_eq!(again.problem(), "already_done"),
+                    "createToken" | "createAccessToken" | "rotateAccessToken" => {
+                        assert_eq!(again.problem(), "already_done")
+                    }
                     _ => assert_eq!((again.status, again.text), (first.status, first.text), "{name}"),
                 }
                 let kept = serde_json::to_string(&recorded.retries).unwrap();
@@ -158,7 +160,9 @@ async fn reads_and_refusals_make_one_event_and_unknown_tokens_are_only_counted()
 async fn while_an_older_build_may_run_no_entry_has_a_sender_or_a_key() {
     let fake = Fake::new(1);
     let api = router(&fake);
-    for line in ["POST /v1/clusters/app/restart", "DELETE /v1/clusters/app/roles/etl", "GET /v1/clusters/app/connection"] {
+    for line in
+        ["POST /v1/clusters/app/restart", "DELETE /v1/clusters/app/roles/etl", "GET /v1/clusters/app/connection"]
+    {
         let answer = ask(&api, crate::fake::TOKEN, line, &Value::Null, &[("idempotency-key", "k")]).await;
         assert!(answer.status.is_success() && !answer.headers.contains_key("pgstead-idempotency"), "{}", answer.text);
     }

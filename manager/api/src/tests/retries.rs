@@ -40,7 +40,8 @@ async fn concurrent_duplicates_take_effect_once_on_one_controller_or_two() {
             let (fake, token) = audited();
             let one = router(&fake);
             let other = if on_two { router(&fake) } else { one.clone() };
-            let (first, second) = tokio::join!(ask(&one, &token, line, &body, KEY), ask(&other, &token, line, &body, KEY));
+            let (first, second) =
+                tokio::join!(ask(&one, &token, line, &body, KEY), ask(&other, &token, line, &body, KEY));
             assert!(first.status.is_success(), "{}", first.text);
             assert_eq!(first.text, second.text);
             assert_eq!(caused(&fake, "ci").len(), if line == RESTART { 1 } else { 2 });

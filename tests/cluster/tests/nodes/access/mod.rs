@@ -1,5 +1,6 @@
 //! Tests of access and trust: tokens, the audit, keys, certificates, and rules for clients.
 
+mod audit;
 mod client_rules;
 mod directory;
 mod member_certificates;
