@@ -4,6 +4,7 @@ use super::{get, post, request, router, send, send_as};
 use crate::Backend;
 use crate::fake::{APP, Fake, TOKEN, node};
 use axum::body::Body;
+use futures::FutureExt;
 use http::StatusCode;
 use pgstead_types::WallTime;
 use pgstead_types::access::tokens::{Presented, Role, Scope};
@@ -77,7 +78,7 @@ async fn rotation_replaces_the_secret_of_the_first_token_and_renews_an_expired_o
     assert_eq!(whoami(secret(&renewed)).await.status, StatusCode::OK, "descendants stay");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_revocation_ends_an_open_long_poll_and_says_what_is_left_to_do() {
     let fake = Fake::new(1);
     let api = router(&fake);
@@ -89,9 +90,9 @@ async fn a_revocation_ends_an_open_long_poll_and_says_what_is_left_to_do() {
 
     let path = format!("/v1/operations/{operation}?wait=60s");
     let mut poll = Box::pin(send_as(&api, &token, "GET", &path, &Value::Null));
-    assert!(tokio::time::timeout(Duration::from_secs(5), &mut poll).await.is_err(), "the poll is not open");
+    assert!(poll.as_mut().now_or_never().is_none(), "the poll is not open");
     let revoked = send(&api, request("DELETE", "/v1/access-tokens/ci").body(Body::empty()).unwrap()).await.json();
-    let ended = tokio::time::timeout(Duration::from_millis(1), poll).await.unwrap();
+    let ended = poll.now_or_never().expect("the poll is still open");
     assert!(ended.problem() == "unauthorized" && ended.detail().contains("ci was revoked"), "{}", ended.text);
     assert_eq!(revoked["tokens"], json!(["ci"]));
     assert_eq!(revoked["unconfirmed_nodes"][0]["name"], "n3");

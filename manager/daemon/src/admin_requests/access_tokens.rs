@@ -10,7 +10,6 @@ use pgstead_api::audit::context::on_behalf_of;
 use pgstead_api::backend::Rejected;
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::audit::Requester;
-use pgstead_types::access::audit::Requester;
 use pgstead_types::access::tokens::{AccessChange, Presented};
 use pgstead_types::record::{ACCESS, Command, EventRecord, NodeRecord, Refusal};
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
@@ -22,9 +21,6 @@ use std::time::Duration;
 pub const APPLIED_PATH: &str = "/internal/access/applied";
 /// The internal route for `access recover`. The body is the id and the hash of the new token.
 pub const RECOVER_PATH: &str = "/internal/access/recover";
-
-/// The sender of `access recover` in the audit. No token can have this name, because it has a space.
-const ROOT: &str = "host root";
 
 /// A reachable node applies an entry within a few round trips. A node that is down delays each change of tokens by this much.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(1);
@@ -46,7 +42,14 @@ impl AccessService for NodeBackend {
     }
 
     async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected> {
-        self.propose_to_all(Command::Access { at: WallTime::now(), change }).await
+        if !self.consensus.record().knows_access() {
+            self.await_first_reports().await;
+            self.check_known(ACCESS, "a change of tokens")?;
+        }
+        let revision = self.propose(Command::Access { at: WallTime::now(), change }).await?;
+        let record = self.consensus.record();
+        let confirmed = join_all(record.nodes.values().map(|node| self.confirms(node, revision))).await;
+        Ok(record.nodes.keys().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| *node).collect())
     }
 
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
@@ -55,18 +58,6 @@ impl AccessService for NodeBackend {
 }
 
 impl NodeBackend {
-    /// Returns the nodes that have not confirmed that they have applied the command.
-    async fn propose_to_all(&self, command: Command) -> Result<Vec<NodeId>, Rejected> {
-        if !self.consensus.record().knows_access() {
-            self.await_first_reports().await;
-            self.check_known(ACCESS, "a change of tokens")?;
-        }
-        let revision = self.propose(command).await?;
-        let record = self.consensus.record();
-        let confirmed = join_all(record.nodes.values().map(|node| self.confirms(node, revision))).await;
-        Ok(record.nodes.keys().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| *node).collect())
-    }
-
     /// Waits a limited time until this node has applied the record's `revision`. It also waits for the node's latest password reads to
     /// reach the record, because a revocation lists them.
     pub(crate) async fn has_applied(&self, revision: u64) -> bool {
