@@ -84,20 +84,20 @@ async fn list(
     }
     page.read_record(&record, &|event| filter.wants(event));
     drop(record);
-    let news = async {
-        // An error means that the node is stopping, so the page is answered as it is.
-        while page.view.events.is_empty()
-            && page.view.missed == 0
-            && !page.view.more
-            && revision.changed().await.is_ok()
-        {
-            // A rollback may have given the name and the scope another cluster meanwhile.
-            let record = app.record();
-            let filter = Filter::new(&record, &caller, &params);
-            page.read_record(&record, &|event| filter.wants(event));
-        }
-    };
     if !wait.is_zero() {
+        let news = async {
+            // An error means that the node is stopping, so the page is answered as it is.
+            while page.view.events.is_empty()
+                && page.view.missed == 0
+                && !page.view.more
+                && revision.changed().await.is_ok()
+            {
+                // A rollback may have given the name and the scope another cluster meanwhile.
+                let record = app.record();
+                let filter = Filter::new(&record, &caller, &params);
+                page.read_record(&record, &|event| filter.wants(event));
+            }
+        };
         // A wait that runs out is an ordinary end.
         let _ended = tokio::time::timeout(wait, news).await;
     }
