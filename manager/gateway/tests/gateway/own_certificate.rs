@@ -3,20 +3,14 @@
 use crate::own_leaves::{Authority, OwnLeaves, named, own_dn};
 use crate::programs;
 use crate::world::eventually;
+use pgstead_types::Secret;
 use pgstead_types::routes::GatewayReport;
 use pgstead_types::trust::cluster::OwnCertificate;
-use pgstead_types::{Secret, WallTime};
 
 const BY_NAME: &str = "host=db.example.com hostaddr=127.0.0.1";
 
 fn own(chain_pem: &str, key_pem: &str) -> OwnCertificate {
-    OwnCertificate {
-        chain_pem: chain_pem.into(),
-        key_pem: Secret::new(key_pem),
-        without_sni: false,
-        not_before: WallTime(0),
-        not_after: WallTime(i64::MAX),
-    }
+    OwnCertificate { chain_pem: chain_pem.into(), key_pem: Secret::new(key_pem), ..OwnCertificate::default() }
 }
 
 fn report(cluster: &OwnLeaves) -> GatewayReport {
