@@ -4,4 +4,5 @@ mod audit;
 mod client_rules;
 mod directory;
 mod member_certificates;
+mod node_keys;
 mod tokens;
