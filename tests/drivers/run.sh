@@ -9,7 +9,7 @@ fail() {
     echo "drivers: $*" >&2
     exit 1
 }
-for program in python3 node npm java javac dpkg-deb apt-get; do
+for program in python3 node npm java javac openssl dpkg-deb apt-get; do
     command -v "$program" >/dev/null || fail "$program is not installed; Debian has it in python3, nodejs, npm or default-jdk-headless"
 done
 

@@ -59,7 +59,7 @@ export -f psql_uri psql_env python psycopg asyncpg sqlalchemy django dj_database
 
 # What is expected of each. ----------------------------------------------------------------------------------------------
 
-passed=0 failed=0
+passed=0 failed=0 tried=()
 expect() { # answer|refusal NAME DRIVER FILE
     local wanted=$1 name=$2 said got=nothing
     said=$(timeout 60 bash -c '"$@"' - "$3" "$4" 2>&1) || true
@@ -85,6 +85,7 @@ instead_of() { # HOST ADDRESS FILE
 # With `several` hosts a driver passes over those that are gone. One with a time limit for all of them passes over `refusing` ones alone.
 try() { # DRIVER FORMAT [several|refusing]
     local driver=$1 format=$2 folder=$work/$1-$2 file
+    tried+=("$driver-$format")
     pgstead cluster connection app --format "$format" --save "$folder" >/dev/null 2>&1
     file=$(ls "$folder"/read_write.*)
     expect answer "$driver takes --format $format" "$driver" "$file"
@@ -119,6 +120,9 @@ try node_postgres node
 try postgres_js uri several
 try hikari jdbc several
 try pgbouncer pgbouncer
+
+# shellcheck source=tests/drivers/certificates.sh
+. "$here/certificates.sh"
 
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ]

@@ -7,6 +7,7 @@ use crate::secret::Secret;
 use crate::spec::ClusterSpec;
 
 pub(super) mod access_tokens;
+mod ca_rotation;
 mod node_keys;
 mod recovered;
 mod upstreams;

@@ -129,8 +129,10 @@ impl NodeBackend {
                 let reports = self.trust_reports().unwrap_or_default();
                 let is_off = |node: &NodeId| !reports.get(node).is_some_and(|heard| heard.reachable);
                 let without: BTreeSet<NodeId> = record.nodes.keys().copied().filter(is_off).collect();
-                if let Err(why) = self.take_ca_step(cluster, step, without).await {
-                    tracing::warn!(?step, %why, "{} cannot take its next step yet", record.describe_ca(cluster));
+                let ca = record.describe_ca(cluster);
+                match self.take_ca_step(cluster, step, without).await {
+                    Ok(()) => tracing::info!(?step, "the rotation of {ca} took a step without a request"),
+                    Err(why) => tracing::warn!(?step, %why, "the rotation of {ca} cannot take its next step yet"),
                 }
             }
         }

@@ -1,8 +1,10 @@
 //! Tests of access and trust: tokens, the audit, keys, certificates, and rules for clients.
 
 mod audit;
+mod ca_rotation;
 mod client_rules;
 mod directory;
 mod member_certificates;
 mod node_keys;
+mod own_certificates;
 mod tokens;
