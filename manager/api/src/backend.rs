@@ -127,6 +127,9 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The audit, and this node's journal of events.
     fn audit(&self) -> &dyn AuditService;
+    /// The removal of a compromised node.
+    fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected>;
+
     /// Repositories, backups and restores.
     fn backups(&self) -> Result<&dyn BackupService, Rejected>;
     /// The rotation of CAs, and users' own certificates.

@@ -19,7 +19,11 @@ use std::sync::Arc;
 pub use crate::origin::FORWARDED;
 
 pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
-    let controller = backend.controller();
+    let (method, uri) = (request.method().clone(), request.uri().clone());
+    let controller = match crate::compromised::controller_for(&*backend, &method, uri.path()).await {
+        Ok(controller) => controller,
+        Err(problem) => return problem.into_response(),
+    };
     if controller == Some(backend.node()) {
         return next.run(request).await;
     }

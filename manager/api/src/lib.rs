@@ -11,6 +11,7 @@ pub mod ca_bundle;
 pub mod caller;
 pub mod certificates;
 pub mod client;
+pub mod lock_outs;
 
 mod app;
 mod audit_layers;
@@ -18,6 +19,7 @@ mod authority;
 mod authorize;
 mod backend_answers;
 mod effects;
+mod compromised;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;

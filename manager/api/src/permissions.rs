@@ -32,6 +32,10 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),
     ("DELETE", "/v1/nodes/{node}", Admin, Deployment),
+    ("GET", "/v1/nodes/{node}/lock-out", Admin, Deployment),
+    ("POST", "/v1/nodes/{node}/lock-out", Admin, Deployment),
+    ("GET", "/v1/exposure", Viewer, Deployment),
+    ("DELETE", "/v1/exposure/{entry}", Admin, Deployment),
     ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
     // Clusters.

@@ -30,7 +30,8 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
         .merge(local_routes().layer(audit()).layer(in_scope()))
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))
-        .layer(from_fn_with_state(backend.clone(), authorize::require_token));
+        .layer(from_fn_with_state(backend.clone(), authorize::require_token))
+        .layer(from_fn_with_state(backend.clone(), crate::compromised::refuse_denied));
     // A new node has a join token and no access token yet.
     let without_token = routes::join::routes()
         .layer(audit())

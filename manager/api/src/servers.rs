@@ -7,16 +7,36 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use pgstead_types::NodeId;
 use pgstead_types::record::{NodeRecord, Record};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// Their URLs, with commas between them.
 const HEADER: HeaderName = HeaderName::from_static("pgstead-servers");
+/// The id and the name of the node behind each of those URLs, as `id=name` in the same order.
+const NODES_HEADER: HeaderName = HeaderName::from_static("pgstead-server-nodes");
 /// Enough to outlive any failure that the deployment outlives.
 const SERVERS_MAX: usize = 8;
 
+/// A server, and the node behind it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NamedNode {
+    pub id: NodeId,
+    pub name: String,
+    pub url: String,
+}
+
 /// URLs of at most eight nodes, of as many zones as there are.
 pub fn servers_of(record: &Record) -> Vec<String> {
+    chosen_nodes(record).into_iter().map(url_of).collect()
+}
+
+fn url_of(node: &NodeRecord) -> String {
+    format!("https://{}", authority(&node.host, node.port))
+}
+
+fn chosen_nodes(record: &Record) -> Vec<&NodeRecord> {
     let mut of_zone = BTreeMap::new();
     let mut nodes: Vec<(usize, &NodeRecord)> = Vec::new();
     for node in record.trusted_nodes() {
@@ -27,17 +47,22 @@ pub fn servers_of(record: &Record) -> Vec<String> {
         *before += 1;
     }
     nodes.sort_by_key(|(before, node)| (*before, node.id));
-    nodes.iter().take(SERVERS_MAX).map(|(_, node)| format!("https://{}", authority(&node.host, node.port))).collect()
+    nodes.into_iter().take(SERVERS_MAX).map(|(_, node)| node).collect()
 }
 
 /// Names them in every answer, together with the CAs that prove them.
 pub async fn name(State(backend): State<App>, request: Request, next: Next) -> Response {
     let mut answer = next.run(request).await;
+    let record = backend.record();
     // A host's name that is no text for a header is none that a client could ask.
-    if let Ok(servers) = HeaderValue::try_from(servers_of(&backend.record()).join(",")) {
+    if let Ok(servers) = HeaderValue::try_from(servers_of(&record).join(",")) {
         answer.headers_mut().insert(HEADER, servers);
     }
     crate::ca_bundle::add_header(&backend.record(), answer.headers_mut());
+    let nodes: Vec<String> = chosen_nodes(&record).iter().map(|node| format!("{}={}", node.id, node.name)).collect();
+    if let Ok(nodes) = HeaderValue::try_from(nodes.join(",")) {
+        answer.headers_mut().insert(NODES_HEADER, nodes);
+    }
     answer
 }
 
@@ -45,6 +70,16 @@ pub async fn name(State(backend): State<App>, request: Request, next: Next) -> R
 pub fn named_in(headers: &HeaderMap) -> Vec<String> {
     let servers = headers.get(HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
     servers.split(',').filter(|server| !server.is_empty()).take(SERVERS_MAX).map(str::to_string).collect()
+}
+
+/// The servers that an answer lists, with their nodes. An older version names no nodes.
+pub fn nodes_named_in(headers: &HeaderMap) -> Vec<NamedNode> {
+    let nodes = headers.get(NODES_HEADER).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    let named = |(node, url): (&str, String)| {
+        let (id, name) = node.split_once('=')?;
+        Some(NamedNode { id: id.parse().ok()?, name: name.to_string(), url })
+    };
+    nodes.split(',').zip(named_in(headers)).filter_map(named).collect()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ mod cluster;
 mod common;
 mod connection;
 mod io_limits;
+mod lock_out;
 mod objects;
 mod placement;
 mod time_forms;
@@ -23,6 +24,7 @@ pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, Rollb
 pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;
 pub use io_limits::IoLimitArgs;
+pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 
@@ -53,6 +55,9 @@ pub enum Commands {
     /// Show and rotate the certificate authorities of the deployment and of clusters
     #[command(subcommand)]
     Ca(CaCommands),
+    /// List the secrets that are still to be changed after a break-in
+    #[command(subcommand)]
+    Exposure(ExposureCommands),
     /// List members, and move them to other nodes
     #[command(subcommand)]
     Member(MemberCommands),
@@ -113,12 +118,8 @@ pub enum NodeCommands {
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Remove a node that holds no members
-    Remove {
-        /// Name or id
-        #[arg(value_name = "NODE")]
-        name: String,
-    },
+    /// Remove a node that holds no members, or lock a compromised one out
+    Remove(RemoveNodeArgs),
 }
 
 #[derive(Subcommand, Clone, Debug)]

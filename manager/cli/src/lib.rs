@@ -27,7 +27,7 @@ pub use render::table;
 pub use screen::Screen;
 pub use spec_file::{decode, flatten_settings};
 
-use pgstead_api::client::{Client, Profile};
+use pgstead_api::client::{Client, KnownNodes, Profile};
 use std::process::ExitCode;
 
 /// Does one command and answers with its exit code. Makes a runtime of its own, so call it outside of any.
@@ -46,7 +46,11 @@ pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
 
 /// Runs a command under `node` that calls the API.
 pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
-    enter(global, async |client, screen| commands::node::run(command, client, screen).await)
+    let avoided = match command {
+        NodeCommands::Remove(args) if args.compromised => Some(args.name.as_str()),
+        _ => None,
+    };
+    enter_avoiding(avoided, global, async |client, screen| commands::node::run(command, client, screen).await)
 }
 
 /// Runs a command under `access` that calls the API.
@@ -62,10 +66,22 @@ pub fn run_backup(command: &BackupCommands, global: &GlobalArgs) -> ExitCode {
 }
 
 fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -> Result<(), Failure>) -> ExitCode {
+    enter_avoiding(None, global, work)
+}
+
+/// Runs `work` with a client that never contacts the `avoided` node.
+fn enter_avoiding(
+    avoided: Option<&str>,
+    global: &GlobalArgs,
+    work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -> Result<(), Failure>,
+) -> ExitCode {
     let result = (|| {
         let path = Profile::path(global.profile.as_deref())?;
         let profile = Profile::load(&path)?;
-        let client = Client::new(&global.with_servers(&profile))?;
+        let client = Client::new(&match avoided {
+            Some(node) => commands::lock_out::avoiding(node, global, &profile, &path)?,
+            None => global.with_servers(&profile),
+        })?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|error| {
             Failure::failed(format!(
@@ -77,6 +93,7 @@ fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -
         runtime.shutdown_background();
         // The command has finished. If the profile cannot be updated, it still works as before.
         let _ = profile.learn(&path, client.named(), client.ca_pem());
+        let _ = KnownNodes::learn(&path, client.named_nodes());
         result
     })();
     match result {

@@ -4,6 +4,7 @@ use crate::admin_requests::certificates;
 use crate::admin_requests::client_rules;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
+use crate::admin_requests::lock_out;
 use crate::admin_requests::new_cluster;
 use crate::admin_requests::node_backend::{FORWARD_TIMEOUT, NodeBackend, node_of};
 use crate::backups::status;
@@ -109,6 +110,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
         observations.findings.extend(self.drills.findings(&record));
+        observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
         observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)
     }
@@ -376,6 +378,10 @@ impl Backend for NodeBackend {
 
     fn audit(&self) -> &dyn AuditService {
         self
+    }
+
+    fn lock_outs(&self) -> Result<&dyn pgstead_api::lock_outs::LockOutService, Rejected> {
+        Ok(self)
     }
 
     fn backups(&self) -> Result<&dyn BackupService, Rejected> {

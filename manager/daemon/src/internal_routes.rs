@@ -61,6 +61,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/raft", post(raft))
         .route("/internal/report", post(report))
         .route("/internal/node", post(node))
+        .route("/internal/nodes/{node}/cut", post(cut))
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
@@ -233,6 +234,15 @@ async fn recover_access(
         }
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
     }
+}
+
+/// Cuts a node off for a short time, because an operator is about to lock it out. The record then makes the cut final.
+async fn cut(State(internal): State<Internal>, Path(node): Path<pgstead_types::NodeId>) -> StatusCode {
+    if node != internal.consensus.node() {
+        tracing::warn!(%node, "cutting a compromised node off");
+        internal.peers.keys().cut_for(node, crate::admin_requests::lock_out::PROVISIONAL_CUT);
+    }
+    StatusCode::NO_CONTENT
 }
 
 /// Returns the client sessions of a member on this node.

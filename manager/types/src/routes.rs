@@ -42,6 +42,9 @@ pub struct GatewaySigner {
 pub struct RouteAccess {
     pub stage: TrustStage,
     pub clients: ClientRules,
+    /// The addresses of locked-out hosts, which are refused before any rule is read.
+    #[serde(skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub denied: std::collections::BTreeSet<std::net::IpAddr>,
     /// The server names for which the gateway presents `own_certificate`.
     pub names: Vec<String>,
     pub own_certificate: Option<OwnCertificate>,

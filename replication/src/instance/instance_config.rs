@@ -39,6 +39,8 @@ pub struct InstanceConfig {
     pub logical_replication: bool,
     /// Which clients are admitted, and how each role logs in.
     pub clients: ClientRules,
+    /// The addresses of locked-out hosts. No connection from them is admitted, whatever its role.
+    pub denied: std::collections::BTreeSet<std::net::IpAddr>,
     pub guard: GuardLaunch,
 }
 

@@ -156,6 +156,7 @@ impl Cluster {
             forked: false,
             logical_replication: false,
             clients: Default::default(),
+            denied: Default::default(),
             guard: GuardLaunch { program: self.guard.clone(), args: vec!["guard".to_string()], cgroup: None },
         };
         Member { instance: Arc::new(Instance::open(config).await.unwrap()) }

@@ -12,6 +12,8 @@ mod clients;
 mod error;
 mod events;
 mod https;
+mod known_nodes;
+mod lock_outs;
 mod profile;
 mod repeating;
 
@@ -19,6 +21,7 @@ pub use calls::Updated;
 pub use error::ClientError;
 pub use events::EventQuery;
 pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
+pub use known_nodes::KnownNodes;
 pub use profile::{Profile, ProfileError};
 
 use crate::page::{LIMIT_MAX, Page};
@@ -65,6 +68,8 @@ pub struct Client {
     /// The servers that the deployment named in its latest answer.
     named: std::sync::Mutex<Vec<String>>,
     key_support: KeySupport,
+    /// The nodes behind those servers.
+    named_nodes: std::sync::Mutex<Vec<servers::NamedNode>>,
     /// The last good connection, with its server's index in `servers`.
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
 }
@@ -99,8 +104,14 @@ impl Client {
             token,
             named: Default::default(),
             key_support: KeySupport::default(),
+            named_nodes: Default::default(),
             kept: Mutex::new(None),
         })
+    }
+
+    /// Nodes that the deployment has named, for [`KnownNodes::learn`].
+    pub fn named_nodes(&self) -> Vec<servers::NamedNode> {
+        self.named_nodes.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Servers that the deployment has named, for [`Profile::learn`].
@@ -352,6 +363,8 @@ impl Client {
             let named = servers::named_in(answer.headers());
             if !named.is_empty() {
                 *self.named.lock().unwrap_or_else(PoisonError::into_inner) = named;
+                let nodes = servers::nodes_named_in(answer.headers());
+                *self.named_nodes.lock().unwrap_or_else(PoisonError::into_inner) = nodes;
             }
             let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
             let body = body.map_err(|error| format!("the answer was cut short: {error}"))?.to_bytes();

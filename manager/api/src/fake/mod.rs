@@ -596,6 +596,9 @@ impl Backend for Fake {
     fn certificates(&self) -> Result<&dyn crate::certificates::CertificateService, Rejected> {
         Err(Rejected::Conflict { why: "this node signs no certificates".into() })
     }
+    fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected> {
+        Err(Rejected::Conflict { why: "this node has no keys, and so locks no node out".into() })
+    }
     fn backups(&self) -> Result<&dyn crate::backups::BackupService, Rejected> {
         Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })
     }

@@ -12,6 +12,7 @@ pub mod health;
 pub mod join;
 pub mod leaders;
 mod listed_roles;
+pub mod lock_outs;
 pub mod members;
 pub mod moves;
 pub mod nodes;

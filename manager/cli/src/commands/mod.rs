@@ -11,6 +11,7 @@ mod deletion;
 pub mod dialog;
 mod events;
 mod leaders;
+pub mod lock_out;
 mod member;
 pub mod node;
 mod objects;
@@ -58,6 +59,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
             screen.show(&serde_json::json!({ "revoked": id }), |_, _| format!("join token {id} is revoked"))
         }
         Commands::Ca(command) => ca::run(command, client, screen).await,
+        Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,

@@ -30,7 +30,9 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
             Leaving { members, name: &node.name, is_confirmed: *yes }.confirm(client, screen).await?;
             drain(name, *wait, client, screen).await
         }
-        NodeCommands::Remove { name } => {
+        NodeCommands::Remove(args) if args.compromised => super::lock_out::lock_out(args, client, screen).await,
+        NodeCommands::Remove(args) => {
+            let name = &args.name;
             client.remove_node(name).await?;
             screen.show(&json!({ "removed": name }), |_, _| format!("node {name} is removed"))
         }

@@ -8,6 +8,7 @@ mod cluster;
 mod layout;
 mod leaders;
 mod lists;
+mod lock_out;
 mod log;
 mod objects;
 mod placement;
@@ -24,6 +25,7 @@ pub use cluster::{cluster, clusters, connection, connection_strings, describe_st
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};
+pub use lock_out::{exposure, lock_out_check};
 pub use log::{event, events, operation, operations};
 pub use objects::{databases, extensions, roles};
 pub use placement::placement;

@@ -10,6 +10,7 @@ pub mod forking;
 pub mod in_progress;
 mod lacking_software;
 pub mod leader_changes;
+pub mod lock_out;
 pub mod move_members;
 pub mod new_cluster;
 pub mod node_backend;

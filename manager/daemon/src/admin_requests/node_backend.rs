@@ -79,6 +79,7 @@ impl NodeBackend {
         revision: Option<u64>,
         change: ClusterChange,
     ) -> Result<(), Rejected> {
+        self.await_lock_out(cluster, &change).await?;
         let mut tries = 0;
         loop {
             let record = self.consensus.record();

@@ -5,6 +5,7 @@ pub mod clocks;
 mod handle;
 pub mod lease_grants;
 pub mod node_keys;
+pub mod lock_outs;
 pub mod raft_leader_death;
 pub mod raft_membership;
 mod run;

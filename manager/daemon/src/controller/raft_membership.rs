@@ -130,7 +130,9 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
 
 async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipError> {
     let record = consensus.record();
-    for node in record.nodes.values() {
+    drop_locked_out(consensus, &record).await?;
+    let nodes: Vec<&NodeRecord> = record.trusted_nodes().collect();
+    for node in nodes {
         let address = RaftAddress { host: node.host.clone(), port: node.port };
         consensus.add_learner(node.id, address, CHANGE_TIMEOUT).await?;
     }
@@ -147,6 +149,22 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
     }
     for gone in now.learners.iter().filter(|node| !record.nodes.contains_key(*node)) {
         consensus.remove_learner(*gone, CHANGE_TIMEOUT).await?;
+    }
+    Ok(())
+}
+
+/// Takes locked-out nodes out of the Raft group before any other change. This needs only the present voters, whereas promoting a learner
+/// may fail for a long time, and no secret can be changed until the node is out.
+async fn drop_locked_out(consensus: &Consensus<TokioRuntime>, record: &Record) -> Result<(), MembershipError> {
+    let now = consensus.membership();
+    let staying: BTreeSet<NodeId> = now.voters.iter().copied().filter(|node| !record.is_locked_out(*node)).collect();
+    if staying != now.voters {
+        consensus.change_voters(staying, CHANGE_TIMEOUT).await?;
+    }
+    for node in now.addresses.keys() {
+        if record.is_locked_out(*node) {
+            consensus.remove_learner(*node, CHANGE_TIMEOUT).await?;
+        }
     }
     Ok(())
 }

@@ -82,6 +82,7 @@ fn route(
             clients: cluster.spec.clients.clone(),
             own_certificate: secrets.trust.certificate.clone().filter(|_| !names.is_empty()),
             names,
+            denied: record.trust.lock_outs.denied_addresses(),
         },
     }
 }

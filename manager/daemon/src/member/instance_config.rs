@@ -57,6 +57,7 @@ pub fn instance_config(
         forked: cluster.has_source(),
         logical_replication: cluster.spec.logical_replication,
         clients: cluster.spec.clients.clone(),
+        denied: context.consensus.record().trust.lock_outs.denied_addresses(),
         guard: GuardLaunch {
             program: context.binary.clone(),
             args: vec!["guard".to_string()],
@@ -81,7 +82,7 @@ pub fn refresh(
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;
-    if !same || held.tls != wanted.tls || held.clients != wanted.clients || !asked {
+    if !same || held.tls != wanted.tls || held.clients != wanted.clients || held.denied != wanted.denied || !asked {
         instance.set_config(wanted);
     }
     Ok(())

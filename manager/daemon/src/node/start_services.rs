@@ -239,6 +239,8 @@ impl<'a> Services<'a> {
             stop.clone(),
         ));
         tokio::spawn(raft_membership::run(self.consensus.clone(), stop.clone()));
+        let (handle, clock) = (self.controller.clone(), self.peers.clock().clone());
+        tokio::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 

@@ -28,6 +28,10 @@ pub struct Cleared(Method);
 impl Visitor {
     /// Returns the role's login method, or why the rules refuse the client.
     pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
+        let address = self.address.to_canonical();
+        if cluster.route.access.denied.contains(&address) {
+            return Err(format!("{address} belonged to a node that was locked out, so its connections are refused"));
+        }
         let Startup { user, database, .. } = &self.startup;
         let client = Client { address: self.address, role: user, database, uses_tls: self.handshake.is_some() };
         match cluster.route.access.clients.judge(&client) {

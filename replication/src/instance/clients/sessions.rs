@@ -52,7 +52,7 @@ impl Instance {
         if !state.sessions_pending {
             return Ok(());
         }
-        if !state.written.is_default() {
+        if !state.written.is_default() || !state.denied.is_empty() {
             let sql = Sql::connect(&self.config()).await?;
             // A backend that was forked before the reload applies the old rules, and is not listed until it has logged in.
             let (begun, mut logins) = (Tick::now(), self.backends_logging_in(&sql).await?);
@@ -63,7 +63,8 @@ impl Instance {
             }
             self.signal_backends(&logins)?;
             for session in list(&sql).await? {
-                if session.gateway.is_none() && state.written.refuses(&session) {
+                let is_denied = state.denied.contains(&session.address.to_canonical());
+                if session.gateway.is_none() && (is_denied || state.written.refuses(&session)) {
                     let (role, address) = (&session.role, session.address);
                     tracing::info!(?role, %address, "ending a session that the rules for clients refuse");
                     sql.value("end a refused session", &format!("SELECT pg_terminate_backend({})", session.pid))

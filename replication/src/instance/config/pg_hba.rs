@@ -7,6 +7,8 @@ use crate::instance::connection::role_names::{
 };
 use crate::instance::handle::applied_config::{Admitted, Applied};
 use pgstead_types::report::ClientAccess;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 /// The inputs that determine the content of `pg_hba.conf`.
 pub struct Rules {
@@ -19,6 +21,8 @@ pub struct Rules {
     gateways: bool,
     /// The lines that admit clients, unless they are held back.
     clients: String,
+    /// The addresses of locked-out hosts.
+    denied: BTreeSet<IpAddr>,
 }
 
 impl Rules {
@@ -37,6 +41,7 @@ impl Rules {
             consumers: applied.logical && config.logical_replication && !applied.consumers_wait,
             gateways: config.tls.admits_gateways(),
             clients: client_lines::render(&applied.clients.written, &applied.clients.refused, ldap),
+            denied: applied.clients.denied.clone(),
         }
     }
 }
@@ -48,10 +53,17 @@ pub fn render_hba(rules: &Rules) -> String {
         true => format!("hostssl  postgres     {GATEWAY_ROLE}      all  cert map=pgstead_gateways clientname=DN\n"),
         false => String::new(),
     };
+    // The keyword `all` does not match physical replication.
+    let deny = |address: &IpAddr| {
+        let bits = if address.is_ipv4() { 32 } else { 128 };
+        format!("host     all,replication  all  {address}/{bits}  reject\n")
+    };
+    let denied: String = rules.denied.iter().map(deny).collect();
     let mut text = format!(
         "# Written by pgstead; changes are overwritten.\n\
          # One line per role and way in; the first that fits decides.\n\
          local    all          {SUPERUSER},{OWN_SUPERUSER}  peer map=pgstead_local\n\
+         {denied}\
          hostssl  {reads}  {REPLICATION_ROLE}  all  cert map=pgstead_members clientname=DN\n\
          hostssl  postgres     {REWIND_ROLE}       all  cert map=pgstead_members clientname=DN\n\
          {gateways}\
@@ -101,7 +113,7 @@ mod tests {
 
     #[test]
     fn holding_lets_no_password_in_and_neither_form_trusts() {
-        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram() };
+        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), denied: BTreeSet::new() };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
         for access in [ClientAccess::Holding, ClientAccess::Open] {
             let text = render_hba(&rules(access));
@@ -117,6 +129,7 @@ mod tests {
             consumers: false,
             gateways: false,
             clients: scram(),
+            denied: BTreeSet::new(),
         };
         let text = render_hba(&rules);
         let refused = text.find(&format!("host     all          {CONSUMER_ROLE}    all  reject")).unwrap();
@@ -124,6 +137,17 @@ mod tests {
         assert!(text.contains("hostssl  replication  pgstead_replication"), "{text}");
         let text = render_hba(&Rules { slots_read: true, consumers: true, ..rules });
         assert!(!text.contains(CONSUMER_ROLE) && text.contains("replication,postgres  pgstead_replication"), "{text}");
+    }
+
+    #[test]
+    fn a_denied_address_is_rejected_before_any_line_admits() {
+        let denied = ["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()].into();
+        let access = ClientAccess::Open;
+        let text =
+            render_hba(&Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), denied });
+        let first: Vec<&str> = text.lines().filter(|line| line.starts_with("host")).take(2).collect();
+        assert_eq!(first[0], "host     all,replication  all  10.0.0.2/32  reject");
+        assert_eq!(first[1], "host     all,replication  all  fd00::2/128  reject");
     }
 
     #[test]

@@ -75,6 +75,8 @@ impl Instance {
                 // A stopped Postgres has no sessions, and may start from another build, which accepts other lines.
                 applied.clients = ClientRulesState { written: config.clients.clone(), ..ClientRulesState::default() };
             }
+            applied.clients.deny(&config.denied);
+            applied.clients.sessions_pending &= !forget_seen;
             if applied.presented.as_ref() != Some(&SettingsAndTls::of(&config)) {
                 applied.presented = None;
             }
@@ -196,7 +198,7 @@ impl Instance {
     /// is saved on disk, so a daemon that was killed before a reload still knows that the reload is due.
     pub fn has_loaded_config(&self) -> bool {
         let (applied, config) = (self.applied(), self.config());
-        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config)) && applied.enforces(&config.clients)
+        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config)) && applied.enforces(&config.clients) && applied.clients.denied == config.denied
     }
 
     /// A counter that increases with every write of the configuration files.

@@ -151,6 +151,7 @@ pub mod tests {
             forked: false,
             logical_replication: false,
             clients: Default::default(),
+            denied: Default::default(),
             guard: GuardLaunch { program: PathBuf::new(), args: Vec::new(), cgroup: None },
         }
     }

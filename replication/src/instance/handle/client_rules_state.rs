@@ -2,12 +2,16 @@
 
 use pgstead_types::spec::clients::ClientRules;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct ClientRulesState {
     /// The rules in the last written `pg_hba.conf`.
     pub written: ClientRules,
+    /// The denied addresses in the last written `pg_hba.conf`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub denied: BTreeSet<IpAddr>,
     /// True if Postgres has parsed their lines.
     pub checked: bool,
     /// The lines that Postgres cannot use, each with its message.
@@ -25,6 +29,14 @@ impl ClientRulesState {
     pub fn want(&mut self, rules: &ClientRules) {
         if self.written != *rules {
             *self = Self { written: rules.clone(), sessions_pending: true, ..Self::default() };
+        }
+    }
+
+    /// Records the denied addresses that are about to be written. Call it after [`Self::want`].
+    pub fn deny(&mut self, addresses: &BTreeSet<IpAddr>) {
+        if self.denied != *addresses {
+            self.denied.clone_from(addresses);
+            self.sessions_pending = true;
         }
     }
 

@@ -1,0 +1,219 @@
+//! Finishes a lock-out on the controller, in this order: it records that Raft has dropped the node, announces new CAs, and removes the node
+//! from the record when its members are replaced. It also records which nodes have heard, and lifts the denial of a reused address.
+
+use super::handle::ControllerHandle;
+use crate::network::address_check;
+use crate::pki::authority::announcement;
+use crate::pki::validity::SigningClock;
+use futures::future::join_all;
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::record::{Command, Record};
+use pgstead_types::report::{MemberReport, NodeReport, PostgresSeen};
+use pgstead_types::trust::authority::RotationPhase;
+use pgstead_types::trust::change::TrustChange;
+use pgstead_types::trust::lock_out::FollowUp;
+use pgstead_types::{ClusterId, WallTime};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::watch;
+
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The interval while Raft still has a locked-out node. No secret can be changed until then.
+const CHECK_SOON: Duration = Duration::from_millis(100);
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+struct Finisher {
+    consensus: Consensus<TokioRuntime>,
+    controller: ControllerHandle,
+    clock: SigningClock,
+    /// The nodes' hosts at the last look for a reused address. Their names are resolved again only when they change.
+    resolved: BTreeSet<String>,
+}
+
+pub async fn run(
+    consensus: Consensus<TokioRuntime>,
+    controller: ControllerHandle,
+    clock: SigningClock,
+    mut stop: watch::Receiver<bool>,
+) {
+    let mut changes = consensus.watch_record();
+    let mut finisher = Finisher { consensus, controller, clock, resolved: BTreeSet::new() };
+    // A deployment without a lock-out spends nothing here.
+    tokio::select! {
+        () = crate::stop_signal::stopped(&mut stop) => return,
+        first = changes.wait_until(|record| !record.trust.lock_outs.all.is_empty()) => if first.is_err() { return },
+    }
+    loop {
+        if finisher.consensus.leadership().am_leader {
+            finisher.step().await;
+        }
+        let is_urgent = changes.get().trust.lock_outs.still_in_raft().next().is_some();
+        tokio::select! {
+            () = crate::stop_signal::stopped(&mut stop) => return,
+            () = tokio::time::sleep(if is_urgent { CHECK_SOON } else { CHECK_EVERY }) => {}
+        }
+    }
+}
+
+impl Finisher {
+    async fn step(&mut self) {
+        let record = self.consensus.record();
+        let mut done = self.dropped_from_raft(&record);
+        done.extend(self.informed(&record));
+        if !done.is_empty() {
+            self.propose_trust(TrustChange::CloseFollowUps { done }).await;
+        }
+        let record = self.consensus.record();
+        if record.trust.lock_outs.still_in_raft().next().is_some() {
+            return;
+        }
+        for (cluster, replaces) in due_announcements(&record) {
+            match announcement(&record, cluster, replaces, self.clock.now()) {
+                Ok(change) => {
+                    if !self.propose_trust(change).await {
+                        return;
+                    }
+                }
+                Err(error) => tracing::error!(%error, "cannot make a successor of {}", record.describe_ca(cluster)),
+            }
+        }
+        let is_empty = |node| record.clusters_on(node).all(|(cluster, _)| cluster.lifecycle.is_deleting());
+        let emptied: Vec<_> = record.nodes.keys().filter(|node| record.is_locked_out(**node) && is_empty(**node)).collect();
+        for &node in emptied {
+            self.propose(Command::RemoveNode { at: WallTime::now(), node }).await;
+        }
+        self.allow_reused_addresses(&record).await;
+    }
+
+    /// The entry that records this follows the membership change in the log. So that change is committed when the entry is applied.
+    fn dropped_from_raft(&self, record: &Record) -> BTreeSet<FollowUp> {
+        let members = self.consensus.membership().addresses;
+        let dropped = record.trust.lock_outs.still_in_raft().filter(|lock_out| !members.contains_key(&lock_out.node));
+        dropped.map(|lock_out| FollowUp::DropFromRaft { node: lock_out.node }).collect()
+    }
+
+    fn informed(&self, record: &Record) -> Vec<FollowUp> {
+        let open = &record.trust.lock_outs.open;
+        if !open.iter().any(|work| matches!(work, FollowUp::Inform { .. })) {
+            return Vec::new();
+        }
+        let Some(view) = self.controller.view() else { return Vec::new() };
+        let is_done = |work: &&FollowUp| match work {
+            FollowUp::Inform { node, serial } => {
+                !record.nodes.contains_key(node)
+                    || view.observed.nodes.get(node).is_some_and(|seen| has_loaded(&seen.report, *serial))
+            }
+            _ => false,
+        };
+        open.iter().filter(is_done).cloned().collect()
+    }
+
+    async fn allow_reused_addresses(&mut self, record: &Record) {
+        let lock_outs = &record.trust.lock_outs;
+        let hosts: BTreeSet<String> = record.trusted_nodes().map(|node| node.host.clone()).collect();
+        if hosts == self.resolved || lock_outs.denied_addresses().is_empty() {
+            return;
+        }
+        let found = join_all(hosts.iter().map(|host| address_check::resolve(host))).await;
+        let reused = found.iter().flatten().filter(|address| lock_outs.denies(**address));
+        let done: BTreeSet<FollowUp> = reused.map(|address| FollowUp::Deny { address: address.to_canonical() }).collect();
+        let is_recorded = done.is_empty() || self.propose_trust(TrustChange::CloseFollowUps { done }).await;
+        if is_recorded && found.iter().all(|addresses| !addresses.is_empty()) {
+            self.resolved = hosts;
+        }
+    }
+
+    async fn propose_trust(&self, change: TrustChange) -> bool {
+        self.propose(Command::Trust { at: WallTime::now(), change }).await
+    }
+
+    /// Returns whether the command was applied. If not, the next step decides again.
+    async fn propose(&self, command: Command) -> bool {
+        let why = match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
+            Ok(Ok(_)) => return true,
+            Ok(Err(refusal)) => refusal.to_string(),
+            Err(error) => error.to_string(),
+        };
+        tracing::info!(%why, "a step after a lock-out is not recorded yet");
+        false
+    }
+}
+
+/// Whether the node's daemon, its gateway and its running members have all loaded this trust serial.
+fn has_loaded(report: &NodeReport, serial: u64) -> bool {
+    let is_safe =
+        |member: &MemberReport| member.trust_serial >= serial || matches!(member.postgres, PostgresSeen::Down { .. });
+    report.trust.serial.min(report.trust.gateway_serial) >= serial && report.members.iter().all(is_safe)
+}
+
+/// The CAs that need a successor which the intruder has not seen, each with the announcement that it replaces.
+/// An exposed successor that signs already cannot be replaced. An operator retires the old CA first, and a second rotation follows.
+fn due_announcements(record: &Record) -> Vec<(Option<ClusterId>, Option<u64>)> {
+    let clusters = record.clusters.values().filter(|cluster| cluster.is_in_service()).map(|cluster| Some(cluster.id));
+    let is_exposed = |key| record.trust.lock_outs.is_exposed(key);
+    let due = |cluster: Option<ClusterId>| {
+        let cas = record.authorities_of(cluster)?;
+        let replaces = match cas.rotation() {
+            None if is_exposed(cas.oldest().key_pem) => None,
+            Some(next) if next.phase == RotationPhase::Announced && is_exposed(&next.next_key_pem) => Some(next.serial),
+            _ => return None,
+        };
+        record.check_can_rotate(cluster).is_ok().then_some((cluster, replaces))
+    };
+    std::iter::once(None).chain(clusters).filter_map(due).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::Secret;
+    use pgstead_types::trust::authority::RotationStep;
+
+    fn apply(record: &mut Record, change: TrustChange) {
+        record.apply(&Command::Trust { at: WallTime(0), change }).unwrap();
+    }
+    fn announce(record: &mut Record, key: &str, replaces: Option<u64>) {
+        apply(record, TrustChange::AnnounceCa { cluster: None, cert_pem: key.into(), key_pem: Secret::new(key), replaces });
+    }
+    fn step(record: &mut Record, step: RotationStep) {
+        let serial = record.trust.rotation.as_ref().unwrap().serial;
+        apply(record, TrustChange::StepCa { cluster: None, step, serial });
+    }
+    fn lock_out(record: &mut Record) {
+        let node = record.trusted_nodes().last().unwrap().id;
+        apply(record, TrustChange::LockOut { node, denied: BTreeSet::new() });
+    }
+    fn deployment() -> Record {
+        let mut record = pgstead_api::fake::record();
+        record.clusters.clear();
+        record.trust.keys_enforced = true;
+        record.deployment.as_mut().unwrap().ca_key_pem = Secret::new("first");
+        record
+    }
+
+    #[test]
+    fn an_exposed_ca_gets_one_successor_and_an_exposed_successor_is_replaced() {
+        let mut record = deployment();
+        assert_eq!(due_announcements(&record), []);
+        lock_out(&mut record);
+        assert_eq!(due_announcements(&record), [(None, None)]);
+        announce(&mut record, "second", None);
+        let announced = record.trust.serial;
+        assert_eq!(due_announcements(&record), []);
+        lock_out(&mut record);
+        assert_eq!(due_announcements(&record), [(None, Some(announced))]);
+        announce(&mut record, "third", Some(announced));
+        assert_eq!(due_announcements(&record), []);
+    }
+
+    #[test]
+    fn an_exposed_successor_that_signs_already_needs_a_second_rotation() {
+        let mut record = deployment();
+        announce(&mut record, "second", None);
+        step(&mut record, RotationStep::Switch);
+        lock_out(&mut record);
+        assert_eq!(due_announcements(&record), []);
+        step(&mut record, RotationStep::Retire);
+        assert_eq!(due_announcements(&record), [(None, None)]);
+    }
+}
