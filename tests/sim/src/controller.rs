@@ -89,6 +89,7 @@ impl World {
         controller.observed.now = now;
         controller.observed.wall = WallTime(now.as_millis() as i64);
         controller.observed.revision = record.revision;
+        controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
         let plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
@@ -182,6 +183,7 @@ impl World {
         controller.observed.now = now;
         controller.observed.wall = WallTime(now.as_millis() as i64);
         controller.observed.revision = record.revision;
+        controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
         let plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
         Some(plan.change.is_none() && plan.ended.is_none() && controller.in_flight.is_none())

@@ -12,6 +12,7 @@ pub mod faults;
 mod fetch_wal;
 pub mod invariants;
 pub mod lease;
+pub mod lock_out;
 pub mod lost_hosts;
 pub mod machine;
 pub mod max_connections;

@@ -51,7 +51,7 @@ impl World {
 
     /// The Raft leader with the highest term. An isolated node may still believe that it leads, but an operator would notice that it cannot
     /// decide.
-    fn newest_controller(&self) -> Option<usize> {
+    pub(crate) fn newest_controller(&self) -> Option<usize> {
         let thawed =
             (0..self.machines.len()).filter(|n| !self.machines[*n].frozen && self.machines[*n].daemon.is_some());
         thawed.filter_map(|n| Some((self.raft.leads(n)?, n))).max().map(|(_, n)| n)

@@ -338,6 +338,10 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.lose_host(node, true);
             Ok(())
         }
+        ["lock", "out", node] => {
+            let node = resolve_machine(world, node)?;
+            world.lock_out(node)
+        }
         ["find", "hosts"] => {
             world.find_hosts();
             Ok(())

@@ -1,5 +1,6 @@
 //! The simulation seeds that every `cargo test` runs: fixed ranges, and each seed that has ever shown a bug.
 
+use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::overrides::run_overrides_seed;
@@ -58,6 +59,12 @@ fn the_same_seed_gives_the_same_transcript() {
 #[test]
 fn clusters_replace_members_that_are_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
+}
+
+/// A leader's or a standby's node is locked out while it runs, often in the middle of a failover.
+#[test]
+fn a_lock_out_loses_no_row_and_its_member_is_replaced() {
+    hold("--lock-out", run_lock_out_seed, 1..=30);
 }
 
 #[test]

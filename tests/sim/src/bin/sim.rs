@@ -1,6 +1,7 @@
 //! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
 
 use pgstead_sim::coverage::{Tally, required};
+use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::max_connections::run_settings_seed;
 use pgstead_sim::overrides::run_overrides_seed;
@@ -23,6 +24,8 @@ struct Wanted {
     moving: bool,
     /// Simulate clusters that lose hosts for good.
     lost: bool,
+    /// Simulate an operator who locks a compromised node out.
+    lock_out: bool,
     /// Simulate an operator who starts operations while hosts are lost.
     pending: bool,
     /// Simulate changes of `max_connections`, a setting that must be at least as high on a standby as on its primary.
@@ -44,6 +47,7 @@ fn wanted() -> Result<Wanted, String> {
         until_failed: false,
         moving: false,
         lost: false,
+        lock_out: false,
         pending: false,
         settings: false,
         regions: false,
@@ -63,12 +67,13 @@ fn wanted() -> Result<Wanted, String> {
             "--regions" => wanted.regions = true,
             "--overrides" => wanted.overrides = true,
             "--lost" => wanted.lost = true,
+            "--lock-out" => wanted.lock_out = true,
             "--pending" => wanted.pending = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --pending, --settings, --overrides, --regions"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --settings, --overrides, --regions"
                 ));
             }
         }
@@ -88,6 +93,7 @@ fn main() -> ExitCode {
         () if wanted.regions => run_region_seed,
         () if wanted.overrides => run_overrides_seed,
         () if wanted.lost => run_lost_seed,
+        () if wanted.lock_out => run_lock_out_seed,
         () if wanted.pending => run_pending_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
@@ -132,6 +138,7 @@ fn main() -> ExitCode {
     let shows_all = !(wanted.until_failed
         || wanted.moving
         || wanted.lost
+        || wanted.lock_out
         || wanted.pending
         || wanted.settings
         || wanted.regions
