@@ -18,8 +18,8 @@ mod audit_layers;
 mod authority;
 mod authorize;
 mod backend_answers;
-mod effects;
 mod compromised;
+mod effects;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;

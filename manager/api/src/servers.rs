@@ -39,7 +39,7 @@ fn url_of(node: &NodeRecord) -> String {
 fn chosen_nodes(record: &Record) -> Vec<&NodeRecord> {
     let mut of_zone = BTreeMap::new();
     let mut nodes: Vec<(usize, &NodeRecord)> = Vec::new();
-    for node in record.trusted_nodes() {
+    for node in record.accepted_nodes() {
         let before: &mut usize = of_zone.entry((&node.region, &node.zone)).or_default();
         if *before < SERVERS_MAX {
             nodes.push((*before, node));

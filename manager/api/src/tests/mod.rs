@@ -7,6 +7,7 @@ mod client;
 mod description;
 mod event_search;
 mod forwarding;
+mod lock_outs;
 mod permissions;
 mod released;
 mod repeating;

@@ -111,7 +111,7 @@ impl ConnectionView {
         };
         let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
-        let others = record.trusted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
+        let others = record.accepted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).collect();
         let end = |hosts: &[String], port, more: &str| {
             // A host that the shared certificate does not name yet would fail verify-full.

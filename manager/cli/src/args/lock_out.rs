@@ -29,7 +29,9 @@ pub enum ExposureCommands {
     /// List the secrets that a locked-out host has held and that are not changed yet, each with its command
     List,
     /// Close an entry whose end pgstead cannot see, such as passwords that were set by SQL
-    #[command(after_help = "Examples:\n  pgstead exposure done sql_passwords:app\n  pgstead exposure done address:10.0.1.12")]
+    #[command(
+        after_help = "Examples:\n  pgstead exposure done sql_passwords:app\n  pgstead exposure done address:10.0.1.12"
+    )]
     Done {
         /// An entry from `pgstead exposure list`, or address:ADDRESS to allow a denied address again
         #[arg(value_name = "ENTRY")]

@@ -6,7 +6,9 @@ pub fn lock_out_check(check: &LockOutCheckView) -> String {
     let name = &check.node.name;
     let mut lines = vec![match (&check.host, check.locked_out) {
         (_, true) => format!("{name} is locked out already."),
-        (Some(host), false) => format!("The lock-out of {name} at {host} is final. Every secret then counts as exposed."),
+        (Some(host), false) => {
+            format!("The lock-out of {name} at {host} is final. Every secret then counts as exposed.")
+        }
         (None, false) => format!("{name} was removed before. Its lock-out marks every secret as exposed."),
     }];
     let outlook = |stops| if stops { "STOPS" } else { "continues" };

@@ -16,7 +16,8 @@ pub fn wanted_voters(record: &Record) -> BTreeSet<NodeId> {
 
 /// Chooses the voters as they would be if some cluster had to survive the loss of a `survive` area.
 pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> {
-    let count = match record.trusted_nodes().count() {
+    let nodes = || record.nodes.values().filter(|node| !record.is_locked_out(node.id));
+    let count = match nodes().count() {
         n @ 0..=3 => n,
         4 => 3,
         _ => VOTERS_MAX,
@@ -28,7 +29,7 @@ pub fn voters_to_survive(record: &Record, survive: Survive) -> BTreeSet<NodeId> 
             let count_neighbours = |by: Survive| places.iter().filter(|place| by.joins(place, &here)).count();
             (count_neighbours(survive), count_neighbours(survive.min(Survive::Zone)), node.joined_at, node.id)
         };
-        let Some(next) = record.trusted_nodes().filter(|node| !voters.contains(&node.id)).min_by_key(rank) else {
+        let Some(next) = nodes().filter(|node| !voters.contains(&node.id)).min_by_key(rank) else {
             break;
         };
         voters.push(next.id);

@@ -43,7 +43,7 @@ impl NodeBackend {
             let has_not_reported = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
             let record = self.consensus.record();
             Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_TIMEOUT)
-                && record.trusted_nodes().any(|node| has_not_reported(&node.id))
+                && record.accepted_nodes().any(|node| has_not_reported(&node.id))
         };
         while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {
             tokio::time::sleep(NODES_AGAIN).await;

@@ -78,7 +78,8 @@ impl Finisher {
             }
         }
         let is_empty = |node| record.clusters_on(node).all(|(cluster, _)| cluster.lifecycle.is_deleting());
-        let emptied: Vec<_> = record.nodes.keys().filter(|node| record.is_locked_out(**node) && is_empty(**node)).collect();
+        let emptied: Vec<_> =
+            record.nodes.keys().filter(|node| record.is_locked_out(**node) && is_empty(**node)).collect();
         for &node in emptied {
             self.propose(Command::RemoveNode { at: WallTime::now(), node }).await;
         }
@@ -100,7 +101,7 @@ impl Finisher {
         let Some(view) = self.controller.view() else { return Vec::new() };
         let is_done = |work: &&FollowUp| match work {
             FollowUp::Inform { node, serial } => {
-                !record.nodes.contains_key(node)
+                record.removed_nodes.contains(node)
                     || view.observed.nodes.get(node).is_some_and(|seen| has_loaded(&seen.report, *serial))
             }
             _ => false,
@@ -110,13 +111,14 @@ impl Finisher {
 
     async fn allow_reused_addresses(&mut self, record: &Record) {
         let lock_outs = &record.trust.lock_outs;
-        let hosts: BTreeSet<String> = record.trusted_nodes().map(|node| node.host.clone()).collect();
+        let hosts: BTreeSet<String> = record.accepted_nodes().map(|node| node.host.clone()).collect();
         if hosts == self.resolved || lock_outs.denied_addresses().is_empty() {
             return;
         }
         let found = join_all(hosts.iter().map(|host| address_check::resolve(host))).await;
         let reused = found.iter().flatten().filter(|address| lock_outs.denies(**address));
-        let done: BTreeSet<FollowUp> = reused.map(|address| FollowUp::Deny { address: address.to_canonical() }).collect();
+        let done: BTreeSet<FollowUp> =
+            reused.map(|address| FollowUp::Deny { address: address.to_canonical() }).collect();
         let is_recorded = done.is_empty() || self.propose_trust(TrustChange::CloseFollowUps { done }).await;
         if is_recorded && found.iter().all(|addresses| !addresses.is_empty()) {
             self.resolved = hosts;
@@ -173,14 +175,17 @@ mod tests {
         record.apply(&Command::Trust { at: WallTime(0), change }).unwrap();
     }
     fn announce(record: &mut Record, key: &str, replaces: Option<u64>) {
-        apply(record, TrustChange::AnnounceCa { cluster: None, cert_pem: key.into(), key_pem: Secret::new(key), replaces });
+        apply(
+            record,
+            TrustChange::AnnounceCa { cluster: None, cert_pem: key.into(), key_pem: Secret::new(key), replaces },
+        );
     }
     fn step(record: &mut Record, step: RotationStep) {
         let serial = record.trust.rotation.as_ref().unwrap().serial;
         apply(record, TrustChange::StepCa { cluster: None, step, serial });
     }
     fn lock_out(record: &mut Record) {
-        let node = record.trusted_nodes().last().unwrap().id;
+        let node = record.accepted_nodes().last().unwrap().id;
         apply(record, TrustChange::LockOut { node, denied: BTreeSet::new() });
     }
     fn deployment() -> Record {

@@ -131,7 +131,7 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
 async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipError> {
     let record = consensus.record();
     drop_locked_out(consensus, &record).await?;
-    let nodes: Vec<&NodeRecord> = record.trusted_nodes().collect();
+    let nodes: Vec<&NodeRecord> = record.nodes.values().filter(|node| !record.is_locked_out(node.id)).collect();
     for node in nodes {
         let address = RaftAddress { host: node.host.clone(), port: node.port };
         consensus.add_learner(node.id, address, CHANGE_TIMEOUT).await?;

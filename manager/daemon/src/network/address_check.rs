@@ -51,7 +51,7 @@ pub async fn taken_by(
     if record.nodes.get(&node).is_some_and(|held| held.host == host && held.port == port) {
         return None;
     }
-    let others: Vec<_> = record.trusted_nodes().filter(|other| other.id != node && other.port == port).collect();
+    let others: Vec<_> = record.accepted_nodes().filter(|other| other.id != node && other.port == port).collect();
     let (leads_to, lead_to) = join(resolve(host), join_all(others.iter().map(|other| resolve(&other.host)))).await;
     for (other, addresses) in others.into_iter().zip(lead_to) {
         let same = other.host == host || addresses.iter().any(|address| leads_to.contains(address));

@@ -81,7 +81,11 @@ impl Reachability {
         silence.of_controller = None;
         let heard = consensus.peers();
         let answers = |node: &NodeId| heard.get(node).and_then(|peer| peer.heard_ago).is_some_and(|ago| ago < SILENCE);
-        let silent = silence.look(record.trusted_nodes().map(|node| &node.id).filter(|node| **node != me), answers, now);
+        let silent = silence.look(
+            record.nodes.keys().filter(|node| **node != me && !record.is_locked_out(**node)),
+            answers,
+            now,
+        );
         let before = self.unreached();
         let why = |node: &NodeId| peers.trouble(*node).unwrap_or_else(|| "it does not answer".to_string());
         let unreached: BTreeMap<NodeId, String> = silent.iter().map(|node| (*node, why(node))).collect();

@@ -34,7 +34,7 @@ fn needed_lanes(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>) -> Vec<(
         let lanes = [voters.contains(&me).then_some(Lane::Raft), voters.contains(&node.id).then_some(Lane::Report)];
         lanes.map(|lane| lane.map(|lane| (PeerAddress::from(node), lane)))
     };
-    record.trusted_nodes().filter(|node| node.region != here.region).flat_map(lanes).flatten().collect()
+    record.accepted_nodes().filter(|node| node.region != here.region).flat_map(lanes).flatten().collect()
 }
 
 /// The finding about the farthest node, if its round trip is too long for the configured time limits.

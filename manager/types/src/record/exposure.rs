@@ -232,7 +232,7 @@ impl Record {
                 return Some(Exposed::new(ExposedKind::Raft, name, what, "keep the other voters running".into()));
             }
             FollowUp::Inform { node, .. } => {
-                let name = &self.trusted_nodes().find(|held| held.id == *node)?.name;
+                let name = &self.accepted_nodes().find(|held| held.id == *node)?.name;
                 let what = format!("node {name} has not confirmed the lock-out, so it may still accept the intruder");
                 let remedy = "start its daemon and connect it with the others, or stop its gateway and its members";
                 return Some(Exposed::new(ExposedKind::Unheard, name, what, remedy.into()));
@@ -268,7 +268,7 @@ impl Record {
 
     /// The entry for nodes that joined shortly before a lock-out, or after it with the help of an exposed token.
     fn recent_joins(&self, lock_out: &LockOut) -> Option<Exposed> {
-        let recent = self.trusted_nodes().filter(|node| node.joined_at.plus(RECENT_JOINS) >= lock_out.at);
+        let recent = self.accepted_nodes().filter(|node| node.joined_at.plus(RECENT_JOINS) >= lock_out.at);
         let names: Vec<String> = recent.map(|node| format!("{} at {}", node.name, node.host)).collect();
         let what =
             format!("the intruder may have admitted one of the nodes that joined recently: {}", names.join(", "));

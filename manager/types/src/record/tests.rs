@@ -8,6 +8,8 @@ use crate::spec::ClusterSpec;
 
 pub(super) mod access_tokens;
 mod ca_rotation;
+mod exposure;
+mod lock_out;
 mod node_keys;
 mod recovered;
 mod upstreams;

@@ -113,7 +113,14 @@ mod tests {
 
     #[test]
     fn holding_lets_no_password_in_and_neither_form_trusts() {
-        let rules = |access| Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), denied: BTreeSet::new() };
+        let rules = |access| Rules {
+            access,
+            slots_read: false,
+            consumers: true,
+            gateways: true,
+            clients: scram(),
+            denied: BTreeSet::new(),
+        };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
         for access in [ClientAccess::Holding, ClientAccess::Open] {
             let text = render_hba(&rules(access));

@@ -198,7 +198,9 @@ impl Instance {
     /// is saved on disk, so a daemon that was killed before a reload still knows that the reload is due.
     pub fn has_loaded_config(&self) -> bool {
         let (applied, config) = (self.applied(), self.config());
-        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config)) && applied.enforces(&config.clients) && applied.clients.denied == config.denied
+        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config))
+            && applied.enforces(&config.clients)
+            && applied.clients.denied == config.denied
     }
 
     /// A counter that increases with every write of the configuration files.

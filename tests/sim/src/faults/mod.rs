@@ -560,7 +560,7 @@ impl World {
         }
     }
 
-    /// Ends all faults and restarts every node and daemon.
+    /// Ends all faults and restarts every node and daemon, except on a locked-out host.
     pub fn calm(&mut self) {
         self.say("calm      every fault ends");
         self.traps = Traps::default();
@@ -581,8 +581,10 @@ impl World {
             self.inflict_quietly(Fault::TrueClock(n));
             self.inflict_quietly(Fault::ResumePostgres(n));
             self.thaw(n);
-            self.machines[n].powered = true;
-            self.start_daemon(n);
+            if !self.record.is_locked_out(crate::world::node_id(n)) {
+                self.machines[n].powered = true;
+                self.start_daemon(n);
+            }
         }
     }
     fn inflict_quietly(&mut self, fault: Fault) {

@@ -40,7 +40,7 @@ impl BackupService for NodeBackend {
 
     async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected> {
         let record = self.consensus.record();
-        Ok(self.reach(record.trusted_nodes().collect(), &Call::Check(record.repository(name)?.clone())).await)
+        Ok(self.reach(record.accepted_nodes().collect(), &Call::Check(record.repository(name)?.clone())).await)
     }
 
     async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected> {

@@ -73,7 +73,7 @@ impl NodeBackend {
     async fn preflight(&self, node: NodeId) -> (LockOutCheckView, BTreeSet<IpAddr>) {
         self.await_first_reports().await;
         let (record, me) = (self.consensus.record(), self.consensus.node());
-        let others: Vec<&NodeRecord> = record.trusted_nodes().filter(|other| other.id != node).collect();
+        let others: Vec<&NodeRecord> = record.accepted_nodes().filter(|other| other.id != node).collect();
         let addresses: Vec<PeerAddress> = others.iter().map(|other| PeerAddress::from(*other)).collect();
         let answers = join_all(addresses.iter().map(|to| self.peers.answers(to)));
         let resolved = join_all(others.iter().map(|other| address_check::resolve(&other.host)));
@@ -107,7 +107,7 @@ impl NodeBackend {
         let (record, me) = (self.consensus.record(), self.consensus.node());
         tracing::warn!(node = %check.node.name, "cutting a compromised node off");
         self.peers.keys().cut_for(node, PROVISIONAL_CUT);
-        let others = record.trusted_nodes().filter(|other| other.id != node && other.id != me);
+        let others = record.accepted_nodes().filter(|other| other.id != node && other.id != me);
         let others: Vec<PeerAddress> = others.map(PeerAddress::from).collect();
         let path = format!("/internal/nodes/{node}/cut");
         // A node that misses this request learns of the lock-out from the record.
@@ -118,7 +118,8 @@ impl NodeBackend {
     /// Holds a new password back until the cluster's members have cut every locked-out host off. Its verifier travels in their WAL.
     pub(crate) async fn await_lock_out(&self, cluster: ClusterId, change: &ClusterChange) -> Result<(), Rejected> {
         let record = self.consensus.record();
-        let Some(lock_out) = record.trust.lock_outs.all.last().filter(|_| adds_password(&record, cluster, change)) else {
+        let Some(lock_out) = record.trust.lock_outs.all.last().filter(|_| adds_password(&record, cluster, change))
+        else {
             return Ok(());
         };
         let until = Tick::now() + SETTLE_TIMEOUT;
@@ -156,9 +157,8 @@ fn adds_password(record: &Record, cluster: ClusterId, change: &ClusterChange) ->
     let adds_consumer = |password: &Option<_>| password.is_some() && held.secrets.consumer_password.is_none();
     match change {
         ClusterChange::ChangePassword { password, .. } => password.is_some(),
-        ClusterChange::UpdateSpec { consumer_password, .. } | ClusterChange::ChangeMembers { consumer_password, .. } => {
-            adds_consumer(consumer_password)
-        }
+        ClusterChange::UpdateSpec { consumer_password, .. }
+        | ClusterChange::ChangeMembers { consumer_password, .. } => adds_consumer(consumer_password),
         ClusterChange::ChangeSettings { consumer_password, passwords, .. } => {
             adds_consumer(consumer_password) || passwords.keys().any(|role| held.password(role).is_none())
         }

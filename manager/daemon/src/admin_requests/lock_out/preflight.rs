@@ -82,7 +82,8 @@ impl Preflight<'_> {
         }
         let silent: BTreeSet<NodeId> = self.membership.voters.difference(self.answering).copied().collect();
         if !self.membership.has_quorum_without(&silent) {
-            let others = silent.iter().filter(|node| **node != self.node).filter_map(|node| self.record.nodes.get(node));
+            let others =
+                silent.iter().filter(|node| **node != self.node).filter_map(|node| self.record.nodes.get(node));
             let start = listed(others.map(|node| &node.name)).map(|names| format!("start the daemons of {names}, or "));
             refused.push(format!(
                 "without {name}, the reachable voters are no majority, so the lock-out cannot be recorded; {}run \
@@ -134,11 +135,12 @@ impl Preflight<'_> {
             cluster.members.len() > 1 && led.any(|config| config.commits_without_standby())
         };
         let has_no_spare = |cluster: &ClusterRecord| {
-            let mut free = self.record.trusted_nodes().filter(|node| node.service.is_open());
+            let mut free = self.record.accepted_nodes().filter(|node| node.service.is_open());
             cluster.members.len() > 1 && free.all(|node| cluster.member_on(node.id).is_some())
         };
         let older = self.record.clusters.values().filter(|cluster| cluster.secrets.trust.stage < TrustStage::NodeKeys);
-        let silent = self.record.trusted_nodes().filter(|node| node.id != self.node && !self.answering.contains(&node.id));
+        let silent =
+            self.record.accepted_nodes().filter(|node| node.id != self.node && !self.answering.contains(&node.id));
         let is_undenied = self.denied.is_empty() && self.record.nodes.contains_key(&self.node);
         let warnings = [
             active(&commits_alone_there).map(|names| {

@@ -10,7 +10,7 @@ use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochReason, Leadership};
-use crate::record::{ClusterChange, Command, NodeRecord, NodeService, Record, Refusal};
+use crate::record::{ClusterChange, Command, NodeService, Record, Refusal};
 use crate::time::WallTime;
 use crate::trust::lock_out::{FollowUp, LockOut};
 use std::collections::BTreeSet;
@@ -24,11 +24,6 @@ const REMOVED_NAMES_MAX: usize = 1000;
 impl Record {
     pub fn is_locked_out(&self, node: NodeId) -> bool {
         self.trust.lock_outs.of(node).is_some()
-    }
-
-    /// The recorded nodes that are not locked out. A locked-out node stays in `nodes` until its members are replaced.
-    pub fn trusted_nodes(&self) -> impl Iterator<Item = &NodeRecord> {
-        self.nodes.values().filter(|node| node.service != NodeService::LockedOut)
     }
 
     /// The name of a present or removed node, as far as the record knows it.
@@ -76,7 +71,7 @@ impl Record {
         if self.is_locked_out(node) {
             return Err(conflict(format!("node {name} is locked out already")));
         }
-        if self.trusted_nodes().all(|other| other.id == node) {
+        if self.accepted_nodes().all(|other| other.id == node) {
             return Err(conflict(format!("{name} is the only node, so no node would be left")));
         }
         let host = self.nodes.get_mut(&node).map(|held| {
@@ -126,7 +121,7 @@ impl Record {
             FollowUp::ConnectionStrings { node },
         ]);
         open.extend(denied.iter().map(|address| FollowUp::Deny { address: address.to_canonical() }));
-        open.extend(self.trusted_nodes().map(|other| FollowUp::Inform { node: other.id, serial }));
+        open.extend(self.accepted_nodes().map(|other| FollowUp::Inform { node: other.id, serial }));
         for held in self.clusters.values() {
             open.insert(FollowUp::SqlPasswords { cluster: held.id });
             open.extend(held.spec.clients.ldap.as_ref().map(|_| FollowUp::LdapPasswords { cluster: held.id }));

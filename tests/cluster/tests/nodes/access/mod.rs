@@ -4,6 +4,7 @@ mod audit;
 mod ca_rotation;
 mod client_rules;
 mod directory;
+mod lock_out;
 mod member_certificates;
 mod node_keys;
 mod own_certificates;

@@ -1,0 +1,202 @@
+//! The list of exposed secrets: every secret of the record has an entry, and the entry goes when the secret changes.
+
+use super::lock_out::{close, lock_out};
+use super::*;
+use crate::backups::Credentials;
+use crate::trust::authority::{Rotation, RotationPhase};
+use crate::trust::cluster::OwnCertificate;
+use crate::trust::lock_out::FollowUp;
+use std::path::Path;
+
+type Setter = fn(&mut Record, Secret);
+
+/// Each field of the record that holds a secret: the entry that lists it, and a function that sets it.
+const LISTED: &[(&str, &str, Setter)] = &[
+    ("Deployment.ca_key_pem", "ca:deployment", |record, new| record.deployment.as_mut().unwrap().ca_key_pem = new),
+    ("ClusterSecrets.ca_key_pem", "ca:app", |record, new| secrets(record).ca_key_pem = new),
+    ("ClusterSecrets.owner_password", "password:app/app", |record, new| secrets(record).owner_password = new),
+    ("ClusterSecrets.consumer_password", "password:app/pgstead_consumer", |record, new| {
+        secrets(record).consumer_password = Some(new)
+    }),
+    ("RolePasswords.known", "password:app/erp", |record, new| {
+        _ = secrets(record).roles.known.insert("erp".into(), new)
+    }),
+    ("Rotation.next_key_pem", "ca:app", |record, next_key_pem| {
+        let (phase, since) = (RotationPhase::Announced, WallTime(0));
+        secrets(record).trust.rotation =
+            Some(Rotation { phase, next_cert_pem: "".into(), next_key_pem, since, serial: 0 });
+    }),
+    ("OwnCertificate.key_pem", "tls_key:app", |record, key_pem| {
+        let (not_before, not_after) = (WallTime(0), WallTime(0));
+        let own = OwnCertificate { chain_pem: "".into(), key_pem, without_sni: false, not_before, not_after };
+        secrets(record).trust.certificate = Some(own);
+    }),
+    ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),
+    ("Credentials.secret_access_key", "s3_key:near", |record, secret_access_key| {
+        let key = Credentials { access_key_id: "id".into(), secret_access_key, session_token: None };
+        repository(record).location.credentials = Some(key);
+    }),
+];
+
+/// The secrets that are worthless once another one has changed, with the entry that covers them.
+const COVERED: &[(&str, &str)] = &[
+    ("ClusterSecrets.server_key_pem", "ca:app"),
+    ("Credentials.session_token", "s3_key:near"),
+    ("RepositoryRecord.wrapped_key", "repository_key:near"),
+    ("Forked.verifiers", "sql_passwords:app"),
+    ("Restored.verifiers", "sql_passwords:app"),
+];
+
+/// The types with secrets that are not part of the record: commands, messages, and borrowed views.
+const NOT_RECORDED: &[&str] = &[
+    "Authority",
+    "ClusterChange",
+    "ClusterRoute",
+    "GatewaySigner",
+    "ObjectsAnswer",
+    "ObjectsAsked",
+    "PasswordHeld",
+    "SettingsAsked",
+    "Slot",
+    "TrustChange",
+];
+
+fn secrets(record: &mut Record) -> &mut ClusterSecrets {
+    &mut record.clusters.get_mut(&APP).unwrap().secrets
+}
+
+fn repository(record: &mut Record) -> &mut RepositoryRecord {
+    record.repositories.get_mut("near").unwrap()
+}
+
+/// A deployment with one cluster and one repository, whose secrets are all empty.
+fn deployment() -> Record {
+    let mut record = confirmed();
+    let deployment = serde_json::json!({ "id": DeploymentId::from_u128(1), "created_at": 0, "ca_cert_pem": "",
+        "ca_key_pem": "", "admin_token_sha256": "hash", "port_first": 1, "port_last": 9 });
+    record.deployment = Some(serde_json::from_value(deployment).unwrap());
+    let near = serde_json::json!({ "id": crate::RepositoryId::from_u128(1), "name": "near", "key": "", "encrypted": true,
+        "location": { "url": "s3://bucket/near" } });
+    record.repositories.insert("near".into(), serde_json::from_value(near).unwrap());
+    record
+}
+
+fn entries(record: &Record) -> BTreeSet<String> {
+    record.exposed(WallTime(0)).iter().map(Exposed::id).collect()
+}
+
+/// Finds the fields and variants of a source file's types that hold a `Secret`, as `Type.field`.
+fn secret_fields(source: &str) -> Vec<String> {
+    let (mut found, mut inside) = (Vec::new(), None);
+    for line in source.lines().filter(|line| !line.trim_start().starts_with("//")) {
+        let words: Vec<&str> =
+            line.split(|c: char| !c.is_alphanumeric() && c != '_').filter(|w| !w.is_empty()).collect();
+        let declared = words.iter().position(|word| ["struct", "enum"].contains(word)).and_then(|at| words.get(at + 1));
+        let declared = declared.copied().filter(|name| !line.starts_with(' ') && *name != "Secret");
+        inside = declared.or(inside);
+        if let (Some(of), true) = (inside, words.contains(&"Secret")) {
+            let field = words.iter().find(|word| !["pub", "crate", "super"].contains(word)).unwrap();
+            found.push(format!("{of}.{field}"));
+        }
+        if !line.starts_with(' ') && line.ends_with(['}', ';']) {
+            inside = None;
+        }
+    }
+    found
+}
+
+fn secret_fields_below(directory: &Path) -> Vec<String> {
+    let paths = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path());
+    let of = |path: std::path::PathBuf| match path.is_dir() {
+        _ if path.file_stem().is_some_and(|name| name == "tests") => Vec::new(),
+        true => secret_fields_below(&path),
+        false => secret_fields(&std::fs::read_to_string(path).unwrap()),
+    };
+    paths.flat_map(of).collect()
+}
+
+#[test]
+fn every_secret_field_of_the_record_has_an_entry() {
+    let mut found = secret_fields_below(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    found.retain(|field| field.split('.').next().is_some_and(|of| !NOT_RECORDED.contains(&of)));
+    found.sort();
+    let mut known: Vec<&str> = LISTED.iter().map(|line| line.0).chain(COVERED.iter().map(|line| line.0)).collect();
+    known.sort_unstable();
+    assert_eq!(found, known, "a lock-out must list each secret: add it to record/exposure.rs, and to a table here");
+
+    let mut record = deployment();
+    LISTED.iter().for_each(|(field, _, set)| set(&mut record, Secret::new(*field)));
+    lock_out(&mut record, 2).unwrap();
+    assert!(COVERED.iter().all(|(_, entry)| entries(&record).contains(*entry)), "{:?}", entries(&record));
+}
+
+#[test]
+fn each_entry_stays_until_its_secret_changes() {
+    for (field, entry, set) in LISTED {
+        let mut record = deployment();
+        set(&mut record, Secret::new("seen"));
+        assert!(entries(&record).is_empty());
+        lock_out(&mut record, 2).unwrap();
+        let mut open = entries(&record);
+        assert!(open.remove(*entry), "{field}: {open:?}");
+        set(&mut record, Secret::new("changed"));
+        assert_eq!(entries(&record), open, "{field}");
+        set(&mut record, Secret::new("seen"));
+        assert!(entries(&record).contains(*entry), "{field} is back at the value that the intruder knows");
+    }
+}
+
+#[test]
+fn tokens_come_before_the_secrets_that_they_can_read() {
+    let mut record = deployment();
+    secrets(&mut record).owner_password = Secret::new("seen");
+    lock_out(&mut record, 2).unwrap();
+    let ids: Vec<String> = record.exposed(WallTime(0)).iter().map(Exposed::id).collect();
+    let expected = "raft:n2 unheard:n1 unheard:n3 token:admin joins:n2 connection_strings:n2 password:app/app";
+    assert_eq!(ids.join(" "), format!("{expected} sql_passwords:app"));
+    record.deployment.as_mut().unwrap().admin_token_sha256 = "other".into();
+    assert!(!entries(&record).contains("token:admin"));
+}
+
+#[test]
+fn secrets_that_pgstead_cannot_see_stay_until_an_operator_closes_them() {
+    let mut record = deployment();
+    repository(&mut record).location.host_credentials_file = Some("/etc/key".into());
+    let ldap = serde_json::json!({ "ldap": { "url": "ldaps://a", "ca": "", "dn": "uid=%u" } });
+    record.clusters.get_mut(&APP).unwrap().spec.clients = serde_json::from_value(ldap).unwrap();
+    lock_out(&mut record, 2).unwrap();
+    let mut closed = Vec::new();
+    for entry in record.exposed(WallTime(0)) {
+        let Some(done) = entry.follow_up.clone() else { continue };
+        assert!(entry.remedy.ends_with(&format!("`pgstead exposure done {}`", entry.id())), "{}", entry.remedy);
+        close(&mut record, done.clone()).unwrap();
+        assert!(!entries(&record).contains(&entry.id()) && close(&mut record, done).is_err());
+        closed.push(entry.id());
+    }
+    assert_eq!(
+        closed.join(" "),
+        "joins:n2 connection_strings:n2 sql_passwords:app ldap_passwords:app host_s3_key:near"
+    );
+}
+
+#[test]
+fn a_fork_inherits_the_exposure_of_the_passwords_that_it_copies() {
+    let fork = |record: &Record, keeps_passwords, taken| {
+        let (mut record, (mut new, forked)) = (record.clone(), fork_of(record));
+        if !keeps_passwords {
+            new.secrets.owner_password = Secret::new("fresh");
+        }
+        let forked = Forked { keeps_passwords, taken: WallTime(taken), ..forked };
+        record.apply(&Command::ForkCluster { at: WallTime(9000), cluster: Box::new(new), forked }).unwrap();
+        entries(&record).into_iter().filter(|entry| entry.contains("twin")).collect::<Vec<_>>()
+    };
+    let mut record = deployment();
+    secrets(&mut record).owner_password = Secret::new("seen");
+    lock_out(&mut record, 3).unwrap();
+    assert_eq!(fork(&record, true, 5000), ["password:twin/app", "sql_passwords:twin"]);
+    assert!(fork(&record, false, 5000).is_empty());
+    secrets(&mut record).owner_password = Secret::new("changed");
+    close(&mut record, FollowUp::SqlPasswords { cluster: APP }).unwrap();
+    assert!(fork(&record, true, 5000).is_empty());
+    assert_eq!(fork(&record, true, 5), ["sql_passwords:twin"], "its snapshot is older than the change");
+}
