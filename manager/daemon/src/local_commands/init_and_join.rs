@@ -186,9 +186,23 @@ async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<Joi
             let why = detail.map_or_else(|| status.to_string(), ToString::to_string);
             if status.is_client_error() { Err(Asked::Refused(why)) } else { Err(unreachable(why)) }
         }
+        Ok(Err(error)) if is_about_dates(&error) => Err(Asked::Unreachable(format!(
+            "{error:#}; this host's clock shows {}. Compare it with the node's clock, and set the wrong one",
+            WallTime::now()
+        ))),
         Ok(Err(error)) => Err(unreachable(format!("{error:#}"))),
         Err(_) => Err(unreachable("no answer within 30 s".to_string())),
     }
+}
+
+/// Whether a handshake failed because the node's certificate is not valid at this host's time.
+fn is_about_dates(error: &anyhow::Error) -> bool {
+    use rustls::CertificateError::{ExpiredContext, NotValidYetContext};
+    let cause = error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref);
+    matches!(
+        cause.and_then(|cause| cause.downcast_ref::<rustls::Error>()),
+        Some(rustls::Error::InvalidCertificate(ExpiredContext { .. } | NotValidYetContext { .. }))
+    )
 }
 
 async fn exchange(server: &str, ca_sha256: &str, request: &JoinRequest) -> anyhow::Result<(http::StatusCode, Bytes)> {
