@@ -122,3 +122,21 @@ fn a_lost_removal_is_recorded_again_once() {
     }
     assert!(record.removed_nodes.contains(&id(3)));
 }
+
+#[test]
+fn the_changes_of_the_key_list_keep_their_stored_form() {
+    use serde_json::json;
+    let node = id(1);
+    for (change, stored) in [
+        (TrustChange::Begin, json!({ "change": "begin" })),
+        (
+            TrustChange::RecordKey { node, root_pem: "r".into() },
+            json!({ "change": "record_key", "node": node, "root_pem": "r" }),
+        ),
+        (TrustChange::EnforceKeys, json!({ "change": "enforce_keys" })),
+        (TrustChange::RepeatRemoval { node }, json!({ "change": "repeat_removal", "node": node })),
+    ] {
+        assert_eq!(serde_json::to_value(&change).unwrap(), stored);
+        assert_eq!(serde_json::from_value::<TrustChange>(stored).unwrap(), change);
+    }
+}
