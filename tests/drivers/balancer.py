@@ -10,19 +10,19 @@ import sys
 GATEWAY, PORT = sys.argv[1], int(sys.argv[2])
 
 
-async def copy(reader, writer):
+async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     with contextlib.suppress(OSError), contextlib.closing(writer):
         while data := await reader.read(65536):
             writer.write(data)
             await writer.drain()
 
 
-async def relay(client_reader, client_writer):
+async def relay(client_reader: asyncio.StreamReader, client_writer: asyncio.StreamWriter) -> None:
     server_reader, server_writer = await asyncio.open_connection(GATEWAY, PORT)
     await asyncio.gather(copy(client_reader, server_writer), copy(server_reader, client_writer))
 
 
-async def main():
+async def main() -> None:
     await asyncio.start_server(relay, "localhost", PORT)
     print("relaying", flush=True)
     await asyncio.to_thread(sys.stdin.read)

@@ -71,3 +71,29 @@ fn no_value_changes_the_meaning_of_its_string() {
     assert_eq!(rest, "username=app\npassword=a'b\\\\c @/:?#&=%");
     assert!(write(Format::Pgbouncer).contains("password='a''b\\c @/:?#&=%'"));
 }
+
+#[test]
+fn strings_with_a_server_name_point_to_the_ca_that_proves_it() {
+    use pgstead_types::trust::cluster::OwnCertificate;
+    let strings = |certified: Option<&str>, root: Option<&str>| {
+        let mut record = record();
+        let cluster = record.clusters.get_mut(&APP).unwrap();
+        cluster.spec.tls.names = vec!["db.example.com".into(), "other.example.org".into()];
+        cluster.secrets.trust.certificate = certified.map(|name| OwnCertificate {
+            names: vec![name.into()],
+            root_pem: root.map(String::from),
+            ..OwnCertificate::default()
+        });
+        let view = by_server_name(ConnectionView::of_owner(&record, &record.clusters[&APP]));
+        let direct = write(Format::Uri, &view, Endpoint::Direct);
+        assert!(direct.contains("@n1.example:") && direct.contains("sslrootcert=/etc/app/ca.pem"), "{direct}");
+        let login = Login::new(&view, Endpoint::ReadOnly, "ca.pem").unwrap();
+        assert_eq!(login.hosts, ["db.example.com"]);
+        assert!(view.read_only.url.contains(&format!("sslrootcert={}&", login.ca)), "the API says the same");
+        [login.ca.to_string(), view.ca_pem.clone()]
+    };
+    assert_eq!(strings(None, None), ["ca.pem", "cluster-ca"]);
+    assert_eq!(strings(Some("other.example.org"), None), ["ca.pem", "cluster-ca"]);
+    assert_eq!(strings(Some("*.example.com"), Some("root")), ["ca.pem", "cluster-ca\nroot"]);
+    assert_eq!(strings(Some("*.example.com"), None), [pgstead_api::view::SYSTEM_CAS, "cluster-ca"]);
+}
