@@ -48,8 +48,9 @@ impl AccessService for NodeBackend {
         }
         let revision = self.propose(Command::Access { at: WallTime::now(), change }).await?;
         let record = self.consensus.record();
-        let confirmed = join_all(record.nodes.values().map(|node| self.confirms(node, revision))).await;
-        Ok(record.nodes.keys().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| *node).collect())
+        let nodes: Vec<_> = record.accepted_nodes().collect();
+        let confirmed = join_all(nodes.iter().map(|node| self.confirms(node, revision))).await;
+        Ok(nodes.iter().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| node.id).collect())
     }
 
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {

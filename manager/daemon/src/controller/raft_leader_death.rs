@@ -4,6 +4,7 @@
 //! silent host gives neither, and is left to Raft's timeout. The first remaining voter then starts an election. Each further voter does so
 //! only if those before it have not won. The new controller does not wait for a report from the dead node.
 
+use crate::network::key_list::KeyList;
 use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -46,6 +47,7 @@ pub async fn run(
     mut closed: mpsc::UnboundedReceiver<Closed>,
     ended: ExitedDaemons,
     round_trips: RoundTrips,
+    keys: KeyList,
     mut stop: watch::Receiver<bool>,
 ) {
     loop {
@@ -54,8 +56,10 @@ pub async fn run(
             closed = closed.recv() => match closed { Some(closed) => closed, None => return },
         };
         let limit = PROBE_TIMEOUT + 2 * round_trips.to(closed.node).unwrap_or_default();
+        // A leader that is cut off for a lock-out is as good as dead, and must not be contacted.
+        let is_cut = keys.check_id(closed.node).is_err();
         if consensus.leadership().leader != Some(closed.node)
-            || !refuses_connections(&consensus, closed.node, limit).await
+            || !(is_cut || refuses_connections(&consensus, closed.node, limit).await)
         {
             continue;
         }

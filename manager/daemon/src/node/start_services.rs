@@ -76,6 +76,7 @@ pub fn start_controller(
         raft_closed,
         exited.clone(),
         round_trips.clone(),
+        peers.keys().clone(),
         stop.clone(),
     ));
     let handle =

@@ -27,9 +27,7 @@ const LISTED: &[(&str, &str, Setter)] = &[
             Some(Rotation { phase, next_cert_pem: "".into(), next_key_pem, since, serial: 0 });
     }),
     ("OwnCertificate.key_pem", "tls_key:app", |record, key_pem| {
-        let (not_before, not_after) = (WallTime(0), WallTime(0));
-        let own = OwnCertificate { chain_pem: "".into(), key_pem, without_sni: false, not_before, not_after };
-        secrets(record).trust.certificate = Some(own);
+        secrets(record).trust.certificate = Some(OwnCertificate { key_pem, ..OwnCertificate::default() });
     }),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),
     ("Credentials.secret_access_key", "s3_key:near", |record, secret_access_key| {
@@ -181,7 +179,7 @@ fn secrets_that_pgstead_cannot_see_stay_until_an_operator_closes_them() {
 
 #[test]
 fn a_fork_inherits_the_exposure_of_the_passwords_that_it_copies() {
-    let fork = |record: &Record, keeps_passwords, taken| {
+    let fork = |record: &Record, keeps_passwords: bool, taken: i64| {
         let (mut record, (mut new, forked)) = (record.clone(), fork_of(record));
         if !keeps_passwords {
             new.secrets.owner_password = Secret::new("fresh");
