@@ -29,7 +29,7 @@ async fn rules_judge_the_real_address_and_end_the_sessions_that_they_refuse() {
     ]);
     cluster.set_rules(json!({ "allow": allow, "methods": { "erp": "md5" } })).await;
     let end = soon("the refused session ends", its_end).await.unwrap().expect_err("it is told why");
-    assert_eq!(code(&end), "57P01");
+    assert_eq!(code(&end), "57P01", "{end:?}");
     assert!(end.as_db_error().unwrap().message().contains(NO_RULE), "{end:?}");
     assert_eq!(code(&cluster.connect_from(8, "app").await.expect_err("no rule")), "28000");
     cluster.assert_admits("").await;

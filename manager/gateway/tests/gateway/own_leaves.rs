@@ -12,6 +12,7 @@ use std::net::Ipv4Addr;
 use std::os::unix::fs::PermissionsExt;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::JoinHandle;
+use tokio_postgres::SimpleQueryMessage;
 use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres_rustls::MakeRustlsConnect;
 
@@ -168,6 +169,11 @@ pub fn connector(tls: rustls::ClientConfig) -> <MakeRustlsConnect as MakeTlsConn
     MakeTlsConnect::<TcpStream>::make_tls_connect(&mut MakeRustlsConnect::new(tls), "127.0.0.1").unwrap()
 }
 
+/// Uses a simple query. A prepared one is closed in the background, and that request would get the session's last error.
 pub async fn own_dn(client: &tokio_postgres::Client) -> String {
-    client.query_one(OWN_DN, &[]).await.unwrap().get(0)
+    let subject = |message: &SimpleQueryMessage| match message {
+        SimpleQueryMessage::Row(row) => row.get(0).map(str::to_string),
+        _ => None,
+    };
+    client.simple_query(OWN_DN).await.unwrap().iter().find_map(subject).expect("the session has a client certificate")
 }
