@@ -4,7 +4,7 @@ use crate::support::{Bed, LONG_LEASE, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::client::Profile;
 use pgstead_api::view::{CaPhase, CaView};
-use pgstead_cluster_tests::{Setup, Target};
+use pgstead_cluster_tests::{Setup, Target, postgres_bin, run};
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -116,6 +116,10 @@ async fn both_cas_rotate_through_a_dead_controller_and_a_failover() -> anyhow::R
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let (stale, stale_profile) = (bed.read_write("app").await?, Profile::load(&bed.profile())?);
     let first_session = session(&stale).await?;
+    // psql sends a TLS alert when it refuses a certificate. tokio-postgres only closes the connection.
+    let (saved, psql) = (bed.folder().join("saved").display().to_string(), postgres_bin()?.join("psql"));
+    let string = bed.pgstead(&["cluster", "connection", "app", "--format", "uri", "--save", &saved]).await?.output()?;
+    let with_stale_file = async || run(&psql, &["-Xc", "select 1", string.trim()], &[]).await;
     ensure!(refusal(&bed, &["ca", "switch"]).await?.contains("pgstead ca rotate"));
 
     ensure!(ca(&bed, "rotate", APP).await?.authorities.len() == 2);
@@ -132,14 +136,14 @@ async fn both_cas_rotate_through_a_dead_controller_and_a_failover() -> anyhow::R
     restart_daemon(&mut bed, dead).await?;
 
     ensure!(ca(&bed, "switch", APP).await?.waiting_for == Some(Vec::new()));
-    ensure!(stale.connect().await.is_err(), "a client with only the old CA connected");
+    ensure!(with_stale_file().await?.stderr.contains("certificate verify failed"));
     let listed = async || match ca(&bed, "status", APP).await {
         Ok(view) if view.distrusting.iter().any(|one| one.address.starts_with("127.")) => Ok(()),
         other => Err(format!("{other:?}")),
     };
     bed.wait_for("the client with the stale file is listed", SOON, listed).await?;
     ca(&bed, "back", APP).await?;
-    stale.connect().await.context("after `ca back`")?;
+    with_stale_file().await?.output().context("after `ca back`")?;
     ca(&bed, "switch", APP).await?;
     saw_no_error(clients).await?;
     first_session.simple_query("select 1").await.context("the session from before the rotation")?;
