@@ -7,7 +7,6 @@ use crate::backend::{
     SwitchoverAsked, SwitchoverChecked,
 };
 use async_trait::async_trait;
-use axum::Router;
 use bytes::Bytes;
 use http_body_util::BodyExt;
 use pgstead_types::objects::{
@@ -21,8 +20,8 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
 use pgstead_types::{
-    AccessTokenId, ClusterId, DeploymentId, Finding, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId,
-    Timeline, TokenId, VolumeId, WallTime,
+    AccessTokenId, ClusterId, DeploymentId, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline,
+    TokenId, VolumeId, WallTime,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -35,11 +34,13 @@ mod audit;
 mod listener;
 mod placement;
 mod sample;
+mod state;
 
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
 pub use sample::{APP, PASSWORD, TOKEN, member, node};
 pub use sample::{observations, orphan, record};
+pub use state::State;
 
 /// A role's password that was set by SQL and is not in the record.
 pub const SET_BY_SQL: &str = "set-by-sql";
@@ -50,32 +51,6 @@ pub struct Fake {
     record: Mutex<Arc<Record>>,
     revision: watch::Sender<u64>,
     pub state: Mutex<State>,
-}
-
-#[derive(Default)]
-pub struct State {
-    pub controller: Option<NodeId>,
-    pub raft: RaftSeen,
-    pub observed: Option<Observations>,
-    pub peers: BTreeMap<NodeId, Router>,
-    /// The forwarded requests, as `METHOD path`.
-    pub forwarded: Vec<String>,
-    pub not_ready: Option<String>,
-    /// The findings that block a change of leader.
-    pub in_the_way: Vec<Finding>,
-    /// A concurrent change that is applied between the reading of the record and the next change of a spec.
-    pub meanwhile: Option<ClusterChange>,
-    /// Delays for the next snapshot and fork requests. After each, the answer says that the outcome is unknown.
-    pub late: Vec<Duration>,
-    /// The ids with which snapshots and forks were requested.
-    pub asked_by: Vec<String>,
-    /// Roles, databases and extensions by kind and name.
-    pub made: BTreeSet<(&'static str, String)>,
-    /// The events that have left the record.
-    pub journal: Vec<pgstead_types::record::EventRecord>,
-    pub unknown_tokens: u64,
-    /// Makes `metrics` panic with this text.
-    pub panic: Option<String>,
 }
 
 impl Fake {

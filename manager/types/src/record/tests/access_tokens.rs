@@ -4,7 +4,7 @@ use super::{APP, confirmed, fork_of};
 use crate::access::audit::Requester;
 use crate::access::expiry;
 use crate::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, TOKENS_MAX};
-use crate::record::{Command, Record, Refusal};
+use crate::record::{Command, Deployment, Record, Refusal};
 use crate::{AccessTokenId, NodeId, Severity, TokenId, WallTime};
 
 const DAY: i64 = 24 * 3600 * 1000;
@@ -15,7 +15,16 @@ fn id(n: u128) -> AccessTokenId {
 
 fn founded() -> Record {
     let mut record = confirmed();
-    record.deployment.as_mut().unwrap().admin_token_sha256 = Presented::of("first").sha256;
+    record.deployment = Some(Deployment {
+        id: Default::default(),
+        created_at: WallTime(0),
+        ca_cert_pem: String::new(),
+        ca_key_pem: Default::default(),
+        admin_token_sha256: Presented::of("first").sha256,
+        port_first: 6000,
+        port_last: 6999,
+        lease_ms: 10_000,
+    });
     record
 }
 

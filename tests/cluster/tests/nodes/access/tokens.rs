@@ -94,6 +94,11 @@ async fn root_on_another_host_recovers_access_and_drains_the_lost_first_host() -
     run(&bed, "node cordon n3").await?;
     bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
     run(&bed, "node uncordon n3").await?;
+    // A cluster of two that loses its leader waits for a forced failover, so the first host gets the standby.
+    if bed.leader_node("app").await? == 1 {
+        run(&bed, "cluster switchover app").await?;
+        bed.wait_healthy("app", SOON).await?;
+    }
     let lost = Client::new(&Profile::load(&bed.profile())?)?;
     bed.kill_node(1)?;
     std::fs::remove_dir_all(bed.node(1).data_dir())?;
@@ -113,7 +118,7 @@ async fn root_on_another_host_recovers_access_and_drains_the_lost_first_host() -
     run(&bed, "access revoke admin").await?;
     ensure!(lost.whoami().await.err().and_then(|error| error.code()) == Some(Code::Unauthorized));
 
-    run(&bed, "node drain n1 --yes --timeout 120s").await?;
+    run(&bed, "node drain n1 --yes --timeout 90s").await?;
     let view = bed.wait_healthy("app", SOON).await?;
     ensure!(
         view.members.len() == 2 && view.members.iter().all(|member| member.node.name != "n1"),

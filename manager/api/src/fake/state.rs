@@ -1,0 +1,34 @@
+//! The part of a fake node that a test sets up and inspects.
+
+use crate::backend::{Observations, RaftSeen};
+use axum::Router;
+use pgstead_types::record::{ClusterChange, EventRecord};
+use pgstead_types::{Finding, NodeId};
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+#[derive(Default)]
+pub struct State {
+    pub controller: Option<NodeId>,
+    pub raft: RaftSeen,
+    pub observed: Option<Observations>,
+    pub peers: BTreeMap<NodeId, Router>,
+    /// The forwarded requests, as `METHOD path`.
+    pub forwarded: Vec<String>,
+    pub not_ready: Option<String>,
+    /// The findings that block a change of leader.
+    pub in_the_way: Vec<Finding>,
+    /// A concurrent change that is applied between the reading of the record and the next change of a spec.
+    pub meanwhile: Option<ClusterChange>,
+    /// Delays for the next snapshot and fork requests. After each, the answer says that the outcome is unknown.
+    pub late: Vec<Duration>,
+    /// The ids with which snapshots and forks were requested.
+    pub asked_by: Vec<String>,
+    /// Roles, databases and extensions by kind and name.
+    pub made: BTreeSet<(&'static str, String)>,
+    /// The events that have left the record.
+    pub journal: Vec<EventRecord>,
+    pub unknown_tokens: u64,
+    /// Makes `metrics` panic with this text.
+    pub panic: Option<String>,
+}
