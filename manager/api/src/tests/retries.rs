@@ -79,6 +79,26 @@ async fn an_action_with_an_unknown_outcome_is_continued_under_the_same_id() {
     assert!(caused(&fake, "ci")[1].ends_with(&format!("id {}: the outcome is unknown", ids[0])));
 }
 
+#[tokio::test]
+async fn a_request_that_follows_a_running_job_records_no_second_intent() {
+    let (fake, token) = audited();
+    fake.state().late.push(Duration::from_secs(3600));
+    let (api, line) = (router(&fake), "POST /v1/clusters/app/snapshots");
+    let body = json!({ "id": "01930000-0000-7000-8000-000000000000" });
+    // The first request hangs in the storage, so the second one answers.
+    tokio::select! {
+        biased;
+        _ = ask(&api, &token, line, &body, &[]) => {}
+        _ = ask(&api, &token, line, &body, &[]) => {}
+    }
+    assert_eq!(fake.state().asked_by.len(), 2);
+    let events = caused(&fake, "ci");
+    assert!(
+        events.len() == 2 && events[0].starts_with("action_began") && !events[1].starts_with("action_began"),
+        "{events:?}"
+    );
+}
+
 /// Serves `fake`, but hangs up instead of answering the first write. Returns a client, and the number of writes that have arrived.
 async fn dropping_first_answer(fake: &Arc<Fake>, ca: &Ca) -> (Client, Arc<AtomicUsize>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
