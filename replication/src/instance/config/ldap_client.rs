@@ -16,18 +16,18 @@ pub(super) fn write_files(config: &InstanceConfig) -> io::Result<()> {
     let (owner, directory) = (config.owner(), config.run_file("ldap"));
     atomic_files::ensure_directory(&directory, owner)?;
     atomic_files::ensure(&directory.join("ca.crt"), ldap.ca.as_bytes(), owner, Survives::Processes)?;
-    // Both CA settings override the host's `ldap.conf`. `TCP_USER_TIMEOUT` limits the connection attempt, because with `NETWORK_TIMEOUT`
-    // libldap 2.5 waits for a TLS handshake in a busy loop.
+    // `NETWORK_TIMEOUT` limits the connection attempt, but makes libldap 2.5 wait for the TLS handshake in an endless busy loop. With
+    // StartTLS, the server has just answered by then. Never add `KEEPALIVE_IDLE` or its kin: libldap 2.5.13 crashes when it reads them.
+    let uses_start_tls = ldap.server().is_some_and(|server| server.start_tls);
+    let connect_limit = if uses_start_tls { format!("NETWORK_TIMEOUT {WAIT_SECONDS_MAX}\n") } else { String::new() };
+    // Both CA settings override the host's `ldap.conf`.
     let text = format!(
         "# Written by pgstead; changes are overwritten.\n\
          TLS_CACERT {0}/ca.crt\n\
          TLS_CACERTDIR {0}\n\
          TLS_REQCERT demand\n\
          TIMEOUT {WAIT_SECONDS_MAX}\n\
-         TCP_USER_TIMEOUT {WAIT_SECONDS_MAX}000\n\
-         KEEPALIVE_IDLE 2\n\
-         KEEPALIVE_INTERVAL 1\n\
-         KEEPALIVE_PROBES 3\n",
+         {connect_limit}",
         directory.display()
     );
     atomic_files::ensure(&config.data_dir.join("ldaprc"), text.as_bytes(), owner, Survives::Processes)
