@@ -293,7 +293,19 @@ impl Backend for NodeBackend {
                 why: "this node is the controller; stop its daemon first, and ask another node".into(),
             });
         }
-        self.propose(Command::RemoveNode { at: WallTime::now(), node }).await.map(|_| ())
+        let command = Command::RemoveNode { at: WallTime::now(), node };
+        // A removal that the record refuses must not change the voters.
+        if Record::clone(&self.consensus.record()).apply(&command).is_ok() {
+            let unreachable = self.reachability.unreached().into_keys().collect();
+            let released = raft_membership::release_needed_vote(&self.consensus, node, unreachable).await;
+            released.map_err(|why| Rejected::Conflict {
+                why: format!(
+                    "the quorum needs this node's vote, and the vote cannot be taken away ({why}); start the voters that are down, and \
+                     try again"
+                ),
+            })?;
+        }
+        self.propose(command).await.map(|_| ())
     }
 
     async fn set_node_service(&self, node: NodeId, service: NodeService) -> Result<(), Rejected> {

@@ -132,11 +132,9 @@ fn root_of(record: &Record, request: &JoinRequest, key: &PublicKey) -> Result<Op
     }
     let invalid = |why: String| Rejected::Invalid { why };
     let root_pem = request.root_pem.as_deref().ok_or_else(|| {
-        invalid(format!(
-            "this host runs an older version of pgstead, which cannot read the deployment's record. Install version {} on it, and \
-             join again with the same token",
-            env!("CARGO_PKG_VERSION")
-        ))
+        let why = "this host runs an older version of pgstead, which cannot read the deployment's record. Install the version that the \
+                   other hosts run, and join again with the same token";
+        invalid(why.into())
     })?;
     let root = NodeRoot::check(root_pem).map_err(|error| invalid(format!("root_pem is not usable: {error}")))?;
     if root.key != *key {

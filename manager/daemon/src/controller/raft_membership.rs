@@ -105,6 +105,23 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
     }
 }
 
+/// Takes the vote from a node that is about to be removed, if the other reachable voters are no majority. A removed node is cut off and
+/// exits, so Raft could not do that afterwards, and the quorum would be lost.
+pub async fn release_needed_vote(
+    consensus: &Consensus<TokioRuntime>,
+    node: NodeId,
+    mut unreachable: BTreeSet<NodeId>,
+) -> Result<(), MembershipError> {
+    let membership = consensus.membership();
+    let has_quorum = membership.has_quorum_without(&unreachable);
+    unreachable.insert(node);
+    if !has_quorum || membership.has_quorum_without(&unreachable) {
+        return Ok(());
+    }
+    let others = membership.voters.iter().copied().filter(|voter| *voter != node).collect();
+    consensus.change_voters(others, CHANGE_TIMEOUT).await
+}
+
 /// Transfers Raft leadership to a better node, if there is one. Returns whether a transfer was started.
 async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
     let voters = consensus.membership().voters;

@@ -60,7 +60,17 @@ async fn a_removed_node_exits_and_logs_why() -> anyhow::Result<()> {
         let said = if start == "while it runs" { &said[..] } else { &said[from..] };
         ensure!(said.contains("was removed from the deployment") && said.contains("pgstead node join"), "{said}");
     }
-    Ok(())
+
+    // Of two voters, each is needed for the quorum. The last node must still record changes after the other one has exited.
+    let nodes = client.nodes().await?;
+    let second = nodes.iter().find(|node| !node.controller).context("a follower")?.name.clone();
+    let number = bed.nodes().iter().find(|node| node.name == second).context("one of these")?.number;
+    bed.pgstead(&["node", "remove", &second]).await?.output()?;
+    let records = async || match bed.processes(number).is_empty() {
+        true => client.create_token(None).await.map(drop).map_err(|error| error.to_string()),
+        false => Err(format!("{second} runs")),
+    };
+    bed.wait_for("the last node has a quorum", SOON, records).await
 }
 
 /// Waits until the node's log, after offset `from`, has a line that contains both `what` and `of`.
