@@ -179,7 +179,7 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "it kills a controller and a leader in each phase, which takes a minute"]
+    #[ignore = "the quick test has each fault in one phase only"]
     async fn each_phase_outlives_a_controller_and_a_leader() -> anyhow::Result<()> {
         let mut bed = Bed::with_cluster(3).await?;
         for step in ["rotate", "switch", "back", "switch", "retire"] {
@@ -218,7 +218,7 @@ mod long {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "a rollback and its undoing take half a minute"]
+    #[ignore = "a unit test covers the record; this one shows that members follow it"]
     async fn the_new_ca_stays_with_the_name_when_a_rollback_is_undone() -> anyhow::Result<()> {
         let bed = Bed::with_cluster(1).await?;
         let snapshot = bed.pgstead(&["snapshot", "create", "app", "--output", "json"]).await?.output()?;
