@@ -14,7 +14,7 @@ fn the_http_api_page_names_every_error_code() {
     let page = Page::read("http-api.md");
     for code in Code::ALL {
         let (status, name) = (code.status().as_u16(), code.as_str());
-        let row = page.text().lines().find(|line| line.starts_with(&format!("| {status} |")));
-        assert!(row.is_some_and(|row| row.contains(&format!("`{name}`"))), "http-api.md lacks {status} `{name}`");
+        let mut rows = page.text().lines().filter(|line| line.starts_with(&format!("| {status} |")));
+        assert!(rows.any(|row| row.contains(&format!("`{name}`"))), "http-api.md lacks {status} `{name}`");
     }
 }
