@@ -53,10 +53,12 @@ impl Instance {
         if !config.tls.admits_gateways() || self.query_briefly(DOING, &repair_query(config.major)).await?.is_empty() {
             return Ok(());
         }
-        let repaired = self.repair_gateway_role().await;
-        // The kept connection is in `template1` if the database `postgres` was missing.
-        self.close_kept().await;
-        repaired
+        self.repair_gateway_role().await?;
+        // The kept connection is in `template1` if the database `postgres` was missing. It cannot see the role's privileges from there.
+        if !self.query_briefly(DOING, "SELECT 1 WHERE current_database() <> 'postgres'").await?.is_empty() {
+            self.close_kept().await;
+        }
+        Ok(())
     }
 
     async fn repair_gateway_role(&self) -> Result<(), InstanceError> {
