@@ -64,7 +64,8 @@ fn clusters_replace_members_that_are_lost_for_good() {
 /// A leader's or a standby's node is locked out while it runs, often in the middle of a failover.
 #[test]
 fn a_lock_out_loses_no_row_and_its_member_is_replaced() {
-    hold("--lock-out", run_lock_out_seed, 1..=30);
+    // In seed 111, the only standby of an unconfirmed epoch is locked out, and the other member has diverged.
+    hold("--lock-out", run_lock_out_seed, (1..=30).chain([111]));
 }
 
 #[test]

@@ -266,7 +266,19 @@ fn replace_sync_set(
     };
     let neighbours = observed.neighbours(cluster, leader);
     let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
-    let reachable = cluster.members.values().filter(|member| could_count(member) && is_reachable(member)).count();
+    // A locked-out standby never returns. A standby that needs a rebuild must then replace it, and only an election can order that before
+    // the confirmation.
+    let is_locked_out = |incarnation: &Incarnation| {
+        cluster.members.get(&incarnation.member).is_some_and(|member| observed.locked_out.contains(&member.node))
+    };
+    let is_rebuilt_instead = |member: &MemberRecord| {
+        config.sync_set.members.iter().any(is_locked_out)
+            && why_rebuild(cluster, observed, policy, member).is_some()
+            && health::no_good_source(cluster, observed, leader, member).is_none()
+    };
+    let can_replace =
+        |member: &&MemberRecord| could_count(member) && (is_reachable(member) || is_rebuilt_instead(member));
+    let reachable = cluster.members.values().filter(can_replace).count();
     (reachable >= needed).then(|| match waits {
         true => Plan::wait(set_away(cluster)).until(until),
         false => new_epoch::begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader))

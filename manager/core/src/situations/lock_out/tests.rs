@@ -98,6 +98,20 @@ fn a_locked_out_standby_is_replaced_at_once_even_if_lost_members_never_are() {
 }
 
 #[test]
+fn a_diverged_standby_is_rebuilt_to_confirm_an_epoch_whose_only_standby_is_locked_out() {
+    let promoted = three().chosen("b", set(&["c"], 1)).promotes("b").noted("b").promised("a", 2, at(2, END + 50));
+    let mut locked = lock_out(promoted, "c");
+    locked.decide();
+    let patience = locked.policy.cut_patience;
+    let mut locked = locked.later(patience);
+    let change = locked.decide_and_apply().unwrap();
+    assert!(matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::SyncSetChange, .. })), "{change:?}");
+    let change = locked.promised("a", 3, at(2, END + 50)).promised("b", 3, at(3, END + 100)).decide().change;
+    let Some(ClusterChange::Choose { leader, rebuild, .. }) = change else { panic!("no choice: {change:?}") };
+    assert_eq!((leader, rebuild), (incarnation("b", 1), vec![member("a")]));
+}
+
+#[test]
 fn the_forecast_says_whether_the_other_members_can_serve() {
     let pair = || world().leader("a").standby("b", lag(0));
     let available = pair().recorded(|record| record.spec.durability = Durability::Available);
