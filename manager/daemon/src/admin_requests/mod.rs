@@ -6,6 +6,7 @@ mod audit;
 pub mod backups;
 pub mod certificates;
 pub mod client_rules;
+mod client_sessions;
 pub mod forking;
 pub mod in_progress;
 mod lacking_software;

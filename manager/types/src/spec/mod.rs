@@ -2,6 +2,7 @@
 
 mod bounds;
 mod choices;
+mod client_sessions;
 pub mod clients;
 mod creation;
 mod error;

@@ -1,7 +1,7 @@
 //! A cluster's roles, databases and extensions: their specs, the requests to change them, and their reported state.
 //! The leader creates missing objects. Objects that the spec does not name are not touched.
 
-use super::clients::{ClusterSessions, SessionSeen};
+use super::client_sessions::{ClusterSessions, SessionSeen};
 use super::locale::LocaleChoice;
 use crate::secret::Secret;
 use crate::spec::error::SpecError;

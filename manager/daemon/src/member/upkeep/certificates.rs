@@ -146,10 +146,7 @@ impl Certificates {
 
     /// Removes the saved leaf of a member that has left this node.
     pub fn remove(&self) -> io::Result<()> {
-        match std::fs::remove_file(&self.path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        }
+        files::ensure_removed(&self.path)
     }
 }
 

@@ -12,8 +12,9 @@ mod sessions;
 mod tests;
 mod words;
 
+pub use super::client_sessions::{ClusterSessions, SessionSeen};
 pub use judge::{Client, Verdict, is_own_role};
 pub use ldap::{Ldap, LdapServer};
 pub use network::{BadNetwork, Network};
 pub use rules::{Allow, ClientRules, Method, TlsNeed};
-pub use sessions::{ClusterSessions, SessionSeen, address_in_subject};
+pub use sessions::address_in_subject;
