@@ -3,8 +3,9 @@
 use super::scram::{Salt, Verifier};
 use super::verifier_cache::{RoleKey, VerifierCache};
 use super::verifier_query::{QueryError, read_verifier};
-use crate::connections::member::Member;
+use crate::connections::member::{ConnectError, Member};
 use crate::protocol::wire::Fatal;
+use crate::routing_table::Cluster;
 use crate::tls::signer::Signer;
 use pgstead_types::{ClusterId, MemberId, Tick};
 use std::collections::HashMap;
@@ -17,6 +18,12 @@ use tokio::sync::OwnedMutexGuard;
 const LOOKUP_DEADLINE: Duration = Duration::from_secs(5);
 /// The timeout for a look-up before the login. A member that does not answer delays the client's next attempt by this much.
 const PREFETCH_DEADLINE: Duration = Duration::from_secs(2);
+/// After a failed look-up, a member gets none before a login for this time. Otherwise every login would pay for the failure.
+const PREFETCH_PAUSE: Duration = Duration::from_secs(1);
+/// The timeout for each other member that is asked, so that a dead one leaves time for the next.
+const OTHER_MEMBER_DEADLINE: Duration = Duration::from_secs(2);
+/// How long a client waits if no member trusts this node's key. A running daemon loads a new node's key within this time.
+const DISTRUST_PATIENCE: Duration = Duration::from_secs(1);
 const RETRY_FIRST: Duration = Duration::from_millis(20);
 const RETRY_MAX: Duration = Duration::from_millis(500);
 /// How long a client waits if the member has no connection slot for the look-up. The waiting clients may be the ones that use the slots.
@@ -30,6 +37,8 @@ type QueueKey = (MemberId, Option<IpAddr>);
 pub struct Verifiers {
     cache: Mutex<VerifierCache>,
     queues: Mutex<HashMap<QueueKey, Weak<tokio::sync::Mutex<()>>>>,
+    /// The time of each member's last failed look-up.
+    failures: Mutex<HashMap<MemberId, Tick>>,
 }
 
 impl Verifiers {
@@ -39,6 +48,21 @@ impl Verifiers {
 
     fn cache(&self) -> MutexGuard<'_, VerifierCache> {
         self.cache.lock().expect("no code panics while it holds this lock")
+    }
+
+    fn note_failure(&self, member: MemberId, key: &RoleKey, now: Tick) {
+        self.cache().note_failure(key);
+        let mut failures = self.failures.lock().expect("no code panics while it holds this lock");
+        failures.retain(|_, at| now.since(*at) < PREFETCH_PAUSE);
+        failures.insert(member, now);
+    }
+
+    fn needs_prefetch(&self, member: MemberId, key: &RoleKey, now: Tick) -> bool {
+        if self.cache().knows(key) {
+            return false;
+        }
+        let failures = self.failures.lock().expect("no code panics while it holds this lock");
+        failures.get(&member).is_none_or(|at| now.since(*at) >= PREFETCH_PAUSE)
     }
 
     /// A queue exists only while a session is in it, so the limit on connections bounds their number.
@@ -63,6 +87,7 @@ impl Verifiers {
 pub struct Lookup<'a> {
     pub verifiers: &'a Verifiers,
     pub key: RoleKey,
+    pub cluster: &'a Cluster,
     pub member: &'a Member,
     pub signer: &'a Signer,
     pub from: IpAddr,
@@ -85,11 +110,16 @@ impl Lookup<'_> {
         let (began, mut pause) = (Tick::now(), RETRY_FIRST);
         loop {
             let Err(why) = self.read(Some(salt), LOOKUP_DEADLINE).await else { return Ok(self.cached(salt)) };
-            let is_full = matches!(&why, QueryError::Refused { code, .. } if code == "53300");
-            let (code, patience) = if is_full { ("53300", FULL_PATIENCE) } else { ("57P03", hold) };
+            let (code, patience, advice) = match &why {
+                QueryError::Refused { code, .. } if code == "53300" => ("53300", FULL_PATIENCE, "try again"),
+                QueryError::Connect(ConnectError::Distrusts { .. }) => {
+                    ("57P03", hold.min(DISTRUST_PATIENCE), "until then, connect through the gateway of that host")
+                }
+                _ => ("57P03", hold, "try again"),
+            };
             if Tick::now().since(began) >= patience {
                 let text =
-                    format!("this gateway cannot read the role's SCRAM verifier for channel binding: {why}; try again");
+                    format!("this gateway cannot read the role's SCRAM verifier for channel binding: {why}; {advice}");
                 return Err(Fatal::new(code, text));
             }
             tokio::time::sleep(pause).await;
@@ -108,8 +138,10 @@ impl Lookup<'_> {
     }
 
     fn is_answered(&self, salt: Option<&Salt>) -> bool {
-        let cache = self.verifiers.cache();
-        salt.map_or_else(|| cache.knows(&self.key), |salt| cache.is_fresh(&self.key, salt, Tick::now()))
+        match salt {
+            Some(salt) => self.verifiers.cache().is_fresh(&self.key, salt, Tick::now()),
+            None => !self.verifiers.needs_prefetch(self.member.endpoint.member, &self.key, Tick::now()),
+        }
     }
 
     /// Brings the cache up to date, unless another client has just done so.
@@ -118,15 +150,33 @@ impl Lookup<'_> {
             return Ok(());
         }
         // Boxed, or every session's task would have room for one more TLS connection.
-        let read = Box::pin(self.read_in_turn(salt));
+        let read = Box::pin(self.read_from_any(salt));
         let result = tokio::time::timeout(deadline, read).await.unwrap_or(Err(QueryError::Slow));
-        result.inspect_err(|_| self.verifiers.cache().note_failure(&self.key))
+        result.inspect_err(|_| self.verifiers.note_failure(self.member.endpoint.member, &self.key, Tick::now()))
     }
 
-    async fn read_in_turn(&self, salt: Option<&Salt>) -> Result<(), QueryError> {
-        let _turn = self.verifiers.turn(self.member.endpoint.member, self.from).await;
+    /// Asks the other members if the client's member has not loaded this node's root. They have the same verifiers.
+    async fn read_from_any(&self, salt: Option<&Salt>) -> Result<(), QueryError> {
+        let result = self.read_in_turn(self.member, salt).await;
+        if matches!(result, Err(QueryError::Connect(ConnectError::Distrusts { .. }))) {
+            let route = &self.cluster.route;
+            for endpoint in route.leader.iter().chain(&route.replicas) {
+                if endpoint.member == self.member.endpoint.member {
+                    continue;
+                }
+                let other = Member { endpoint: endpoint.clone(), tls: self.member.tls.clone() };
+                if let Ok(Ok(())) = tokio::time::timeout(OTHER_MEMBER_DEADLINE, self.read_in_turn(&other, salt)).await {
+                    return Ok(());
+                }
+            }
+        }
+        result
+    }
+
+    async fn read_in_turn(&self, member: &Member, salt: Option<&Salt>) -> Result<(), QueryError> {
+        let _turn = self.verifiers.turn(member.endpoint.member, self.from).await;
         if !self.is_answered(salt) {
-            let found = read_verifier(self.member, self.signer, &self.key.1).await?;
+            let found = read_verifier(member, self.signer, &self.key.1).await?;
             self.verifiers.cache().store(&self.key, salt, found, Tick::now());
         }
         Ok(())
@@ -139,6 +189,17 @@ mod tests {
 
     async fn waits(turn: impl Future) -> bool {
         tokio::time::timeout(Duration::ZERO, turn).await.is_err()
+    }
+
+    #[test]
+    fn a_member_gets_no_prefetch_for_a_second_after_a_failure() {
+        let (verifiers, member, at) = (Verifiers::default(), MemberId::from_u128(1), Tick::from_millis);
+        let key = (ClusterId::from_u128(1), "ann".to_string());
+        assert!(verifiers.needs_prefetch(member, &key, at(0)));
+        verifiers.note_failure(member, &key, at(0));
+        assert!(!verifiers.needs_prefetch(member, &key, at(999)));
+        assert!(verifiers.needs_prefetch(MemberId::from_u128(2), &key, at(999)));
+        assert!(verifiers.needs_prefetch(member, &key, at(1000)));
     }
 
     #[tokio::test]

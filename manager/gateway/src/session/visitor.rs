@@ -64,7 +64,7 @@ impl Visitor {
     pub fn lookup<'a>(&self, verifiers: &'a Verifiers, cluster: &'a Cluster, member: &'a Member) -> Option<Lookup<'a>> {
         let signer = cluster.signer_from(TrustStage::BothTrusted)?;
         let key = (cluster.route.cluster, self.startup.user.clone());
-        Some(Lookup { verifiers, key, member, signer, from: self.address })
+        Some(Lookup { verifiers, key, cluster, member, signer, from: self.address })
     }
 
     /// Reads the role's verifier in advance, if the login will probably need it.

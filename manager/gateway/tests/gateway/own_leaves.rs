@@ -70,6 +70,7 @@ pub struct OwnLeaves {
     pub postgres: Postgres,
     pub ca: Authority,
     pub member_leaf: Certificates,
+    pub root_pem: String,
 }
 
 impl OwnLeaves {
@@ -100,7 +101,7 @@ impl OwnLeaves {
         world.routes.signer = Some(node.gateway_signer());
         world.routes.clusters[0].access.stage = TrustStage::NodeKeys;
         world.lead(Some(postgres.endpoint())).await;
-        Self { world, postgres, ca, member_leaf }
+        Self { world, postgres, ca, member_leaf, root_pem: node.pem }
     }
 
     /// Puts the table `[clients]` in force at the gateway. The member's lines do not change.

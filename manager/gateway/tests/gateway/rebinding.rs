@@ -1,7 +1,7 @@
 //! SCRAM logins while the gateway and the member have different certificates.
 
 use crate::own_leaves::{Authority, OwnLeaves, named};
-use crate::postgres::PASSWORD;
+use crate::postgres::{PASSWORD, Postgres};
 use crate::programs;
 use crate::raw::{PROTOCOL_3_2, Raw};
 use crate::world::eventually;
@@ -130,4 +130,21 @@ async fn members_get_a_client_certificate_only_when_they_can_check_it() {
     cluster.assert_refuses("user=other", "cannot read the role's SCRAM verifier").await;
     cluster.set_rules(serde_json::json!({ "allow": [{ "roles": ["app"] }] })).await;
     cluster.assert_refuses("", "does not trust this node's key yet").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_member_gives_the_verifier_if_the_leader_lacks_this_nodes_root() {
+    // A login that waited for the whole hold would outlast the test's patience.
+    let mut cluster = OwnLeaves::start_with(&[], |options| options.hold = Duration::from_secs(3600)).await;
+    cluster.postgres.reload(&[("roots.crt", &Authority::new("node n2").pem)]).await;
+    cluster.assert_refuses("", "connect through the gateway of that host").await;
+
+    let hba = "local all postgres trust\nhostssl postgres pgstead_gateway all cert\n";
+    let files = [("pg_hba.conf", hba), ("roots.crt", cluster.root_pem.as_str())];
+    let other = Postgres::start_with_files(&cluster.member_leaf, &["ssl_ca_file=roots.crt"], &files).await;
+    let verifier = cluster.postgres.sql("select rolpassword from pg_authid where rolname = 'app'").await;
+    other.sql(&format!("create role pgstead_gateway login superuser; create role app password '{verifier}'")).await;
+    cluster.world.push(|route| route.replicas = vec![other.endpoint()]).await;
+    assert_eq!(cluster.log_in("").await, Ok(String::new()));
+    cluster.assert_refuses("password=wrong", WRONG).await;
 }
