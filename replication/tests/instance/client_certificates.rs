@@ -126,6 +126,11 @@ async fn gateways_read_verifiers(newer: bool) {
     let has_more = "SELECT rolsuper OR rolpassword IS NOT NULL OR pg_has_role(oid, 'pg_read_all_data', 'MEMBER') \
                     OR pg_has_role('app', oid, 'MEMBER') FROM pg_authid WHERE rolname = 'pgstead_gateway'";
     assert_eq!(value(&admin, has_more).await, "f");
+
+    // Clients wait during this check, so it leaves the details of a usable role to the upkeep.
+    admin.batch_execute("ALTER ROLE pgstead_gateway CREATEDB").await.unwrap();
+    retry_if_slow(async || leader.instance.ensure_gateway_role_once().await).await;
+    assert_eq!(value(&admin, "SELECT rolcreatedb FROM pg_roles WHERE rolname = 'pgstead_gateway'").await, "t");
     assert!(retry_if_slow(async || leader.instance.has_gateway_role().await).await);
     drop(admin);
 

@@ -26,9 +26,9 @@ const SETTINGS: [(&str, &str); 5] = [
 const GRANTORS_SINCE: u16 = 16;
 
 impl Instance {
-    /// Creates or repairs the role on a primary, unless it was seen since Postgres started. So a failover usually runs no query for it.
+    /// Creates or repairs the role on a primary, unless it is there. A failover usually runs no query for that, and a restart one.
     pub async fn ensure_gateway_role_once(&self) -> Result<(), InstanceError> {
-        if !self.config().tls.admits_gateways() || self.gateway_role_seen.load(Ordering::Relaxed) {
+        if !self.config().tls.admits_gateways() || self.has_gateway_role().await.unwrap_or(false) {
             return Ok(());
         }
         self.repair_gateway_role().await
