@@ -7,12 +7,12 @@ use crate::pki::authority::announcement;
 use crate::pki::validity::SigningClock;
 use futures::future::join_all;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_types::record::{Command, Record};
+use pgstead_types::record::{ClusterRecord, Command, Record};
 use pgstead_types::report::{MemberReport, NodeReport, PostgresSeen};
 use pgstead_types::trust::authority::RotationPhase;
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::trust::lock_out::FollowUp;
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::{ClusterId, Tick, WallTime};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,6 +21,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval while Raft still has a locked-out node. No secret can be changed until then.
 const CHECK_SOON: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
+/// How long a cluster's new CA waits for a change of leader to end. A cluster that cannot elect gets it after this time.
+const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
 
 struct Finisher {
     consensus: Consensus<TokioRuntime>,
@@ -28,6 +30,8 @@ struct Finisher {
     clock: SigningClock,
     /// The nodes' hosts at the last look for a reused address. Their names are resolved again only when they change.
     resolved: BTreeSet<String>,
+    /// Since when announcements have been due.
+    due_since: Option<Tick>,
 }
 
 pub async fn run(
@@ -37,7 +41,7 @@ pub async fn run(
     mut stop: watch::Receiver<bool>,
 ) {
     let mut changes = consensus.watch_record();
-    let mut finisher = Finisher { consensus, controller, clock, resolved: BTreeSet::new() };
+    let mut finisher = Finisher { consensus, controller, clock, resolved: BTreeSet::new(), due_since: None };
     // A deployment without a lock-out spends nothing here.
     tokio::select! {
         () = crate::stop_signal::stopped(&mut stop) => return,
@@ -46,6 +50,8 @@ pub async fn run(
     loop {
         if finisher.consensus.leadership().am_leader {
             finisher.step().await;
+        } else {
+            finisher.due_since = None;
         }
         let is_urgent = changes.get().trust.lock_outs.still_in_raft().next().is_some();
         tokio::select! {
@@ -67,7 +73,13 @@ impl Finisher {
         if record.trust.lock_outs.still_in_raft().next().is_some() {
             return;
         }
-        for (cluster, replaces) in due_announcements(&record) {
+        let (due, now) = (due_announcements(&record), Tick::now());
+        self.due_since = (!due.is_empty()).then_some(self.due_since.unwrap_or(now));
+        let waited = now.since(self.due_since.unwrap_or(now));
+        for (cluster, replaces) in due {
+            if cluster.and_then(|id| record.clusters.get(&id)).is_some_and(|held| must_wait(&record, held, waited)) {
+                continue;
+            }
             match announcement(&record, cluster, replaces, self.clock.now()) {
                 Ok(change) => {
                     if !self.propose_trust(change).await {
@@ -148,6 +160,14 @@ fn has_loaded(report: &NodeReport, serial: u64) -> bool {
     report.trust.serial.min(report.trust.gateway_serial) >= serial && report.members.iter().all(is_safe)
 }
 
+/// A new CA makes every member reload Postgres, which would delay a change of leader.
+fn must_wait(record: &Record, cluster: &ClusterRecord, waited: Duration) -> bool {
+    let leader = cluster.leadership.leader().and_then(|leader| cluster.members.get(&leader));
+    let keeps_leader = leader.is_some_and(|leader| !record.is_locked_out(leader.node));
+    let is_calm = keeps_leader && cluster.is_confirmed() && cluster.switchover.is_none();
+    !is_calm && waited < ELECTION_PATIENCE
+}
+
 /// The CAs that need a successor which the intruder has not seen, each with the announcement that it replaces.
 /// An exposed successor that signs already cannot be replaced. An operator retires the old CA first, and a second rotation follows.
 fn due_announcements(record: &Record) -> Vec<(Option<ClusterId>, Option<u64>)> {
@@ -169,6 +189,7 @@ fn due_announcements(record: &Record) -> Vec<(Option<ClusterId>, Option<u64>)> {
 mod tests {
     use super::*;
     use pgstead_types::Secret;
+    use pgstead_types::record::Leadership;
     use pgstead_types::trust::authority::RotationStep;
 
     fn apply(record: &mut Record, change: TrustChange) {
@@ -209,6 +230,20 @@ mod tests {
         assert_eq!(due_announcements(&record), [(None, Some(announced))]);
         announce(&mut record, "third", Some(announced));
         assert_eq!(due_announcements(&record), []);
+    }
+
+    #[test]
+    fn a_clusters_ca_waits_for_a_change_of_leader_but_not_for_ever() {
+        let mut cluster = pgstead_api::fake::record().clusters.into_values().next().unwrap();
+        let mut record = deployment();
+        let (leader, node) = cluster.members.values().map(|member| (member.id, member.node)).next().unwrap();
+        cluster.leadership = Leadership::Promoted { leader };
+        assert!(must_wait(&record, &cluster, Duration::ZERO));
+        assert!(!must_wait(&record, &cluster, ELECTION_PATIENCE));
+        cluster.leadership = Leadership::Confirmed { leader };
+        assert!(!must_wait(&record, &cluster, Duration::ZERO));
+        apply(&mut record, TrustChange::LockOut { node, denied: BTreeSet::new() });
+        assert!(must_wait(&record, &cluster, Duration::ZERO), "its election is about to begin");
     }
 
     #[test]
