@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 impl NodeBackend {
     /// Returns the controller's view, with its clocks set to now.
     fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
-        let mut observed = self.controller.view().ok_or(Rejected::NotController)?.observed;
+        let mut observed = self.controller.view().ok_or(Rejected::NotController)?.observed.clone();
         observed.now = Tick::now();
         observed.wall = WallTime::now();
         Ok(observed)

@@ -132,8 +132,8 @@ impl NodeBackend {
         let Some((cluster, member)) = record.clusters_on(node).find(|(held, _)| held.id == cluster) else { return };
         let leads = cluster.leadership.leader() == Some(member.id);
         let key = Key { node, cluster: cluster.id, leads };
-        let may_leave = |view: View| may_leave(cluster, member, why, &view.observed, &self.policy);
-        if !self.controller.view().is_some_and(may_leave) {
+        let may_leave = |view: &View| may_leave(cluster, member, why, &view.observed, &self.policy);
+        if !self.controller.view().as_deref().is_some_and(may_leave) {
             self.draining.is_not_due(key);
             return;
         }

@@ -22,7 +22,7 @@ pub struct Arrived {
 #[derive(Clone)]
 pub struct ControllerHandle {
     pub(super) reports: mpsc::Sender<Arrived>,
-    pub(super) view: Arc<Mutex<Option<View>>>,
+    pub(super) view: Arc<Mutex<Option<Arc<View>>>>,
 }
 
 /// The controller's observations and findings, for the API. A view exists only while this node is the controller.
@@ -37,7 +37,7 @@ impl ControllerHandle {
         // A full queue means that the controller is behind. Dropping the report is safe, because the node's next report repeats it.
         let _ = self.reports.try_send(report);
     }
-    pub fn view(&self) -> Option<View> {
+    pub fn view(&self) -> Option<Arc<View>> {
         self.view.lock().expect("nothing panics while it holds the view").clone()
     }
 }

@@ -28,7 +28,7 @@ struct Controller {
     configured_policy: Policy,
     policy: Policy,
     round_trips: RoundTrips,
-    view: Arc<Mutex<Option<View>>>,
+    view: Arc<Mutex<Option<Arc<View>>>>,
     observed: Observed,
     /// The daemons that this node saw exit before it became the controller.
     ended: ExitedDaemons,
@@ -252,7 +252,7 @@ impl Controller {
             }
         }
         let view = View { observed: self.observed.clone(), findings: self.findings.clone() };
-        *self.view.lock().expect("nothing panics while it holds the view") = Some(view);
+        *self.view.lock().expect("nothing panics while it holds the view") = Some(Arc::new(view));
     }
 
     /// Marks the clusters of silent nodes for a decision. Silence causes no event, so the loop has to check for it.

@@ -68,6 +68,10 @@ impl KeyList {
         self.state.borrow().listed.clone()
     }
 
+    pub fn equals(&self, listed: &ListedKeys) -> bool {
+        self.state.borrow().listed == *listed
+    }
+
     pub fn is_enforced(&self) -> bool {
         self.state.borrow().listed.enforced
     }

@@ -11,6 +11,7 @@ use crate::pki::node_leaf::{self, Lifetime};
 use crate::pki::{self, validity};
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::WallTime;
 use pgstead_types::record::Record;
 use pgstead_types::trust::authority::Authority;
 use pgstead_types::trust::seen::TrustSeen;
@@ -19,8 +20,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// A certificate from a wrong clock is replaced this soon after the clock is corrected. A check only reads the certificate's dates.
+/// A certificate from a wrong clock is replaced this soon after the clock is corrected. At rest, a check only reads the clock.
 const CHECK_EVERY: Duration = Duration::from_secs(2);
+/// The certificate's dates are read again when the clock has moved this far, in either direction.
+const DATES_EVERY_MS: u64 = 60_000;
 /// The most removals in one report. The next reports bring the others.
 const REMOVALS_MAX: usize = 16;
 
@@ -35,6 +38,8 @@ pub struct OwnTrust {
     /// The CA that has signed the short-lived certificate. `None` until this daemon has signed one.
     signed_by: Option<String>,
     logged_failure: String,
+    /// The record's revision and trust serial, and the time, at the last check that left nothing to do.
+    settled: Option<((u64, u64), WallTime)>,
 }
 
 impl OwnTrust {
@@ -55,6 +60,7 @@ impl OwnTrust {
             saved: saved.clone(),
             signed_by: None,
             logged_failure: String::new(),
+            settled: None,
         })
     }
 
@@ -64,9 +70,12 @@ impl OwnTrust {
         loop {
             let record = changes.get();
             self.follow(&record);
+            let followed = state(&record);
+            // A held copy would make Raft clone the record for its next entry.
+            drop(record);
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
-                changed = changes.wait_until(|next| state(next) != state(&record)) => if changed.is_err() { return },
+                changed = changes.wait_until(|next| state(next) != followed) => if changed.is_err() { return },
                 () = tokio::time::sleep(CHECK_EVERY) => {}
             }
         }
@@ -74,14 +83,21 @@ impl OwnTrust {
 
     /// Brings the key list and the certificate in line with the record. A failure is logged once, and the next call tries again.
     pub fn follow(&mut self, record: &Record) {
+        let (version, now) = ((record.revision, record.trust.serial), self.peers.clock().now());
+        let is_settled = self.settled.is_some_and(|(of, at)| of == version && now.0.abs_diff(at.0) < DATES_EVERY_MS);
+        if is_settled && self.peers.keys().equals(&self.saved.listed) {
+            return;
+        }
         // Both take effect in memory first. A full disk must not delay a removal, or let the certificate expire.
         self.peers.keys().merge(&record.listed_keys());
         let certified = self.ensure_certificate(record);
         let saved = self.save_keys();
-        if matches!((&certified, &saved), (Ok(true), Ok(()))) {
+        let is_loaded = matches!((&certified, &saved), (Ok(true), Ok(())));
+        if is_loaded {
             self.peers.note_trust_loaded(record.trust.serial);
         }
         let failure = certified.and(saved).and(self.save_identity()).err();
+        self.settled = (is_loaded && failure.is_none()).then_some((version, now));
         let failure = failure.map(|error| format!("{error:#}")).unwrap_or_default();
         if failure != self.logged_failure && !failure.is_empty() {
             tracing::error!("this node's key list or certificate is not up to date: {failure}");

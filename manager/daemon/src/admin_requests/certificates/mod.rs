@@ -88,10 +88,10 @@ impl NodeBackend {
     /// Returns `None` if this node is not the controller.
     fn trust_reports(&self) -> Option<Reports> {
         let (view, now) = (self.controller.view()?, Tick::now());
-        let each = view.observed.nodes.into_iter().map(|(node, seen)| {
+        let each = view.observed.nodes.iter().map(|(node, seen)| {
             let reachable = seen.connection == Connection::Open && now.since(seen.reported_at) < self.policy.suspicion;
             let members = seen.report.members.iter().map(|member| (member.member, member.trust_serial)).collect();
-            (node, Heard { reachable, trust: seen.report.trust, members })
+            (*node, Heard { reachable, trust: seen.report.trust.clone(), members })
         });
         Some(each.collect())
     }
