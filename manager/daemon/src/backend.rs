@@ -417,7 +417,8 @@ impl Backend for NodeBackend {
             controller: raft.leader,
             raft: &seen,
         };
-        crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now()) + &self.audit.metrics()
+        crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now())
+            + &self.audit.metrics()
     }
 
     fn ready(&self) -> Result<(), String> {

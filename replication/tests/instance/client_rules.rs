@@ -2,6 +2,7 @@
 
 use crate::support::*;
 use pgstead_replication::InstanceConfig;
+use pgstead_replication::instance::EarlierLogins;
 use pgstead_types::spec::clients::{Client, ClientRules, Method, Verdict};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -13,7 +14,8 @@ pub async fn enforce(member: &Member, rules: Value) -> ClientRules {
     let clients: ClientRules = serde_json::from_value(rules).unwrap();
     member.instance.set_config(InstanceConfig { clients: clients.clone(), ..(*member.instance.config()).clone() });
     member.instance.reload().await.unwrap();
-    member.instance.end_refused_sessions().await.unwrap();
+    let mut earlier = EarlierLogins::default();
+    while !member.instance.end_refused_sessions(&mut earlier).await.unwrap() {}
     clients
 }
 
@@ -118,6 +120,26 @@ async fn postgres_and_the_gateways_judge_random_rules_alike() {
     for verdict in [None, Some(Method::Scram), Some(Method::Md5), Some(Method::Ldap)] {
         assert!(seen.iter().filter(|one| **one == verdict).count() >= 10, "too few cases of {verdict:?}");
     }
+}
+
+#[tokio::test]
+async fn a_stalled_login_is_ended_without_a_wait_for_it() {
+    let cluster = Cluster::new();
+    let leader = cluster.leader(1, &[], 0).await;
+    let mut stalled = TcpStream::connect((Ipv4Addr::LOCALHOST, leader.port())).await.unwrap();
+    let ssl_request = [0, 0, 0, 8, 4, 210, 22, 47];
+    stalled.write_all(&ssl_request).await.unwrap();
+    assert_eq!(stalled.read_u8().await.unwrap(), b'S');
+    let (instance, mut earlier) = (&leader.instance, EarlierLogins::default());
+    let denied = [Ipv4Addr::new(127, 0, 0, 9).into()].into();
+    instance.set_config(InstanceConfig { denied, ..(*instance.config()).clone() });
+    instance.reload().await.unwrap();
+    assert!(!instance.end_refused_sessions(&mut earlier).await.unwrap());
+    assert!(instance.has_loaded_certificates() && !instance.has_loaded_config());
+    while !instance.end_refused_sessions(&mut earlier).await.unwrap() {}
+    assert!(instance.has_loaded_config());
+    let closed = tokio::time::timeout(std::time::Duration::from_secs(30), stalled.read_u8()).await;
+    assert!(closed.expect("the login is ended").is_err());
 }
 
 #[tokio::test]

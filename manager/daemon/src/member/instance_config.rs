@@ -88,15 +88,17 @@ pub fn refresh(
     Ok(())
 }
 
+pub async fn postgres_runs(instance: &Instance) -> Result<bool, InstanceError> {
+    Ok(instance.guard_status().await?.is_some_and(|status| status.postmaster.is_some()))
+}
+
 /// Reloads a running Postgres if it has not loaded the current settings and certificates. Returns whether it reloaded.
 pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result<bool, SetupError> {
-    let runs = async || Ok::<_, InstanceError>(instance.guard_status().await?.is_some_and(|s| s.postmaster.is_some()));
-    if instance.has_loaded_config() || !runs().await? {
+    if instance.has_loaded_config() || !postgres_runs(instance).await? {
         return Ok(false);
     }
     killpoint::pass(When::Before, Step::Reload, &context.layout.members());
     instance.reload().await?;
-    instance.end_refused_sessions().await?;
     killpoint::pass(When::After, Step::Reload, &context.layout.members());
     Ok(true)
 }

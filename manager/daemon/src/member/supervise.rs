@@ -132,6 +132,7 @@ async fn task(
         reports: reports.clone(),
         backoff: super::steps::retry_backoff::RetryBackoff::default(),
         reload_after: None,
+        refused_sessions: None,
         watch: Default::default(),
         slots,
         certificates,

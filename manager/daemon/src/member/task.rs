@@ -7,6 +7,7 @@ use super::observe::Observer;
 use super::steps::execute::Executor;
 use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
 use super::steps::{address_change, execute, keep_abandoned_data, start_postgres};
+use super::upkeep::refused_sessions::RefusedSessions;
 use super::upkeep::{certificates, replication_slots, roles_and_databases, volume_growth};
 use super::{context, instance_config};
 use crate::error_chain::chain;
@@ -49,6 +50,7 @@ pub struct MemberTask {
     pub(super) backoff: RetryBackoff,
     /// The earliest time for retrying a failed reload of Postgres' configuration.
     pub(super) reload_after: Option<Tick>,
+    pub(super) refused_sessions: Option<RefusedSessions>,
     pub(super) watch: health_watch::HealthWatch,
     pub(super) slots: replication_slots::SlotWatch,
     pub(super) certificates: certificates::Certificates,
@@ -83,6 +85,12 @@ impl MemberTask {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot bring the configuration up to date");
             }
             self.ensure_loaded(cluster).await;
+            // During a change of leader, the member's steps go first. A promotion ends all sessions anyway.
+            let goes_first = !changes_leader(cluster)
+                || self.refused_sessions.as_ref().is_some_and(|work| work.is_overdue(Tick::now()));
+            if goes_first {
+                self.end_refused_sessions(cluster).await;
+            }
             self.ensure_upstream_address(cluster).await;
             self.ensure_limited(cluster).await;
             let acted = tokio::select! {
@@ -91,6 +99,9 @@ impl MemberTask {
             };
             if acted {
                 continue;
+            }
+            if !goes_first {
+                self.end_refused_sessions(cluster).await;
             }
             let refusing = self.refusing.map_or(Duration::MAX, |refusing| refusing.left(Tick::now()));
             let wait = self.wait_time(cluster).min(refusing);
@@ -116,13 +127,15 @@ impl MemberTask {
 
     /// Reloads Postgres if it has not loaded the current settings and certificates. A failure does not block the member's other steps.
     async fn ensure_loaded(&mut self, cluster: &ClusterRecord) {
-        if self.reload_after.is_some_and(|after| Tick::now() < after) {
+        self.refused_sessions.take_if(|work| !work.is_current(&self.instance));
+        if self.refused_sessions.is_some() || self.reload_after.is_some_and(|after| Tick::now() < after) {
             return;
         }
         match instance_config::ensure_loaded(&self.context, &self.instance).await {
             Ok(false) => self.reload_after = None,
             Ok(true) => {
                 self.reload_after = None;
+                self.refused_sessions = RefusedSessions::after_reload(&self.instance);
                 tracing::info!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Reload, "done");
             }
             Err(error) => {
@@ -131,6 +144,21 @@ impl MemberTask {
                 tracing::warn!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Reload, %error, "failed");
             }
         }
+    }
+
+    /// Goes on with the sessions that the last reload has left to end. After a failure, the next reload begins again.
+    async fn end_refused_sessions(&mut self, cluster: &ClusterRecord) {
+        let Some(work) = &mut self.refused_sessions else { return };
+        match work.try_end(&self.instance).await {
+            Ok(false) => return,
+            Ok(true) => {}
+            Err(error) => {
+                self.reload_after = Some(Tick::now() + RETRY_LONGEST);
+                let error = chain(&error);
+                tracing::warn!(cluster = %cluster.spec.name, member = %self.member, %error, "cannot end the sessions that the rules for clients refuse");
+            }
+        }
+        self.refused_sessions = None;
     }
 
     /// Points a standby at its upstream's new address, if the upstream's node has moved.
@@ -477,8 +505,11 @@ impl MemberTask {
         if let Some(wait) = self.backoff.wait(Tick::now()) {
             return wait;
         }
-        let changes = cluster.deleted().is_none() && (!cluster.is_confirmed() || cluster.switchover.is_some());
-        let busy = changes || self.observer.is_unsettled();
+        let busy = changes_leader(cluster) || self.observer.is_unsettled() || self.refused_sessions.is_some();
         if busy { BUSY_PROBE } else { self.context.config.timing.probe() }
     }
+}
+
+fn changes_leader(cluster: &ClusterRecord) -> bool {
+    cluster.deleted().is_none() && (!cluster.is_confirmed() || cluster.switchover.is_some())
 }

@@ -1,5 +1,6 @@
 //! Lists the sessions of clients with their real addresses, and ends the direct sessions that new rules refuse. Gateways end their own.
 
+use super::untrusted_sessions::EarlierLogins;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
@@ -46,22 +47,22 @@ pub(super) async fn list(sql: &Sql) -> Result<Vec<SessionSeen>, InstanceError> {
 
 impl Instance {
     /// Ends the direct sessions that the rules refuse, once after each change of the rules. Call it after [`Instance::reload`].
-    pub async fn end_refused_sessions(&self) -> Result<(), InstanceError> {
+    /// It never waits for a login, so the caller repeats it with the same `earlier` until it returns true.
+    pub async fn end_refused_sessions(&self, earlier: &mut EarlierLogins) -> Result<bool, InstanceError> {
         let _changing = self.changing.lock().await;
         let state = self.applied().clients;
         if !state.sessions_pending {
-            return Ok(());
+            return Ok(true);
         }
         if !state.written.is_default() || !state.denied.is_empty() {
             let sql = Sql::connect(&self.config()).await?;
             // A backend that was forked before the reload applies the old rules, and is not listed until it has logged in.
-            let (begun, mut logins) = (Tick::now(), self.backends_logging_in(&sql).await?);
-            while !logins.is_empty() && Tick::now().since(begun) < LOGINS_TIME_MAX {
-                tokio::time::sleep(Duration::from_millis(10)).await;
-                let still = self.backends_logging_in(&sql).await?;
-                logins.retain(|login| still.contains(login));
+            let running = self.backends_logging_in(&sql).await?;
+            let (since, logins) = earlier.0.get_or_insert_with(|| (Tick::now(), running.clone()));
+            logins.retain(|login| running.contains(login));
+            if Tick::now().since(*since) >= LOGINS_TIME_MAX {
+                self.signal_backends(&std::mem::take(logins))?;
             }
-            self.signal_backends(&logins)?;
             for session in list(&sql).await? {
                 let is_denied = state.denied.contains(&session.address.to_canonical());
                 if session.gateway.is_none() && (is_denied || state.written.refuses(&session)) {
@@ -71,7 +72,11 @@ impl Instance {
                         .await?;
                 }
             }
+            if !logins.is_empty() {
+                return Ok(false);
+            }
         }
-        self.note_client_rules(|state| state.sessions_pending = false)
+        self.note_client_rules(|state| state.sessions_pending = false)?;
+        Ok(true)
     }
 }

@@ -19,9 +19,9 @@ pub struct TrustedIssuers {
     pub prefix: Option<String>,
 }
 
-/// The logins that were in progress when the new roots were loaded. They may have passed the old roots, and are not in `pg_stat_ssl` yet.
+/// The logins that were in progress when new roots or rules were loaded. They may have passed the old ones, and are not in `pg_stat_ssl` yet.
 #[derive(Default)]
-pub struct EarlierLogins(Option<(Tick, Vec<ProcessId>)>);
+pub struct EarlierLogins(pub(super) Option<(Tick, Vec<ProcessId>)>);
 
 impl Instance {
     /// Terminates the sessions of all other issuers, and returns true once none is left. It never waits, so the caller repeats it with the

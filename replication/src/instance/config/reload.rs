@@ -197,15 +197,23 @@ impl Instance {
     /// True if Postgres is known to have loaded the settings and certificates of the [`InstanceConfig`](crate::InstanceConfig). The answer
     /// is saved on disk, so a daemon that was killed before a reload still knows that the reload is due.
     pub fn has_loaded_config(&self) -> bool {
-        let (applied, config) = (self.applied(), self.config());
-        applied.presented.as_ref() == Some(&SettingsAndTls::of(&config))
+        let config = self.config();
+        let applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        applied.presented.as_ref().is_some_and(|presented| presented.is_of(&config))
             && applied.enforces(&config.clients)
             && applied.clients.denied == config.denied
     }
 
+    /// Like [`Instance::has_loaded_config`], but the rules for clients need not be in force yet.
+    pub fn has_loaded_certificates(&self) -> bool {
+        let config = self.config();
+        let applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+        applied.presented.as_ref().is_some_and(|presented| presented.is_of(&config))
+    }
+
     /// A counter that increases with every write of the configuration files.
     pub fn generation(&self) -> u64 {
-        self.applied().generation
+        self.applied.lock().unwrap_or_else(PoisonError::into_inner).generation
     }
 
     /// The settings whose changed values take effect only after a restart (`pending_restart`).

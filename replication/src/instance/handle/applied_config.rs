@@ -136,6 +136,13 @@ impl SettingsAndTls {
             logical_replication: config.logical_replication,
         }
     }
+
+    /// Compares without a copy, because the daemon asks on every turn.
+    pub fn is_of(&self, config: &InstanceConfig) -> bool {
+        let Self { ca_pem, cert_pem, client_roots_pem, settings, logical_replication } = self;
+        (ca_pem, cert_pem, client_roots_pem) == (&config.tls.ca_pem, &config.tls.cert_pem, &config.tls.client_roots_pem)
+            && (settings, *logical_replication) == (&config.settings, config.logical_replication)
+    }
 }
 
 impl Applied {

@@ -32,6 +32,9 @@ pub struct Certificates {
 /// The certificates that the record asked for at one trust serial.
 struct Wanted {
     serial: u64,
+    /// The stage and the nodes' roots are kept, so that a turn without a change builds nothing from them.
+    stage: TrustStage,
+    roots: BTreeMap<NodeId, String>,
     tls: ServerTls,
     /// `None` while the member trusts only the cluster's CA.
     issuers: Option<TrustedIssuers>,
@@ -58,13 +61,26 @@ impl Certificates {
             false => (secrets.server_cert_pem.clone(), secrets.server_key_pem.clone()),
         };
         let ca_pem = secrets.authorities().bundle();
-        let (client_roots_pem, issuers) = calc_trusted(stage, &ca_pem, &node_roots(context, record)).unzip();
+        let roots = node_roots(context, record);
+        if let Some(wanted) = &mut self.wanted
+            && (wanted.stage, &wanted.tls.ca_pem, &wanted.tls.cert_pem) == (stage, &ca_pem, &cert_pem)
+            && wanted
+                .roots
+                .iter()
+                .map(|(node, root)| (*node, root.as_str()))
+                .eq(roots.iter().map(|(node, root)| (*node, *root)))
+        {
+            wanted.serial = record.trust.serial;
+            return Ok(wanted.tls.clone());
+        }
+        let (client_roots_pem, issuers) = calc_trusted(stage, &ca_pem, &roots).unzip();
         let before = self.wanted.as_ref().and_then(|wanted| wanted.issuers.as_ref());
         if issuers.as_ref().is_some_and(|issuers| before.is_none_or(|before| drops_any(before, issuers))) {
             self.untrusted = Some(EarlierLogins::default());
         }
         let tls = ServerTls { ca_pem, cert_pem, key_pem, client_roots_pem };
-        self.wanted = Some(Wanted { serial: record.trust.serial, tls: tls.clone(), issuers });
+        let roots = roots.into_iter().map(|(node, root)| (node, root.to_string())).collect();
+        self.wanted = Some(Wanted { serial: record.trust.serial, stage, roots, tls: tls.clone(), issuers });
         Ok(tls)
     }
 
@@ -121,7 +137,8 @@ impl Certificates {
                 (self.serial, self.untrusted) = (wanted.serial, None);
                 return Ok(());
             }
-            PostgresSeen::Primary(_) | PostgresSeen::Standby(_) if instance.has_loaded_config() => {}
+            // A removed node's WAL senders must not wait for the sessions that the rules for clients refuse.
+            PostgresSeen::Primary(_) | PostgresSeen::Standby(_) if instance.has_loaded_certificates() => {}
             _ => return Ok(()),
         }
         if let (Some(issuers), Some(earlier)) = (&wanted.issuers, &mut self.untrusted) {
@@ -137,6 +154,7 @@ impl Certificates {
         let lacks_role = cluster.secrets.trust.stage == TrustStage::BothTrusted && !has_role;
         if self.serial != wanted.serial
             && !lacks_role
+            && instance.has_loaded_config()
             && ensure_upstream_issuer(context, instance, cluster, seen).await?
         {
             self.serial = wanted.serial;

@@ -2,6 +2,7 @@
 
 pub mod certificates;
 pub mod recreated_objects;
+pub mod refused_sessions;
 pub mod replication_slots;
 pub mod roles_and_databases;
 pub mod setting_overrides;
