@@ -8,7 +8,6 @@ mod creation;
 mod error;
 mod limits;
 pub mod locale;
-mod name_form;
 mod names;
 pub mod objects;
 mod owned_settings;

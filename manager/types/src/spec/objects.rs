@@ -9,6 +9,9 @@ use crate::spec::limits::OBJECTS_MAX;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// Postgres truncates identifiers to this many bytes.
+const NAME_BYTES_MAX: usize = 63;
+
 /// Members of these roles run programs or use files as Postgres' OS user, and so reach every cluster on the host.
 pub const HOST_ACCESS_ROLES: [&str; 3] = ["pg_execute_server_program", "pg_read_server_files", "pg_write_server_files"];
 
@@ -55,7 +58,15 @@ pub fn check_object(kind: Kind, name: &str) -> Result<(), SpecError> {
 
 /// Checks only a name's length and characters. Use it for objects that may already exist, including reserved ones.
 pub fn check_form(kind: Kind, name: &str) -> Result<(), SpecError> {
-    let Some(why) = super::name_form::fault(name) else { return Ok(()) };
+    let why = if name.is_empty() {
+        "it is empty"
+    } else if name.len() > NAME_BYTES_MAX {
+        "it is longer than 63 bytes, so Postgres would truncate it"
+    } else if name.chars().any(char::is_control) {
+        "it has a line break or another control character in it"
+    } else {
+        return Ok(());
+    };
     let text = name.chars().take(80).collect();
     Err(SpecError::BadObject { what: kind.as_str(), text, why })
 }

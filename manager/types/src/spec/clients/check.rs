@@ -4,7 +4,7 @@ use super::pem_text;
 use super::rules::{Allow, ClientRules, Method, TlsNeed};
 use crate::spec::error::SpecError;
 use crate::spec::limits::OBJECTS_MAX;
-use crate::spec::name_form;
+use crate::spec::objects::{Kind, check_form};
 use std::collections::BTreeSet;
 
 /// Every backend inherits the parsed `pg_hba.conf`, which has up to three lines for each network of a rule.
@@ -19,17 +19,15 @@ const CONSUMER: &str = "pgstead_consumer";
 /// Postgres puts a role's name into the DN without escaping it.
 const SPECIAL_IN_DN: [char; 8] = [',', '+', '"', '\\', '<', '>', ';', '='];
 
-fn check_name(kind: &str, name: &str) -> Result<(), String> {
-    if let Some(why) = name_form::fault(name) {
-        let name: String = name.chars().take(80).collect();
-        return Err(format!("{kind} {name:?} is not allowed: {why}; expected another name"));
-    }
+fn check_name(kind: Kind, name: &str) -> Result<(), String> {
+    check_form(kind, name).map_err(|error| error.to_string())?;
     if name.starts_with('/') {
+        let kind = kind.as_str();
         return Err(format!(
             "{kind} {name:?} begins with a slash, which Postgres reads as a pattern; expected a plain name"
         ));
     }
-    if kind == "role" && (name == "postgres" || (name.starts_with("pgstead_") && name != CONSUMER)) {
+    if kind == Kind::Role && (name == "postgres" || (name.starts_with("pgstead_") && name != CONSUMER)) {
         return Err(format!("role {name:?} belongs to pgstead, and no rule applies to it; remove it"));
     }
     Ok(())
@@ -84,8 +82,8 @@ impl ClientRules {
         at_most("networks", rule.networks(), LIST_MAX)?;
         at_most("roles", count(&rule.roles), LIST_MAX)?;
         at_most("databases", count(&rule.databases), LIST_MAX)?;
-        rule.roles.iter().flatten().try_for_each(|role| check_name("role", role))?;
-        rule.databases.iter().flatten().try_for_each(|database| check_name("database", database))?;
+        rule.roles.iter().flatten().try_for_each(|role| check_name(Kind::Role, role))?;
+        rule.databases.iter().flatten().try_for_each(|database| check_name(Kind::Database, database))?;
         if rule.tls == TlsNeed::Required {
             return Ok(());
         }
@@ -109,7 +107,7 @@ impl ClientRules {
     fn check_methods(&self) -> Result<(), String> {
         at_most("roles", self.methods.len(), OBJECTS_MAX)?;
         for (role, method) in &self.methods {
-            check_name("role", role)?;
+            check_name(Kind::Role, role)?;
             let why = match method {
                 Method::Cert if self.client_ca.is_none() => "add client_ca, with the CA that signs its certificate",
                 Method::Ldap if self.ldap.is_none() => "add the table [clients.ldap], with url, ca and dn",

@@ -1,9 +1,11 @@
 //! Decides whether the rules admit a client. Postgres must reach the same verdict from the rendered `pg_hba.conf`.
 
 use super::rules::{Allow, ClientRules, Method, TlsNeed};
-use crate::spec::name_form::NAME_BYTES_MAX;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+
+/// Postgres cuts the names in a start-up packet to this many bytes, also in the middle of a character.
+const NAME_BYTES_MAX: usize = 63;
 
 /// The roles that every member's `pg_hba.conf` rejects before it reaches the rules for clients.
 const OWN_ROLES: [&str; 5] =
@@ -32,7 +34,7 @@ pub enum Verdict {
     Refused { why: String },
 }
 
-/// The name as Postgres cuts it in a start-up packet. `None` if the cut splits a character: no name in a spec equals such bytes.
+/// The name as Postgres reads it. `None` if the cut splits a character: no name in a spec equals such bytes.
 fn as_postgres_reads(name: &str) -> Option<&str> {
     name.get(..name.len().min(NAME_BYTES_MAX))
 }
