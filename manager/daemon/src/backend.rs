@@ -88,7 +88,7 @@ impl Backend for NodeBackend {
                 observations.storage.insert(*node, storage.clone());
             }
         }
-        observations.findings.extend(view.findings.into_values().flatten());
+        observations.findings.extend(view.findings.values().flatten().cloned());
         for node in raft_membership::not_voting(&record, &self.consensus.membership().voters) {
             let is_reachable = observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
             let finding = record.nodes.get(&node).map(|node| match is_reachable {
