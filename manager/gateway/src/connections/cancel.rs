@@ -2,6 +2,7 @@
 //! session's member with the member's key. Keys are known to the gateway that issued them and to no other.
 
 use super::member::{self, Member};
+use super::sockets;
 use crate::checks::commit_watch::{CommitWatch, Delivery};
 use crate::protocol::startup::CancelKey;
 use crate::protocol::wire::CANCEL_REQUEST;
@@ -10,9 +11,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
 
 /// A member that does not take a cancel within this is as good as gone.
 const DELIVERY_DEADLINE: Duration = Duration::from_secs(5);
+
+/// A backend ignores a cancel that arrives before it has read its statement, so a second one follows after this time.
+const SECOND_CANCEL_AFTER: Duration = Duration::from_millis(300);
 
 /// All keys in use.
 #[derive(Clone, Default)]
@@ -41,7 +46,7 @@ impl CancelKeys {
             (found.member.clone(), found.theirs.clone(), found.watch.clone())
         };
         watch.on_cancel_begins();
-        watch.on_cancel_ends(forward(&member, &theirs, &watch).await);
+        watch.on_cancel_ends(forward(&member, &theirs, || watch.try_cancel_leaves()).await);
     }
 
     #[cfg(test)]
@@ -50,7 +55,8 @@ impl CancelKeys {
     }
 }
 
-async fn forward(member: &Member, key: &CancelKey, watch: &CommitWatch) -> Delivery {
+/// `may_leave` is asked when the connection is ready.
+async fn forward(member: &Member, key: &CancelKey, may_leave: impl FnOnce() -> bool) -> Delivery {
     let name = &member.endpoint.member;
     let mut stream = match member::connect(member).await {
         Ok(stream) => stream,
@@ -60,7 +66,7 @@ async fn forward(member: &Member, key: &CancelKey, watch: &CommitWatch) -> Deliv
         }
     };
     // Before the first byte leaves: from here on a success may be that of a cancelled wait.
-    if !watch.try_cancel_leaves() {
+    if !may_leave() {
         return Delivery::NotSent;
     }
     match tokio::time::timeout(DELIVERY_DEADLINE, deliver(&mut stream, key)).await {
@@ -116,11 +122,28 @@ impl std::fmt::Debug for KeySwap {
 pub struct KeyLease(Arc<Mutex<Option<(CancelKeys, u32)>>>);
 
 impl KeyLease {
-    /// The session is over: its key names nothing any more.
-    pub fn end(&self) {
-        if let Some((keys, pid)) = self.0.lock().expect("no code panics while it holds this lock").take() {
-            keys.issued().remove(&pid);
-        }
+    /// The session is over: its key names nothing any more. Returns its backend, if the login had finished.
+    pub fn end(&self) -> Option<Backend> {
+        let (keys, pid) = self.0.lock().expect("no code panics while it holds this lock").take()?;
+        let Issued { member, theirs, .. } = keys.issued().remove(&pid)?;
+        Some(Backend { member, key: theirs })
+    }
+}
+
+/// The Postgres process of a session whose relay has ended.
+pub struct Backend {
+    member: Member,
+    key: CancelKey,
+}
+
+impl Backend {
+    /// Makes a busy backend exit. Postgres notices a lost client only when it writes, and would commit first.
+    /// The cancel makes it write an error. After a reset that write fails, so it runs none of the statements that it has queued.
+    pub async fn stop(self, connection: TcpStream) {
+        sockets::reset(connection);
+        forward(&self.member, &self.key, || true).await;
+        tokio::time::sleep(SECOND_CANCEL_AFTER).await;
+        forward(&self.member, &self.key, || true).await;
     }
 }
 

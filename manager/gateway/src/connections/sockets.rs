@@ -37,3 +37,10 @@ pub fn ensure_alive_checked(stream: &TcpStream, liveness: &Liveness) -> std::io:
     sockopt::set_tcp_user_timeout(stream, u32::try_from(liveness.silence.as_millis()).unwrap_or(u32::MAX))?;
     Ok(())
 }
+
+/// Closes with a reset, so that the peer's next write fails. After an ordinary close, one more write would succeed.
+pub fn reset(stream: TcpStream) {
+    if let Err(why) = rustix::net::sockopt::set_socket_linger(&stream, Some(Duration::ZERO)) {
+        tracing::debug!(%why, "closes a connection without a reset");
+    }
+}

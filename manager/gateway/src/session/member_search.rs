@@ -1,6 +1,6 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
-use super::visitor::Visitor;
+use super::visitor::{Cleared, Visitor};
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
 use crate::protocol::wire::Fatal;
@@ -25,6 +25,7 @@ const REJECTED_MAX: Duration = Duration::from_secs(2);
 
 /// A member that has answered a client's start-up packet.
 pub struct Found {
+    pub cleared: Cleared,
     /// The routes by which the client was admitted.
     pub cluster: Arc<Cluster>,
     pub target: Target,
@@ -103,7 +104,7 @@ pub async fn search(
                         if leads && greeted.kind == b'R' {
                             cluster.opening.note_open();
                         }
-                        return Ok(Found { cluster, target, greeted });
+                        return Ok(Found { cleared, cluster, target, greeted });
                     }
                     Ok(Err(why)) => {
                         if matches!(why, ConnectError::Rejects { .. }) {

@@ -21,11 +21,11 @@ use member_search::{Found, NoMember};
 use pgstead_types::ClusterId;
 use relay::{Ended, Relay};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use visitor::Visitor;
+use visitor::{Cleared, Visitor};
 
 /// Limits how often a waiting client follows its address to another cluster, as in a rollback.
 const MOVES_MAX: usize = 3;
@@ -146,11 +146,11 @@ impl Session {
             let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, found.greeted.stream.shutdown()).await;
             return None;
         }
-        let Found { cluster, target, greeted } = found;
+        let Found { cleared, cluster, target, greeted } = found;
         drop(cluster);
         let (user, database) = (&self.visitor.startup.user, &self.visitor.startup.database);
         tracing::debug!(cluster = %name, %from, user, database, member = %target.member.endpoint.member, "relays");
-        self.relay(&name, target, greeted).await;
+        self.relay(&name, cleared, target, greeted).await;
         None
     }
 
@@ -193,7 +193,7 @@ impl Session {
     /// Runs the gateway's part of the login, until the routes drop the member or the gateway has to stop.
     async fn log_in(&mut self, found: &mut Found) -> Result<(), Aborted> {
         let Self { shared, stream, visitor, cluster: id, early, .. } = self;
-        let Found { cluster, target, greeted } = found;
+        let Found { cluster, target, greeted, .. } = found;
         let client = Side { stream, unread: early };
         let mut stopping = shared.stopping.subscribe();
         tokio::select! {
@@ -206,7 +206,7 @@ impl Session {
         }
     }
 
-    async fn relay(&mut self, name: &str, target: Target, greeted: Greeted) {
+    async fn relay(&mut self, name: &str, cleared: Cleared, target: Target, greeted: Greeted) {
         let watch = Arc::new(CommitWatch::default());
         let lease = KeyLease::default();
         let swap = KeySwap::new(&self.shared.cancels, target.member.clone(), watch.clone(), lease.clone());
@@ -214,21 +214,21 @@ impl Session {
             ExportScan::new(&self.shared.snapshots, reader, target.member.endpoint.clone(), watch.clone())
         });
         let Greeted { stream: mut member, answer, .. } = greeted;
-        let mut relay = Relay::new(swap, watch, exports, &self.early, &answer);
+        let mut relay = Relay::new(swap, watch.clone(), exports, &self.early, &answer);
         drop(answer);
         if self.access == Access::ReadWrite {
             relay.refuse_standby();
         }
         let mut refusal = None;
         let ended = {
-            let visitor = &self.visitor;
+            let (visitor, mut checked) = (&self.visitor, Weak::new());
             let cut = member_search::until_not(&self.shared, self.cluster, |cluster| {
-                refusal = visitor.judge(cluster).err();
+                refusal = visitor.judge_again(cleared, cluster, &mut checked).err();
                 refusal.is_none() && cluster.still_serves(&target)
             });
             relay.run(&mut self.stream, &mut member, cut, self.shared.stopping.subscribe()).await
         };
-        lease.end();
+        let busy_backend = lease.end().filter(|_| refusal.is_some() && !watch.is_idle());
         if matches!(ended, Ended::Withheld(_) | Ended::Standby) {
             relay.write_passed(&mut self.stream).await;
         }
@@ -263,12 +263,21 @@ impl Session {
                 Some(Fatal::new("08P01", why.to_string()))
             }
         };
-        match why {
-            // Never into the middle of a message.
-            Some(why) if relay.is_between_messages() => client::farewell(&mut self.stream, &why).await,
-            _ => client::close(&mut self.stream).await,
+        // Never into the middle of a message.
+        let why = why.filter(|_| relay.is_between_messages());
+        let farewell = async {
+            match &why {
+                Some(why) => client::farewell(&mut self.stream, why).await,
+                None => client::close(&mut self.stream).await,
+            }
+        };
+        if let Some(backend) = busy_backend {
+            // The relay has ended, so the client cannot see a success that follows a cancelled wait for standbys.
+            tokio::join!(backend.stop(member.into_inner().0), farewell);
+        } else {
+            farewell.await;
+            let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, member.shutdown()).await;
         }
-        let _ = tokio::time::timeout(relay::CLOSE_DEADLINE, member.shutdown()).await;
     }
 }
 

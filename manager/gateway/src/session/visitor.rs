@@ -6,12 +6,13 @@ use crate::login::lookup::{Lookup, Verifiers};
 use crate::protocol::startup::Startup;
 use crate::protocol::wire::Fatal;
 use crate::routing_table::Cluster;
-use crate::tls::server::Handshake;
+use crate::tls::server::{Handshake, ServerTls};
 use crate::tls::signer::Subject;
 use pgstead_types::WallTime;
 use pgstead_types::spec::clients::{Client, Method, Verdict};
 use pgstead_types::trust::cluster::TrustStage;
 use std::net::IpAddr;
+use std::sync::{Arc, Weak};
 
 pub struct Visitor {
     /// An IPv4 address has its own form here, also on an IPv6 socket.
@@ -21,9 +22,9 @@ pub struct Visitor {
     pub handshake: Option<Handshake>,
 }
 
-/// A client that may be introduced to a member. With the method `cert`, its certificate is checked.
+/// A client that may be introduced to a member. With the method `cert`, its certificate was valid at this time.
 #[derive(Clone, Copy)]
-pub struct Cleared(Method);
+pub struct Cleared(Method, WallTime);
 
 impl Visitor {
     /// Returns the role's login method, or why the rules refuse the client.
@@ -43,21 +44,39 @@ impl Visitor {
     /// Judges by the rules, and checks the certificate of a role with the method `cert`.
     pub fn try_clear(&self, cluster: &Cluster) -> Result<Cleared, Fatal> {
         let method = self.judge(cluster).map_err(|why| Fatal::new("28000", why))?;
+        let now = WallTime::now();
         if method == Method::Cert {
-            self.check_certificate(cluster).map_err(|why| {
+            self.check_certificate(cluster, now).map_err(|why| {
                 let role = &self.startup.user;
                 Fatal::new("28000", format!("role \"{role}\" needs a valid client certificate: {why}"))
                     .hint("Set sslcert and sslkey. The certificate's common name must be the role's name.")
             })?;
         }
-        Ok(Cleared(method))
+        Ok(Cleared(method, now))
     }
 
-    fn check_certificate(&self, cluster: &Cluster) -> Result<(), String> {
+    /// Judges an open session. A certificate is checked for the time of the login, so its expiry ends no session.
+    /// `checked` remembers the CAs that accepted it last, because most changes of the routes keep them.
+    pub fn judge_again(&self, cleared: Cleared, cluster: &Cluster, checked: &mut Weak<ServerTls>) -> Result<(), String> {
+        let (method, role) = (self.judge(cluster)?, &self.startup.user);
+        let Cleared(Method::Cert, logged_in_at) = cleared else { return Ok(()) };
+        if method != Method::Cert {
+            return Err(format!("role \"{role}\" no longer has the method cert"));
+        }
+        let current = cluster.tls.as_ref().map(|tls| Arc::downgrade(&tls.server));
+        if !current.as_ref().is_some_and(|current| current.ptr_eq(checked)) {
+            self.check_certificate(cluster, logged_in_at)
+                .map_err(|why| format!("the certificate of role \"{role}\" is no longer accepted: {why}"))?;
+            *checked = current.unwrap_or_default();
+        }
+        Ok(())
+    }
+
+    fn check_certificate(&self, cluster: &Cluster, at: WallTime) -> Result<(), String> {
         let handshake = self.handshake.as_ref().ok_or("the client does not use TLS")?;
         let client_ca = cluster.tls.as_ref().and_then(|tls| tls.server.client_ca.as_ref());
         let client_ca = client_ca.ok_or("the cluster has no usable clients.client_ca")?;
-        client_ca.check(&handshake.presented, &self.startup.user, WallTime::now()).map_err(|why| why.to_string())
+        client_ca.check(&handshake.presented, &self.startup.user, at).map_err(|why| why.to_string())
     }
 
     /// Returns `None` while the cluster's members do not let gateways read verifiers.

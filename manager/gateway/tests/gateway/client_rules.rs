@@ -106,14 +106,56 @@ async fn only_a_valid_certificate_with_the_roles_name_replaces_a_password() {
     }
 
     // libpq refuses to send a certificate with another key, so rustls does it.
-    let mut tls = cluster.world.rustls_client();
-    let other_key = PrivateKeyDer::from_pem_slice(cluster.member_leaf.key_pem.as_bytes()).unwrap();
-    let other_key = rustls::crypto::ring::sign::any_supported_type(&other_key).unwrap();
-    let chain = vec![CertificateDer::from_pem_slice(valid.certificate_pem.as_bytes()).unwrap()];
-    tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, other_key)));
+    let tls = presenting(&cluster, &Certificates { key_pem: cluster.member_leaf.key_pem.clone(), ..valid.clone() });
     let refusal = cluster.connect_with(1, "etl", tls).await.expect_err("the client lacks the certificate's key");
     assert!(refusal.as_db_error().unwrap().message().contains("signature cannot be verified"), "{refusal:?}");
 
-    cluster.set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": Authority::new("next CA").pem })).await;
+    let next = Authority::new("next CA");
+    let (old, its_end) = cluster.connect_with(1, "etl", presenting(&cluster, &valid)).await.unwrap();
+    cluster.set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": format!("{}{}", next.pem, company.pem) })).await;
+    own_dn(&old).await;
+    let (new, new_end) = cluster.connect_with(1, "etl", presenting(&cluster, &next.sign(&named("etl")))).await.unwrap();
+    cluster.set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": next.pem })).await;
     cluster.assert_refuses(&showing(&cluster, "etl", &valid), "it is not signed by a CA").await;
+    let end = soon("the session of the removed CA ends", its_end).await.unwrap().expect_err("it is told why");
+    assert!(end.as_db_error().unwrap().message().contains("is no longer accepted"), "{end:?}");
+    own_dn(&new).await;
+    cluster.set_rules(json!({ "client_ca": next.pem })).await;
+    let end = soon("the session of the removed method ends", new_end).await.unwrap().expect_err("it is told why");
+    assert!(end.as_db_error().unwrap().message().contains("no longer has the method cert"), "{end:?}");
+}
+
+fn presenting(cluster: &OwnLeaves, certificate: &Certificates) -> rustls::ClientConfig {
+    let key = PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes()).unwrap();
+    let key = rustls::crypto::ring::sign::any_supported_type(&key).unwrap();
+    let chain = vec![CertificateDer::from_pem_slice(certificate.certificate_pem.as_bytes()).unwrap()];
+    let mut tls = cluster.world.rustls_client();
+    tls.client_auth_cert_resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(chain, key)));
+    tls
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_session_stops_its_work_and_reports_no_success() {
+    // The standby never comes. Only the session that asks for it waits.
+    let mut cluster = OwnLeaves::start_with(&["synchronous_standby_names=absent", "synchronous_commit=local"], |_| {}).await;
+    cluster.postgres.sql("create table t (name text); grant all on t to app").await;
+    let (sleeping, _connection) = cluster.connect_from(7, "app").await.unwrap();
+    let (committing, _connection) = cluster.connect_from(7, "app").await.unwrap();
+    committing.batch_execute("set synchronous_commit = on; set client_min_messages = error").await.unwrap();
+    let sleep = tokio::spawn(async move {
+        let running = sleeping.batch_execute("insert into t select 'running' from pg_sleep(600)");
+        tokio::join!(biased; running, sleeping.batch_execute("insert into t values ('queued')")).0
+    });
+    let commit = tokio::spawn(async move { committing.batch_execute("insert into t values ('waiting')").await });
+    let waiting = "select count(*) from pg_stat_activity where wait_event in ('PgSleep', 'SyncRep')";
+    eventually("both sessions wait", async || cluster.postgres.sql(waiting).await == "2").await;
+
+    cluster.set_rules(json!({ "allow": [] })).await;
+    for statement in [sleep, commit] {
+        let end = soon("the statement fails", statement).await.unwrap().unwrap_err();
+        assert!(end.as_db_error().unwrap().hint().unwrap().contains("outcome is unknown"), "{end:?}");
+    }
+    let backends = "select count(*) from pg_stat_activity where usename = 'app'";
+    eventually("the backends exit", async || cluster.postgres.sql(backends).await == "0").await;
+    assert_eq!(cluster.postgres.sql("select count(*) from t where name <> 'waiting'").await, "0");
 }

@@ -1,4 +1,4 @@
-//! Lists the sessions of clients with their real addresses, and ends the direct sessions that new rules refuse. Gateways end their own.
+//! Lists the sessions of clients with their real addresses, and terminates those that new rules refuse.
 
 use super::untrusted_sessions::EarlierLogins;
 use crate::instance::connection::local_sql::Sql;
@@ -11,6 +11,9 @@ use std::time::Duration;
 
 /// How long logins that began under the old rules may take to finish. A healthy login takes milliseconds; slower ones are terminated.
 const LOGINS_TIME_MAX: Duration = Duration::from_secs(1);
+
+/// How long a gateway gets to end a refused session itself, which tells the client why. A statement can catch the gateway's cancel.
+const GATEWAY_TIME_MAX: Duration = Duration::from_secs(1);
 
 /// `max_connections` bounds the rows. Consumers of logical slots are WAL senders with a database.
 const SESSIONS: &str = "SELECT json_build_object('pid', pid, 'role', usename, 'database', datname, \
@@ -46,7 +49,7 @@ pub(super) async fn list(sql: &Sql) -> Result<Vec<SessionSeen>, InstanceError> {
 }
 
 impl Instance {
-    /// Ends the direct sessions that the rules refuse, once after each change of the rules. Call it after [`Instance::reload`].
+    /// Ends the sessions that the rules refuse, once after each change of the rules. Call it after [`Instance::reload`].
     /// It never waits for a login, so the caller repeats it with the same `earlier` until it returns true.
     pub async fn end_refused_sessions(&self, earlier: &mut EarlierLogins) -> Result<bool, InstanceError> {
         let _changing = self.changing.lock().await;
@@ -63,16 +66,21 @@ impl Instance {
             if Tick::now().since(*since) >= LOGINS_TIME_MAX {
                 self.signal_backends(&std::mem::take(logins))?;
             }
+            let gateways_go_first = Tick::now().since(*since) < GATEWAY_TIME_MAX;
+            let mut awaits_gateway = false;
             for session in list(&sql).await? {
                 let is_denied = state.denied.contains(&session.address.to_canonical());
-                if session.gateway.is_none() && (is_denied || state.written.refuses(&session)) {
+                let is_refused = is_denied || state.written.refuses(&session);
+                if is_refused && session.gateway.is_some() && gateways_go_first {
+                    awaits_gateway = true;
+                } else if is_refused {
                     let (role, address) = (&session.role, session.address);
                     tracing::info!(?role, %address, "ending a session that the rules for clients refuse");
                     sql.value("end a refused session", &format!("SELECT pg_terminate_backend({})", session.pid))
                         .await?;
                 }
             }
-            if !logins.is_empty() {
+            if awaits_gateway || !logins.is_empty() {
                 return Ok(false);
             }
         }

@@ -147,7 +147,21 @@ async fn every_method_works_through_a_gateway_and_a_change_ends_refused_sessions
     let ended = planned.split_once("ends these sessions").with_context(|| planned.clone())?.1;
     ensure!(ended.contains("direct") && !ended.contains(ERP_HOST), "{planned}");
     started_at(&on_member).await?;
+    // This statement survives a gateway's cancels, so the member must terminate it.
+    let stubborn = session(&bed.read_write("app").await?).await?;
+    let endless = "DO $$ BEGIN LOOP BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$";
+    let endless = tokio::spawn(async move { stubborn.batch_execute(endless).await });
+    let sleepers_are = async |count: &str| {
+        let query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'app'";
+        match bed.pgstead(&["psql", "app", "--superuser", "--", "-XAtc", query]).await.and_then(Said::output) {
+            Ok(found) if found.trim() == count => Ok(()),
+            other => Err(format!("{other:?}")),
+        }
+    };
+    bed.wait_for("the statement runs", SOON, async || sleepers_are("1").await).await?;
     update(&bed, &only_erp, &[]).await?;
+    bed.wait_for("its backend is gone", SOON, async || sleepers_are("0").await).await?;
+    ensure!(endless.await?.is_err());
     has_ended(&bed, &on_member).await?;
     has_ended(&bed, &through_gateway).await?;
     started_at(&plain).await?;
