@@ -67,7 +67,7 @@ async fn create(State(app): State<App>, caller: Caller, Body(spec): Body<Cluster
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
     caller.check_admin_for(privileged::in_spec(None, &spec))?;
-    let warnings = spec.clients.warnings();
+    let warnings = super::client_warnings::of_table(&spec.clients);
     Ok(super::accepted_with(app.create_cluster(spec).await?, warnings))
 }
 
@@ -201,7 +201,7 @@ async fn update(
             (cluster.id, spec, change, cluster.revision)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
-        let warnings = change.clients.map(|rules| rules.warnings()).unwrap_or_default();
+        let warnings = change.clients.map(|rules| super::client_warnings::of_table(&rules)).unwrap_or_default();
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
         match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}

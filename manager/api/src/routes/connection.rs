@@ -26,7 +26,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 #[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub struct ConnectionParams {
-    /// A role whose password is recorded; the cluster's owner if absent.
+    /// A role whose password is recorded, or that has the method `cert` or `ldap`; the cluster's owner if absent.
     pub role: Option<String>,
     /// The cluster's own database if absent.
     pub database: Option<String>,
@@ -65,7 +65,10 @@ async fn show(
     }
     let view = ConnectionView::new(&record, cluster, &login);
     if record.knows_access() {
-        for role in [Some(&view.user), view.consumer.as_ref().map(|consumer| &consumer.user)].into_iter().flatten() {
+        let consumer = view.consumer.as_ref().map(|consumer| (&consumer.user, consumer.method));
+        for (role, _) in
+            std::iter::once((&view.user, view.method)).chain(consumer).filter(|(_, method)| method.is_none())
+        {
             let read = DeferredEvent::password_read(WallTime::now(), cluster.id, role, requester(&parts));
             app.audit().defer_event(read).await;
         }

@@ -2,9 +2,9 @@
 
 use crate::authority::authority;
 use crate::percent::encode;
-use pgstead_types::Secret;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::CONSUMER_ROLE;
+use pgstead_types::spec::clients::Method;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use utoipa::ToSchema;
@@ -20,6 +20,9 @@ const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 /// The public CAs on Debian and Ubuntu. Every driver reads a file, whereas only libpq 16 and later knows `sslrootcert=system`.
 pub const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 const CA_FILE: &str = "ca.pem";
+/// The files that strings name for a role with the method `cert`. The user provides them.
+pub const CERTIFICATE_FILE: &str = "client.crt";
+pub const KEY_FILE: &str = "client.key";
 
 /// Connection strings for libpq and compatible drivers. Save `ca_pem` as the file that `sslrootcert` names.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -27,11 +30,16 @@ pub struct ConnectionView {
     pub database: String,
     pub user: String,
     pub password: String,
+    /// `cert` or `ldap` if the role logs in by that method. The password is then empty, and the strings have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub method: Option<Method>,
     /// Through the gateways, to the leader wherever it is.
     pub read_write: Endpoints,
     /// Through the gateways, to a standby, or to the leader when no standby streams.
     pub read_only: Endpoints,
     /// To the members themselves; the driver finds the leader by `target_session_attrs=read-write`.
+    /// Its URL and hosts are empty for the method `cert`, which works only through a gateway.
     pub direct: Endpoints,
     /// For consumers of logical slots; absent unless the spec enables `logical_replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -63,6 +71,10 @@ pub struct NamedView {
 pub struct ConsumerView {
     pub user: String,
     pub password: String,
+    /// `cert` or `ldap` if the role logs in by that method. The password is then empty, and the strings have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub method: Option<Method>,
     /// Includes the password, and connects to the current leader.
     pub url: String,
 }
@@ -86,15 +98,25 @@ impl fmt::Debug for ConnectionView {
 /// The role, password and database of a connection string.
 pub struct Login<'a> {
     user: &'a str,
-    password: &'a Secret,
+    /// Empty if `method` is set.
+    password: &'a str,
+    /// Set if the role does not log in with its stored password.
+    method: Option<Method>,
     database: &'a str,
 }
 
 impl<'a> Login<'a> {
-    /// Returns `None` if the role's password is not recorded.
+    /// Returns `None` if the role needs its password, and that is not recorded.
     pub fn of(cluster: &'a ClusterRecord, user: &'a str, database: Option<&'a String>) -> Option<Self> {
         let database = database.unwrap_or(&cluster.spec.database);
-        Some(Self { user, password: cluster.password(user)?, database })
+        let recorded = cluster.password(user);
+        let login = Self::new(cluster, user, recorded.map_or("", |password| password.expose()), database);
+        (recorded.is_some() || login.method.is_some()).then_some(login)
+    }
+
+    fn new(cluster: &ClusterRecord, user: &'a str, password: &'a str, database: &'a str) -> Self {
+        let method = Some(cluster.spec.clients.method_of(user)).filter(|method| !method.uses_stored_password());
+        Self { user, password: if method.is_some() { "" } else { password }, method, database }
     }
 }
 
@@ -102,7 +124,7 @@ impl ConnectionView {
     /// The connection strings for the cluster's owner, which the application uses.
     pub fn of_owner(record: &Record, cluster: &ClusterRecord) -> Self {
         let (user, password) = (cluster.spec.owner.as_str(), &cluster.secrets.owner_password);
-        Self::new(record, cluster, &Login { user, password, database: &cluster.spec.database })
+        Self::new(record, cluster, &Login::new(cluster, user, password.expose(), &cluster.spec.database))
     }
 
     pub fn new(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Self {
@@ -125,12 +147,16 @@ impl ConnectionView {
         Self {
             database: login.database.to_string(),
             user: login.user.to_string(),
-            password: login.password.expose().to_string(),
+            password: login.password.to_string(),
+            method: login.method,
             consumer: consumer(cluster, login.database, &read_write, CA_FILE),
             named: by_name(record, cluster, login),
             read_write,
             read_only: end(&gateways, cluster.ports.read_only, THROUGH_GATEWAYS),
-            direct: end(&members, cluster.ports.postgres, "&target_session_attrs=read-write"),
+            direct: match login.method {
+                Some(Method::Cert) => Endpoints { url: String::new(), hosts: Vec::new(), port: cluster.ports.postgres },
+                _ => end(&members, cluster.ports.postgres, "&target_session_attrs=read-write"),
+            },
             ca_pem: cluster.secrets.authorities().bundle(),
         }
     }
@@ -160,17 +186,26 @@ fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Optio
 
 fn consumer(cluster: &ClusterRecord, database: &str, read_write: &Endpoints, ca: &str) -> Option<ConsumerView> {
     let password = cluster.secrets.consumer_password.as_ref()?;
-    let login = Login { user: CONSUMER_ROLE, password, database };
+    let login = Login::new(cluster, CONSUMER_ROLE, password.expose(), database);
     let url = url(&login, &read_write.hosts, read_write.port, ca, THROUGH_GATEWAYS);
-    Some(ConsumerView { user: CONSUMER_ROLE.to_string(), password: password.expose().to_string(), url })
+    Some(ConsumerView {
+        user: CONSUMER_ROLE.to_string(),
+        password: login.password.to_string(),
+        method: login.method,
+        url,
+    })
 }
 
 fn url(login: &Login<'_>, hosts: &[String], port: u16, ca: &str, more: &str) -> String {
     let hosts: Vec<String> = hosts.iter().map(|host| authority(host, port)).collect();
+    let (password, certificate) = match login.method {
+        None => (format!(":{}", encode(login.password)), String::new()),
+        Some(Method::Cert) => (String::new(), format!("&sslcert={CERTIFICATE_FILE}&sslkey={KEY_FILE}")),
+        Some(_) => (String::new(), String::new()),
+    };
     format!(
-        "postgresql://{}:{}@{}/{}?sslmode=verify-full&sslrootcert={ca}{more}",
+        "postgresql://{}{password}@{}/{}?sslmode=verify-full&sslrootcert={ca}{certificate}{more}",
         encode(login.user),
-        encode(login.password.expose()),
         hosts.join(","),
         encode(login.database),
     )

@@ -37,7 +37,9 @@ pub use backups::{
 pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
 pub use clients::{AdmissionView, ClientRulesSchema, ClientsView, SessionView, TlsSchema};
 pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
-pub use connection::{ConnectionView, ConsumerView, Endpoints, Login, NamedView, SYSTEM_CAS};
+pub use connection::{
+    CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView, SYSTEM_CAS,
+};
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::FindingView;

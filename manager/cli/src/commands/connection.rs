@@ -1,7 +1,7 @@
 //! `pgstead cluster connection`.
 
 use crate::args::ConnectionArgs;
-use crate::connection::{CA_NAME, Format, Login, absolute, by_server_name, needs_system_cas, save, with_ca};
+use crate::connection::{CA_NAME, Endpoint, Format, Login, absolute, by_server_name, needs_system_cas, save, with_ca};
 use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
@@ -42,6 +42,13 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     } else if args.format.is_some() && args.ca_file.is_none() && !lacks_root {
         tell_where_ca_belongs(&args.name, &view, &ca, screen)?;
     }
+    let endpoints = match args.format {
+        Some(_) => vec![args.endpoint],
+        None => vec![Endpoint::ReadWrite, Endpoint::Consumers],
+    };
+    for note in endpoints.into_iter().filter_map(|endpoint| Login::new(&view, endpoint, &ca)?.note()) {
+        screen.note(&note)?;
+    }
     match text {
         Some(text) => screen.show(&json!({ "text": text, "ca_file": ca }), |_, _| text.clone()),
         None => {
@@ -72,9 +79,14 @@ pub(super) async fn of(
 fn string(args: &ConnectionArgs, format: Format, view: &ConnectionView, ca: &str) -> Result<String, Failure> {
     let name = &args.name;
     let login = Login::new(view, args.endpoint, ca).ok_or_else(|| {
-        let text = format!(
-            "cluster {name} has no role for consumers; `pgstead cluster update {name} --logical-replication` makes one"
-        );
+        let text = match args.endpoint {
+            Endpoint::Direct => {
+                format!("role {} has the method cert, which works only through a gateway; use `--endpoint read-write`", view.user)
+            }
+            _ => format!(
+                "cluster {name} has no role for consumers; `pgstead cluster update {name} --logical-replication` makes one"
+            ),
+        };
         Failure::new(Exit::Refused, text)
     })?;
     match format.reaches(&login) {

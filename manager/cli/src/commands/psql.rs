@@ -65,7 +65,9 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
     // The same descriptor has the same number in psql.
     let path = |file: &File| OsString::from(format!("/proc/self/fd/{}", file.as_raw_fd()));
     // If gateways present the user's certificate to every client, only the members prove the cluster's CA.
-    let is_direct = connection.named.as_ref().is_some_and(|named| named.without_sni);
+    // A role with the method `cert` has no direct hosts.
+    let is_direct =
+        connection.named.as_ref().is_some_and(|named| named.without_sni) && !connection.direct.hosts.is_empty();
     let (endpoints, wanted) = match (is_direct, read_only) {
         (false, false) => (&connection.read_write, None),
         (false, true) => (&connection.read_only, None),
@@ -141,6 +143,7 @@ mod tests {
             read_write: end(6001),
             read_only: end(6002),
             direct: end(6000),
+            method: None,
             consumer: None,
             ca_pem: "ca".into(),
             named: None,

@@ -14,6 +14,8 @@ const INTERVAL_SECS: u32 = 5;
 const PROBES: u32 = 4;
 const USER_TIMEOUT_MS: u32 = 30_000;
 
+const LIBPQ_CERTIFICATE: [&str; 2] = ["sslcert", "sslkey"];
+
 /// What takes the string.
 #[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
@@ -86,13 +88,20 @@ fn query(parameters: &[(&str, String)]) -> String {
 }
 
 fn verified(login: &Login<'_>) -> Vec<(&'static str, String)> {
-    vec![("sslmode", "verify-full".into()), ("sslrootcert", encode_path(login.ca))]
+    let mut parameters = vec![("sslmode", "verify-full".into()), ("sslrootcert", encode_path(login.ca))];
+    parameters.extend(login.certificate(LIBPQ_CERTIFICATE).into_iter().map(|(name, path)| (name, encode_path(&path))));
+    parameters
+}
+
+/// The part of a URI before the `@`.
+fn user_info(login: &Login<'_>) -> String {
+    let password = login.password.map(|password| format!(":{}", encode(password)));
+    format!("{}{}", encode(login.user), password.unwrap_or_default())
 }
 
 fn postgresql(login: &Login<'_>, parameters: &[(&str, String)]) -> String {
-    let Login { user, password, database, .. } = login;
     let hosts = authorities(login).join(",");
-    format!("postgresql://{}:{}@{hosts}/{}?{}", encode(user), encode(password), encode(database), query(parameters))
+    format!("postgresql://{}@{hosts}/{}?{}", user_info(login), encode(login.database), query(parameters))
 }
 
 /// A URI with only widely known parameters. Some drivers pass unknown ones on to the server, which refuses them.
@@ -115,16 +124,16 @@ fn asyncpg(login: &Login<'_>) -> String {
 }
 
 fn keyword(login: &Login<'_>) -> String {
-    let mut words = vec![
-        ("host", login.hosts.join(",")),
-        ("port", login.port.to_string()),
-        ("user", login.user.to_string()),
-        ("password", login.password.to_string()),
+    let mut words =
+        vec![("host", login.hosts.join(",")), ("port", login.port.to_string()), ("user", login.user.to_string())];
+    words.extend(login.password.map(|password| ("password", password.to_string())));
+    words.extend(login.certificate(LIBPQ_CERTIFICATE));
+    words.extend([
         ("dbname", login.database.to_string()),
         ("sslmode", "verify-full".to_string()),
         ("sslrootcert", login.ca.to_string()),
         ("connect_timeout", login.connect_timeout_secs().to_string()),
-    ];
+    ]);
     if login.finds_leader {
         words.push(("target_session_attrs", "read-write".to_string()));
     }
@@ -138,16 +147,16 @@ fn keyword(login: &Login<'_>) -> String {
 }
 
 fn env(login: &Login<'_>) -> String {
-    let mut lines = vec![
-        ("PGHOST", login.hosts.join(",")),
-        ("PGPORT", login.port.to_string()),
-        ("PGUSER", login.user.to_string()),
-        ("PGPASSWORD", login.password.to_string()),
+    let mut lines =
+        vec![("PGHOST", login.hosts.join(",")), ("PGPORT", login.port.to_string()), ("PGUSER", login.user.to_string())];
+    lines.extend(login.password.map(|password| ("PGPASSWORD", password.to_string())));
+    lines.extend(login.certificate(["PGSSLCERT", "PGSSLKEY"]));
+    lines.extend([
         ("PGDATABASE", login.database.to_string()),
         ("PGSSLMODE", "verify-full".to_string()),
         ("PGSSLROOTCERT", login.ca.to_string()),
         ("PGCONNECT_TIMEOUT", login.connect_timeout_secs().to_string()),
-    ];
+    ]);
     // Programs that read `DATABASE_URL` take one host. Among the members' hosts, that one need not be the leader.
     lines.push(match login.finds_leader {
         true => ("PGTARGETSESSIONATTRS", "read-write".to_string()),
@@ -167,9 +176,10 @@ fn jdbc(login: &Login<'_>) -> String {
     }
     let url =
         format!("jdbc:postgresql://{}/{}?{}", authorities(login).join(","), encode(login.database), query(&parameters));
-    let line = |(name, value): &(&str, &str)| format!("{name}={}", value.replace('\\', "\\\\"));
-    [("jdbcUrl", url.as_str()), ("username", login.user), ("password", login.password)]
-        .iter()
+    let line = |(name, value): (&str, &str)| format!("{name}={}", value.replace('\\', "\\\\"));
+    [("jdbcUrl", url.as_str()), ("username", login.user)]
+        .into_iter()
+        .chain(login.password.map(|password| ("password", password)))
         .map(line)
         .collect::<Vec<_>>()
         .join("\n")
@@ -187,7 +197,6 @@ fn keepalives() -> [(&'static str, u32); 4] {
 
 /// SQLAlchemy parses the URL before libpq does, and accepts several hosts only as parameters.
 fn sqlalchemy(login: &Login<'_>) -> String {
-    let Login { user, password, database, .. } = login;
     let hosts = login.hosts.iter().map(|host| encode(host)).collect::<Vec<_>>().join(",");
     let ports = vec![login.port.to_string(); login.hosts.len()].join(",");
     let mut parameters = vec![("host", hosts), ("port", ports)];
@@ -198,7 +207,7 @@ fn sqlalchemy(login: &Login<'_>) -> String {
         parameters.push(("target_session_attrs", "read-write".into()));
     }
     let parameters = query(&parameters);
-    format!("postgresql+psycopg://{}:{}@/{}?{parameters}", encode(user), encode(password), encode(database))
+    format!("postgresql+psycopg://{}@/{}?{parameters}", user_info(login), encode(login.database))
 }
 
 fn django(login: &Login<'_>) -> String {
@@ -209,6 +218,7 @@ fn django(login: &Login<'_>) -> String {
         ("sslrootcert", text(login.ca)),
         ("connect_timeout", login.connect_timeout_secs().to_string()),
     ];
+    options.extend(login.certificate(LIBPQ_CERTIFICATE).into_iter().map(|(name, path)| (name, text(&path))));
     options.extend(keepalives().map(|(name, value)| (name, value.to_string())));
     if login.finds_leader {
         options.push(("target_session_attrs", text("read-write")));
@@ -216,16 +226,18 @@ fn django(login: &Login<'_>) -> String {
     let entries = |indent: &str, entries: &[(&str, String)]| -> String {
         entries.iter().map(|(name, value)| format!("{indent}\"{name}\": {value},\n")).collect()
     };
-    let login = [
+    let mut settings = vec![
         ("ENGINE", text("django.db.backends.postgresql")),
         ("NAME", text(login.database)),
         ("USER", text(login.user)),
-        ("PASSWORD", text(login.password)),
+    ];
+    settings.extend(login.password.map(|password| ("PASSWORD", text(password))));
+    settings.extend([
         ("HOST", text(&login.hosts.join(","))),
         ("PORT", text(&login.port.to_string())),
         ("OPTIONS", format!("{{\n{}        }}", entries("            ", &options))),
-    ];
-    format!("DATABASES = {{\n    \"default\": {{\n{}    }},\n}}", entries("        ", &login))
+    ]);
+    format!("DATABASES = {{\n    \"default\": {{\n{}    }},\n}}", entries("        ", &settings))
 }
 
 /// node-postgres takes its timeouts as options beside the connection string.
@@ -243,17 +255,14 @@ fn node(login: &Login<'_>) -> String {
 fn pgbouncer(login: &Login<'_>) -> String {
     let word = |(name, value): (&str, &str)| format!("{name}='{}'", value.replace('\'', "''"));
     let (host, port) = (login.hosts.concat(), login.port.to_string());
-    let words = [
-        ("host", host.as_str()),
-        ("port", port.as_str()),
-        ("dbname", login.database),
-        ("user", login.user),
-        ("password", login.password),
-    ];
-    let words = words.map(word).join(" ");
+    let words = [("host", host.as_str()), ("port", port.as_str()), ("dbname", login.database), ("user", login.user)];
+    let words = words.into_iter().chain(login.password.map(|password| ("password", password)));
+    let words = words.map(word).collect::<Vec<_>>().join(" ");
+    let files = login.certificate(["server_tls_cert_file", "server_tls_key_file"]);
+    let files: String = files.iter().map(|(name, path)| format!("\n{name} = {path}")).collect();
     let timeout = login.connect_timeout_secs();
     format!(
-        "[databases]\n{} = {words}\n\n[pgbouncer]\nserver_tls_sslmode = verify-full\nserver_tls_ca_file = {}\nserver_connect_timeout = \
+        "[databases]\n{} = {words}\n\n[pgbouncer]\nserver_tls_sslmode = verify-full\nserver_tls_ca_file = {}{files}\nserver_connect_timeout = \
          {timeout}\nserver_login_retry = 1\ntcp_keepidle = {IDLE_SECS}\ntcp_keepintvl = {INTERVAL_SECS}\ntcp_keepcnt = {PROBES}\n\
          tcp_user_timeout = {USER_TIMEOUT_MS}",
         login.database, login.ca

@@ -1,7 +1,8 @@
 //! The hosts, the role and the options that every format of a connection string is made of.
 
 use clap::ValueEnum;
-use pgstead_api::view::{ConnectionView, SYSTEM_CAS};
+use pgstead_api::view::{CERTIFICATE_FILE, ConnectionView, KEY_FILE, SYSTEM_CAS};
+use pgstead_types::spec::clients::Method;
 
 /// While there is another host to try. In this time an ordinary failover is over, too.
 const ONE_OF_SEVERAL_SECS: u32 = 5;
@@ -38,7 +39,10 @@ impl Endpoint {
 #[derive(Clone, Copy)]
 pub struct Login<'a> {
     pub user: &'a str,
-    pub password: &'a str,
+    /// `None` for the methods `cert` and `ldap`.
+    pub password: Option<&'a str>,
+    /// For the method `cert`: the directory of the client's certificate and key. It is empty or ends with a slash.
+    pub certificate_in: Option<&'a str>,
     pub database: &'a str,
     pub hosts: &'a [String],
     pub port: u16,
@@ -54,15 +58,20 @@ pub fn needs_system_cas(view: &ConnectionView) -> bool {
 }
 
 impl<'a> Login<'a> {
-    /// `None`: the cluster's spec asks for no consumers.
+    /// `None`: the cluster's spec asks for no consumers, or the role's method does not work on this endpoint.
     pub fn new(view: &'a ConnectionView, endpoint: Endpoint, ca: &'a str) -> Option<Self> {
-        let (user, password) = match endpoint {
+        let (user, password, method) = match endpoint {
             Endpoint::Consumers => {
                 let consumer = view.consumer.as_ref()?;
-                (&consumer.user, &consumer.password)
+                (&consumer.user, &consumer.password, consumer.method)
             }
-            Endpoint::ReadWrite | Endpoint::ReadOnly | Endpoint::Direct => (&view.user, &view.password),
+            Endpoint::ReadWrite | Endpoint::ReadOnly | Endpoint::Direct => (&view.user, &view.password, view.method),
         };
+        let uses_certificate = method == Some(Method::Cert);
+        if uses_certificate && endpoint == Endpoint::Direct {
+            return None;
+        }
+        let beside_ca = &ca[..ca.rfind('/').map_or(0, |slash| slash + 1)];
         let end = match endpoint {
             Endpoint::ReadWrite | Endpoint::Consumers => &view.read_write,
             Endpoint::ReadOnly => &view.read_only,
@@ -70,13 +79,35 @@ impl<'a> Login<'a> {
         };
         Some(Self {
             user,
-            password,
+            password: method.is_none().then_some(password.as_str()),
+            certificate_in: uses_certificate.then_some(beside_ca),
             database: &view.database,
             hosts: &end.hosts,
             port: end.port,
             ca: if endpoint != Endpoint::Direct && needs_system_cas(view) { SYSTEM_CAS } else { ca },
             finds_leader: endpoint == Endpoint::Direct,
         })
+    }
+
+    /// The paths of the client's certificate and key, under a format's names for them. Empty for other methods than `cert`.
+    pub(super) fn certificate(&self, names: [&'static str; 2]) -> Vec<(&'static str, String)> {
+        let Some(directory) = self.certificate_in else { return Vec::new() };
+        names.into_iter().zip([CERTIFICATE_FILE, KEY_FILE].map(|file| format!("{directory}{file}"))).collect()
+    }
+
+    /// What the user must add to the string, if it does not work as it is.
+    pub fn note(&self) -> Option<String> {
+        let user = self.user;
+        match self.certificate_in {
+            Some(directory) => Some(format!(
+                "Role {user} logs in by certificate, and only through a gateway. Save its certificate as \
+                 {directory}{CERTIFICATE_FILE} and its key as {directory}{KEY_FILE}, with mode 600. The common name must be {user}."
+            )),
+            None if self.password.is_none() => Some(format!(
+                "Role {user} logs in with its LDAP password, which pgstead does not know. Give it to the driver, for example in PGPASSWORD."
+            )),
+            None => None,
+        }
     }
 
     /// The same login with only its first host, for drivers that accept one host.

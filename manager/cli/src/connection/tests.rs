@@ -97,3 +97,32 @@ fn strings_with_a_server_name_point_to_the_ca_that_proves_it() {
     assert_eq!(strings(Some("*.example.com"), Some("root")), ["ca.pem", "cluster-ca\nroot"]);
     assert_eq!(strings(Some("*.example.com"), None), [pgstead_api::view::SYSTEM_CAS, "cluster-ca"]);
 }
+
+#[test]
+fn strings_fit_the_roles_method() {
+    use pgstead_types::spec::clients::Method;
+    let with = |method| {
+        let mut record = record();
+        record.clusters.get_mut(&APP).unwrap().spec.clients.methods.insert("etl".into(), method);
+        let cluster = &record.clusters[&APP];
+        pgstead_api::view::Login::of(cluster, "etl", None).map(|login| ConnectionView::new(&record, cluster, &login))
+    };
+    assert!(with(Method::Md5).is_none(), "no password is recorded");
+    let (cert, ldap) = (with(Method::Cert).unwrap(), with(Method::Ldap).unwrap());
+    for format in Format::value_variants() {
+        let [cert, ldap] = [&cert, &ldap].map(|view| write(*format, view, Endpoint::ReadWrite));
+        assert!(cert.contains("/etc/app/client.crt") && cert.contains("/etc/app/client.key"), "{cert}");
+        assert!(!ldap.contains("client.crt"), "{ldap}");
+        for text in [cert, ldap] {
+            assert!(!text.to_lowercase().contains("password") && !text.contains("etl:"), "{text}");
+        }
+    }
+    assert!(
+        cert.read_write.url.contains("//etl@") && cert.read_write.url.contains("&sslcert=client.crt&sslkey=client.key")
+    );
+    assert!(!crate::render::connection_strings(&with_ca(&cert, "ca.pem")).contains("direct"));
+    assert!(write(Format::Uri, &ldap, Endpoint::Direct).contains("//etl@"));
+    let note = |view: &ConnectionView| Login::new(view, Endpoint::ReadWrite, "ca.pem").unwrap().note();
+    assert!(note(&cert).unwrap().contains("as client.crt") && note(&ldap).unwrap().contains("LDAP password"));
+    assert_eq!(note(&view()), None);
+}

@@ -324,6 +324,9 @@ pub fn connection(name: &str, view: &ConnectionView) -> String {
 pub fn connection_strings(view: &ConnectionView) -> String {
     let consumer =
         view.consumer.as_ref().map_or_else(String::new, |consumer| format!("\nconsumers   {}", consumer.url));
+    if view.direct.url.is_empty() {
+        return format!("read-write  {}\nread-only   {}{consumer}\n", view.read_write.url, view.read_only.url);
+    }
     // Strings are to be copied whole, so nothing here is wrapped.
     format!(
         "read-write  {}\nread-only   {}\ndirect      {}{consumer}\n\n`direct` goes to the members without a gateway; the driver \

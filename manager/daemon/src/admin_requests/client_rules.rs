@@ -37,7 +37,20 @@ fn check_certificates(rules: &ClientRules) -> Result<(), String> {
             ));
         }
     }
+    if rules.client_ca.as_deref().is_some_and(|text| !has_issuer(text)) {
+        return Err("clients.client_ca: it has no certificate of a CA, so no client could log in; expected the certificate of the CA \
+                    that signed the clients' certificates"
+            .into());
+    }
     Ok(())
+}
+
+/// A gateway looks for the issuer of a client's certificate. That is a CA, or the certificate itself if it is self-signed.
+fn has_issuer(text: &str) -> bool {
+    CertificateDer::pem_slice_iter(text.as_bytes()).flatten().any(|der| {
+        x509_parser::parse_x509_certificate(&der)
+            .is_ok_and(|(_, parsed)| parsed.is_ca() || parsed.subject().as_raw() == parsed.issuer().as_raw())
+    })
 }
 
 #[cfg(test)]
@@ -62,6 +75,20 @@ mod tests {
             assert!(matches!(check_spec(&spec, TrustStage::OwnLeaves), Err(Rejected::Conflict { .. })));
             check_spec(&spec, TrustStage::NodeKeys).unwrap();
         }
+    }
+
+    #[test]
+    fn a_clients_certificate_is_no_client_ca() {
+        let key = || rcgen::KeyPair::generate().unwrap();
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "etl");
+        let issuer = rcgen::Issuer::new(rcgen::CertificateParams::default(), key());
+        let leaf = params.signed_by(&key(), &issuer).unwrap().pem();
+        let refused = check_spec(&with_ca(&leaf), TrustStage::NodeKeys).unwrap_err().to_string();
+        assert!(refused.contains("no certificate of a CA"), "{refused}");
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        let intermediate = params.signed_by(&key(), &issuer).unwrap().pem();
+        check_spec(&with_ca(&intermediate), TrustStage::NodeKeys).unwrap();
     }
 
     #[test]

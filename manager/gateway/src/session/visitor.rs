@@ -57,7 +57,12 @@ impl Visitor {
 
     /// Judges an open session. A certificate is checked for the time of the login, so its expiry ends no session.
     /// `checked` remembers the CAs that accepted it last, because most changes of the routes keep them.
-    pub fn judge_again(&self, cleared: Cleared, cluster: &Cluster, checked: &mut Weak<ServerTls>) -> Result<(), String> {
+    pub fn judge_again(
+        &self,
+        cleared: Cleared,
+        cluster: &Cluster,
+        checked: &mut Weak<ServerTls>,
+    ) -> Result<(), String> {
         let (method, role) = (self.judge(cluster)?, &self.startup.user);
         let Cleared(Method::Cert, logged_in_at) = cleared else { return Ok(()) };
         if method != Method::Cert {

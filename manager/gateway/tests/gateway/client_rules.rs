@@ -112,7 +112,9 @@ async fn only_a_valid_certificate_with_the_roles_name_replaces_a_password() {
 
     let next = Authority::new("next CA");
     let (old, its_end) = cluster.connect_with(1, "etl", presenting(&cluster, &valid)).await.unwrap();
-    cluster.set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": format!("{}{}", next.pem, company.pem) })).await;
+    cluster
+        .set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": format!("{}{}", next.pem, company.pem) }))
+        .await;
     own_dn(&old).await;
     let (new, new_end) = cluster.connect_with(1, "etl", presenting(&cluster, &next.sign(&named("etl")))).await.unwrap();
     cluster.set_rules(json!({ "methods": { "etl": "cert" }, "client_ca": next.pem })).await;
@@ -137,7 +139,8 @@ fn presenting(cluster: &OwnLeaves, certificate: &Certificates) -> rustls::Client
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refused_session_stops_its_work_and_reports_no_success() {
     // The standby never comes. Only the session that asks for it waits.
-    let mut cluster = OwnLeaves::start_with(&["synchronous_standby_names=absent", "synchronous_commit=local"], |_| {}).await;
+    let mut cluster =
+        OwnLeaves::start_with(&["synchronous_standby_names=absent", "synchronous_commit=local"], |_| {}).await;
     cluster.postgres.sql("create table t (name text); grant all on t to app").await;
     let (sleeping, _connection) = cluster.connect_from(7, "app").await.unwrap();
     let (committing, _connection) = cluster.connect_from(7, "app").await.unwrap();

@@ -84,6 +84,9 @@ impl ClientRules {
         at_most("databases", count(&rule.databases), LIST_MAX)?;
         rule.roles.iter().flatten().try_for_each(|role| check_name(Kind::Role, role))?;
         rule.databases.iter().flatten().try_for_each(|database| check_name(Kind::Database, database))?;
+        if let Some((host, all)) = rule.from.iter().flatten().find_map(|host| Some((host, host.meant_as_all()?))) {
+            return Err(format!("{host} is a single address that no client has; write {all} for all addresses"));
+        }
         if rule.tls == TlsNeed::Required {
             return Ok(());
         }

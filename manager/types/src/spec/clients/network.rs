@@ -61,6 +61,12 @@ impl Network {
         self.prefix <= other.prefix && self.contains(other.first)
     }
 
+    /// For `0.0.0.0` and `::` as single hosts, which no client has, returns the network of all addresses.
+    pub(super) fn meant_as_all(&self) -> Option<Network> {
+        let bits = if self.first.is_ipv4() { 32 } else { 128 };
+        (self.first.is_unspecified() && self.prefix == bits).then_some(Self { prefix: 0, ..*self })
+    }
+
     pub fn is_private(&self) -> bool {
         PRIVATE.iter().any(|private| private.covers(self))
     }

@@ -97,6 +97,8 @@ fn each_mistake_is_named() {
     for (table, expected) in [
         (rule(json!({ "from": ["10.1.2.3/16"] })), "write 10.1.0.0/16"),
         (rule(json!({ "from": ["10.0.0.0/33"] })), "0 to 32"),
+        (rule(json!({ "from": ["0.0.0.0"] })), "write 0.0.0.0/0"),
+        (rule(json!({ "from": ["10.0.0.1", "::"] })), "write ::/0"),
         (rule(json!({ "from": ["db.example.com"] })), "host names"),
         (rule(json!({ "from": ["::ffff:10.0.0.1"] })), "write it as 10.0.0.1"),
         (rule(json!({ "roles": ["postgres"] })), "belongs to pgstead"),

@@ -149,7 +149,8 @@ async fn every_method_works_through_a_gateway_and_a_change_ends_refused_sessions
     started_at(&on_member).await?;
     // This statement survives a gateway's cancels, so the member must terminate it.
     let stubborn = session(&bed.read_write("app").await?).await?;
-    let endless = "DO $$ BEGIN LOOP BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$";
+    let endless =
+        "DO $$ BEGIN LOOP BEGIN PERFORM pg_sleep(600); EXCEPTION WHEN query_canceled THEN END; END LOOP; END $$";
     let endless = tokio::spawn(async move { stubborn.batch_execute(endless).await });
     let sleepers_are = async |count: &str| {
         let query = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND usename = 'app'";
