@@ -44,6 +44,8 @@ async fn as_superuser(bed: &Bed, query: &str) -> anyhow::Result<String> {
 /// The owner's password and verifier, and one line of the newest CA certificate of the deployment and of `app`. A CA's key is in the same
 /// Raft entry as its certificate, and the API never shows it.
 async fn secrets(bed: &Bed, client: &Client) -> anyhow::Result<Vec<String>> {
+    // In WAL, a page header may split the verifier. After a checkpoint, the leader has it whole in a data file.
+    as_superuser(bed, "CHECKPOINT").await?;
     let verifier = as_superuser(bed, "SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").await?;
     let mut all = vec![client.connection("app").await?.password, verifier];
     for cluster in [None, Some("app")] {
@@ -88,7 +90,7 @@ async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_
     let mut profile = Profile::load(&bed.profile())?;
     profile.servers[0] = profile.servers[1].clone();
     profile.save(&bed.profile())?;
-    bed.leader_leaves("app", 1).await?;
+    let leader = bed.leader_leaves("app", 1).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
     let written = writers.stop().await;
     ensure!(bed.finding("app", "secret_exposed").await?.contains("pgstead"));
@@ -107,7 +109,7 @@ async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
     for (number, (old, new)) in old.iter().zip(secrets(&bed, &client).await?).enumerate() {
         ensure!(
-            is_on_disk(&bed, 1, old).await? && is_on_disk(&bed, 2, &new).await?,
+            is_on_disk(&bed, 1, old).await? && is_on_disk(&bed, leader, &new).await?,
             "the search misses secret {number}"
         );
         ensure!(!is_on_disk(&bed, 1, &new).await?, "new secret {number} has reached the locked-out host");
