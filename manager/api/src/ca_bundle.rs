@@ -3,7 +3,7 @@
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 use pgstead_types::record::Record;
-use pgstead_types::trust::authority::DEPLOYMENT_CA_PREFIX;
+use pgstead_types::trust::authority::{CLUSTER_CA_PREFIX, DEPLOYMENT_CA_PREFIX};
 use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
@@ -30,10 +30,18 @@ impl Encoded {
 
     /// Whether pgstead made this CA for a deployment. All other CAs of a profile are the user's, and stay.
     fn is_of_deployment(&self) -> bool {
+        self.name_after(DEPLOYMENT_CA_PREFIX).is_some()
+    }
+
+    /// The rest of the subject's name that begins with `prefix`.
+    fn name_after(&self, prefix: &str) -> Option<String> {
         let mut store = RootCertStore::empty();
         store.add_parsable_certificates(CertificateDer::from_pem_slice(self.pem().as_bytes()));
-        let prefix = DEPLOYMENT_CA_PREFIX.as_bytes();
-        store.roots.iter().any(|root| root.subject.windows(prefix.len()).any(|part| part == prefix))
+        let subject: &[u8] = &store.roots.first()?.subject;
+        let start = subject.windows(prefix.len()).position(|part| part == prefix.as_bytes())?;
+        // In DER, the byte before a text of under 128 bytes is its length.
+        let length = usize::from(*subject.get(start.checked_sub(1)?)?);
+        Some(String::from_utf8_lossy(subject.get(start + prefix.len()..start + length)?).into_owned())
     }
 }
 
@@ -63,6 +71,27 @@ pub(crate) fn learn(trusted_pem: &str, headers: &HeaderMap) -> Option<String> {
         _ => served.as_slice(),
     };
     (kept != ours.as_slice()).then(|| kept.iter().chain(&users).map(Encoded::pem).collect())
+}
+
+/// Refuses the CAs that pgstead made for a cluster or for another deployment. Their keys must never prove this deployment's API.
+pub fn check_for_profile(trusted_pem: &str, more_pem: &str) -> Result<(), String> {
+    let deployment = |one: &Encoded| one.name_after(DEPLOYMENT_CA_PREFIX);
+    let own: Vec<String> = Encoded::all_in(trusted_pem).iter().filter_map(deployment).collect();
+    for one in Encoded::all_in(more_pem) {
+        if let Some(cluster) = one.name_after(CLUSTER_CA_PREFIX) {
+            return Err(format!(
+                "it holds the CA of cluster {cluster:?}, which proves Postgres and not the API; expected the root of \
+                 your own CA, or the deployment's bundle from `pgstead ca status --pem` without --cluster"
+            ));
+        }
+        if let (Some(other), Some(expected)) = (deployment(&one).filter(|id| !own.contains(id)), own.first()) {
+            return Err(format!(
+                "it holds the CA of deployment {other:?}, but this profile is for deployment {expected:?}; get the \
+                 bundle from this deployment, or name another profile with --profile"
+            ));
+        }
+    }
+    Ok(())
 }
 
 /// Adds the certificates of `more_pem` that `trusted_pem` lacks. Returns the result and their number.
@@ -121,5 +150,17 @@ mod tests {
         let [one, other] = ["one", "other"].map(ca);
         let file = format!("\u{feff}{one}{other}").replace('\n', "\r\n");
         assert_eq!(add(&one, &file), (format!("{one}{other}"), 1));
+    }
+
+    #[test]
+    fn a_profile_takes_no_ca_of_a_cluster_or_of_another_deployment() {
+        let [old, new, other, cluster, corp] =
+            ["pgstead deployment 1", "pgstead deployment 1", "pgstead deployment 2", "pgstead cluster app", "corp"]
+                .map(ca);
+        assert_eq!(check_for_profile(&old, &format!("{new}{corp}")), Ok(()));
+        assert_eq!(check_for_profile(&corp, &new), Ok(()), "this profile names no deployment yet");
+        let refusal = |file: &str| check_for_profile(&old, file).unwrap_err();
+        assert!(refusal(&format!("{corp}{cluster}")).contains(r#"cluster "app", which"#));
+        assert!(refusal(&other).contains(r#"deployment "2", but this profile is for deployment "1""#));
     }
 }

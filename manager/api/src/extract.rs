@@ -167,12 +167,14 @@ fn if_match(headers: &HeaderMap) -> Result<Option<u64>, Problem> {
     })
 }
 
-/// A duration as people write it: `30s`, `5m`, `1h 30m`.
+/// A duration as people write it: `30s`, `5m`, `1h 30m`, `2w`. A month (`mo`) has 30 days and a year 365, as in retention.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     // A day always has 24 hours here, regardless of daylight saving time.
-    let days = text.strip_suffix('d').filter(|count| count.len() <= 6).and_then(|count| count.parse::<u32>().ok());
-    if let Some(days) = days {
-        return Ok(Duration::from_secs(u64::from(days) * 24 * 3600));
+    for (unit, days) in [("d", 1), ("w", 7), ("mo", 30), ("y", 365)] {
+        let count = text.strip_suffix(unit).filter(|count| count.len() <= 6);
+        if let Some(count) = count.and_then(|count| count.parse::<u64>().ok()) {
+            return Ok(Duration::from_secs(count * days * 24 * 3600));
+        }
     }
     text.parse::<jiff::SignedDuration>()
         .ok()
@@ -236,6 +238,9 @@ mod tests {
         assert_eq!(parse_duration("30s").unwrap(), Duration::from_secs(30));
         assert_eq!(parse_duration("1h 30m").unwrap(), Duration::from_secs(5400));
         assert!(parse_duration("30").unwrap_err().contains("unit"));
+        for (text, same) in [("2w", "14d"), ("1mo", "30d"), ("1y", "365d"), ("1d", "24h")] {
+            assert_eq!(parse_duration(text).unwrap(), parse_duration(same).unwrap());
+        }
         assert!(parse_duration("-5s").is_err());
     }
 }

@@ -95,7 +95,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         ("NewAccessToken", "role") => Form::Text("(viewer|operator|owner|admin)".into()),
         ("NewAccessToken" | "RotateAccessToken", "ttl") => Form::Text(
-            "(never|[1-9][0-9]{0,7}s|[1-9][0-9]{0,5}m|[1-9][0-9]{0,3}h|([1-9][0-9]{0,2}|[12][0-9]{3})d)".into(),
+            "(never|[1-9][0-9]{0,7}s|[1-9][0-9]{0,5}m|[1-9][0-9]{0,3}h|([1-9][0-9]{0,2}|[12][0-9]{3})d|[1-9][0-9]?(w|mo)|[1-9]y)".into(),
         ),
         ("NewToken", "ttl") => Form::Text("([1-9][0-9]{0,4}s|[1-9][0-9]{0,3}m|[1-9][0-9]?h|[1-7]d)".into()),
         ("FailoverBody", "accept_data_loss") => Form::Only(true),

@@ -11,6 +11,7 @@ mod io_limits;
 mod lock_out;
 mod objects;
 mod placement;
+mod since;
 mod time_forms;
 
 pub use access::AccessCommands;
@@ -250,8 +251,8 @@ pub struct EventsArgs {
     /// Only events that this token caused, by name or id
     #[arg(long, value_name = "TOKEN")]
     pub by: Option<String>,
-    /// Only events from this time on: an age such as 7d, or a time such as 2026-11-29T02:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = |text: &str| pgstead_api::parse_since(text, pgstead_types::WallTime::now()))]
+    /// Only events from this time on: an age such as 7d, a local date such as 2026-11-29, or a time as for `cluster restore --at`
+    #[arg(long, value_name = "TIME", value_parser = since::parse)]
     pub since: Option<pgstead_types::WallTime>,
 }
 

@@ -15,6 +15,8 @@ use pgstead_types::{Epoch, Finding, OperationId, Secret, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
+mod advice;
+
 /// As the binary composes it.
 #[derive(Parser, Debug)]
 #[command(name = "pgstead", after_help = EXIT_CODES)]

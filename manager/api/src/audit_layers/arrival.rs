@@ -26,6 +26,7 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
     match answer.extensions_mut().remove::<RefusedToken>() {
         Some(RefusedToken { token, name, why }) if record.knows_access() => {
             let event = DeferredEvent {
+                exposes: None,
                 at: WallTime::now(),
                 kind: REQUEST_REFUSED.into(),
                 message: format!("{} was refused: {}", printable(&format!("{method} {}", uri.path())), printable(&why)),

@@ -187,7 +187,10 @@ impl Run {
         let note = AuditChange::Note { kind: kind.into(), message: message.clone(), cluster };
         if self.record(note).await.is_err() {
             let (at, by) = (WallTime::now(), self.context.by.clone());
-            self.app.audit().defer_event(DeferredEvent { at, kind: kind.into(), message, cluster, by }).await;
+            self.app
+                .audit()
+                .defer_event(DeferredEvent { at, kind: kind.into(), message, cluster, by, exposes: None })
+                .await;
         }
     }
 

@@ -101,7 +101,8 @@ pub enum ConnectError {
     Certificate(rustls::CertificateError),
     #[error(
         "its certificate is not one of this deployment, as far as the profile knows. If the CA was rotated, run `pgstead \
-         ca status --pem > ca.pem` with a current profile, and `pgstead ca trust ca.pem` with this one"
+         ca status --pem > pgstead-ca.pem` with a current profile, and `pgstead ca trust pgstead-ca.pem` with this \
+         one"
     )]
     UnknownCa,
     #[error("no TLS connection: {0}")]

@@ -70,7 +70,8 @@ async fn show(
             std::iter::once((&view.user, view.method)).chain(consumer).filter(|(_, method)| method.is_none())
         {
             let read = DeferredEvent::password_read(WallTime::now(), cluster.id, role, requester(&parts));
-            app.audit().defer_event(read).await;
+            let exposes = record.mark_for_password(read.by.token, cluster.id, role);
+            app.audit().defer_event(DeferredEvent { exposes, ..read }).await;
         }
     }
     Ok(Json(view))

@@ -62,6 +62,7 @@ async fn list(
     revision.mark_unchanged();
     let record = app.record();
     let filter = Filter::new(&record, &caller, &params);
+    page.view.unknown_token = params.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
     let is_search = since.is_some() || params.by.is_some();
     let reads_journal = is_search || params.after.is_some() && page.next() < oldest_in(&record);
     if let Some(asked) = params.cluster.as_deref().filter(|_| !reads_journal && !filter.knows_cluster(&record)) {

@@ -4,6 +4,7 @@
 use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::audit::context::will_answer;
+use crate::audit::sender::requester;
 use crate::backend::PasswordAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
@@ -11,11 +12,14 @@ use crate::problem::{Code, Problem};
 use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleView};
 use axum::Json;
 use axum::extract::State;
-use pgstead_types::Secret;
+use http::request::Parts;
+use pgstead_types::access::audit::{DeferredEvent, Requester};
 use pgstead_types::access::privileged;
 use pgstead_types::objects::{DatabaseSpec, ObjectsAnswer, ObjectsAsked, RoleSpec};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::CONSUMER_ROLE;
+use pgstead_types::trust::lock_out::Fingerprint;
+use pgstead_types::{ClusterId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::{IntoParams, ToSchema};
@@ -120,6 +124,7 @@ async fn create_role(
     State(app): State<App>,
     caller: Caller,
     Asked(asked): Asked,
+    parts: Parts,
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
     let CreateRole { name, login, member_of, connection_limit, createdb, password } = body;
@@ -130,10 +135,21 @@ async fn create_role(
         return Err(Problem::new(Code::Invalid, "a role that cannot log in has no password; leave out one of the two"));
     }
     let password = password.map(checked_new_password).transpose()?;
+    if let Some(known) = &password {
+        mark_if_exposed(&app, requester(&parts), cluster_of(&app, &asked)?.id, &name, known).await;
+    }
     let warning = role.host_access_warning(&name);
     let mut changed = change(&app, &asked, ObjectsAsked::CreateRole { name, role, password }).await?;
     changed.warnings.extend(warning);
     Ok(changed)
+}
+
+/// Marks a password that an exposed token supplies. Call it before the change, which may be recorded although its answer is lost.
+async fn mark_if_exposed(app: &App, by: Requester, cluster: ClusterId, role: &str, password: &Secret) {
+    if by.token.is_some_and(|token| app.record().is_token_exposed(token)) {
+        let (role, mark) = (pgstead_types::text::shortened(role), Fingerprint::of(password.expose()));
+        app.audit().defer_event(DeferredEvent::password_exposed(WallTime::now(), cluster, &role, by, mark)).await;
+    }
 }
 
 /// Drops a role that owns nothing.
@@ -174,6 +190,7 @@ pub struct PasswordBody {
 async fn change_password(
     State(app): State<App>,
     AskedBoth(asked, role): AskedBoth,
+    parts: Parts,
     OptionalBody(body): OptionalBody<PasswordBody>,
 ) -> Result<Json<PasswordView>, Problem> {
     let cluster = cluster_of(&app, &asked)?;
@@ -190,11 +207,15 @@ async fn change_password(
         (None, Some(new)) => PasswordAsked::Set(checked_new_password(new)?),
         (None, None) => PasswordAsked::Rotate,
     };
-    will_answer(200, &PasswordView { role: role.clone(), in_effect: false, expired: false });
+    if let PasswordAsked::Set(known) | PasswordAsked::TakeOver(known) = &password {
+        mark_if_exposed(&app, requester(&parts), cluster.id, &role, known).await;
+    }
+    let exposed_reader = app.record().has_exposed_reader(cluster.id, WallTime::now());
+    will_answer(200, &PasswordView { role: role.clone(), in_effect: false, expired: false, exposed_reader });
     let in_effect = app.change_password(cluster.id, role.clone(), password).await?;
     let listed = listed_roles(&app, cluster.id).await.unwrap_or_default();
     let expired = listed.iter().any(|one| one.name == role && one.expired);
-    Ok(Json(PasswordView { role, in_effect, expired }))
+    Ok(Json(PasswordView { role, in_effect, expired, exposed_reader }))
 }
 
 /// All databases except templates.

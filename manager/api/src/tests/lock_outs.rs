@@ -1,14 +1,17 @@
 //! Requests about a lock-out never reach the compromised node, and requests from its address are refused.
 
+use super::audit::ask;
 use super::{get, post, request, router, send};
-use crate::fake::{Fake, node};
+use crate::fake::{Fake, TOKEN, node};
 use crate::origin::Origin;
 use crate::servers::nodes_named_in;
 use axum::body::Body;
 use http::StatusCode;
-use pgstead_types::WallTime;
+use pgstead_types::access::tokens::{AccessChange, Presented, token_text};
 use pgstead_types::record::Command;
 use pgstead_types::trust::change::TrustChange;
+use pgstead_types::{AccessTokenId, Secret, WallTime};
+use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Node 1, after it has locked node 3 out.
@@ -65,4 +68,25 @@ async fn an_operator_cannot_close_an_entry_whose_secret_pgstead_can_see() {
     assert!(close("password:app%2Fapp").await.detail().contains("pgstead cluster password app --role app --rotate"));
     assert_eq!(close("sql_passwords:other").await.problem(), "not_found");
     assert_eq!(close("address:10.0.0.4").await.problem(), "not_found");
+}
+
+#[tokio::test]
+async fn a_new_password_is_listed_again_when_an_exposed_token_reads_or_supplies_it() {
+    let fake = after_lock_out();
+    let honest = token_text(AccessTokenId::from_u128(9), &Secret::new("ab".repeat(32))).expose().to_string();
+    let change = AccessChange::Recover { token: Presented::of(&honest), node: node(1) };
+    fake.apply(&Command::Access { at: WallTime(2), change }).unwrap();
+    let api = router(&fake);
+    let is_listed = async || get(&api, "/v1/exposure").await.text.contains("password:app/app");
+    let (change, read) = ("POST /v1/clusters/app/roles/app/password", "GET /v1/clusters/app/connection");
+    ask(&api, TOKEN, read, &Value::Null, &[]).await;
+    assert_eq!(ask(&api, TOKEN, change, &json!({}), &[]).await.json()["exposed_reader"], true);
+    ask(&api, &honest, read, &Value::Null, &[]).await;
+    assert!(!is_listed().await);
+    ask(&api, TOKEN, read, &Value::Null, &[]).await;
+    assert!(is_listed().await, "the audit folds this read into the first one, but the list must not");
+    ask(&api, &honest, change, &json!({ "new": "chosen-by-the-operator" }), &[]).await;
+    assert!(!is_listed().await);
+    ask(&api, TOKEN, change, &json!({ "new": "chosen-by-the-intruder" }), &[]).await;
+    assert!(is_listed().await);
 }

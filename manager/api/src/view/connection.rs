@@ -44,7 +44,7 @@ pub struct ConnectionView {
     /// For consumers of logical slots; absent unless the spec enables `logical_replication`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<ConsumerView>,
-    /// The cluster's own CA, or the old and the new one during a rotation.
+    /// The cluster's own CA, or the old and the new one during a rotation, and the root of the user's certificate if there is one.
     pub ca_pem: String,
     /// The strings with the first of the spec's `tls.names`; absent if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,7 +157,7 @@ impl ConnectionView {
                 Some(Method::Cert) => Endpoints { url: String::new(), hosts: Vec::new(), port: cluster.ports.postgres },
                 _ => end(&members, cluster.ports.postgres, "&target_session_attrs=read-write"),
             },
-            ca_pem: cluster.secrets.authorities().bundle(),
+            ca_pem: cluster.client_bundle(),
         }
     }
 }
@@ -167,11 +167,8 @@ fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Optio
     let covered = cluster.names_of_own_certificate(record);
     let own = cluster.secrets.trust.certificate.as_ref().filter(|_| !covered.is_empty());
     let is_address = name.parse::<std::net::IpAddr>().is_ok();
-    let bundle = cluster.secrets.authorities().bundle();
-    let ca_pem = match own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) }) {
-        Some(own) => own.root_pem.as_ref().map(|root| format!("{}\n{root}", bundle.trim_end())),
-        None => Some(bundle),
-    };
+    let presented = own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) });
+    let ca_pem = presented.is_none_or(|own| own.root_pem.is_some()).then(|| cluster.client_bundle());
     let (hosts, ca) = (std::slice::from_ref(name), if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS });
     let end = |port| Endpoints { url: url(login, hosts, port, ca, THROUGH_GATEWAYS), hosts: hosts.to_vec(), port };
     let read_write = end(cluster.ports.read_write);

@@ -75,6 +75,9 @@ pub struct EventsView {
     /// `true` if the node stopped before the newest event, even with an empty page. Ask again with `next_after`. Otherwise absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub more: bool,
+    /// `true` if no token has the name or id in `by` now. Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unknown_token: bool,
 }
 
 impl EventsView {
@@ -97,7 +100,8 @@ type Wanted<'a> = &'a dyn Fn(&EventRecord) -> bool;
 
 impl EventPage {
     pub(crate) fn new(after: Option<u64>, since: Option<WallTime>, limit: usize) -> Self {
-        Self { view: EventsView { events: Vec::new(), next_after: after, missed: 0, more: false }, since, limit }
+        let view = EventsView { events: Vec::new(), next_after: after, missed: 0, more: false, unknown_token: false };
+        Self { view, since, limit }
     }
 
     /// The first sequence number that has not been read.

@@ -86,6 +86,9 @@ pub struct PasswordView {
     /// The role's `VALID UNTIL` has passed, so no password logs in.
     #[serde(default)]
     pub expired: bool,
+    /// `true` if a token that a break-in has exposed can read the new password. Otherwise absent.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub exposed_reader: bool,
 }
 
 impl RoleView {

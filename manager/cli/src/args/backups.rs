@@ -118,7 +118,7 @@ impl AccessArgs {
     pub fn read_ca(&self, input: &mut dyn BufRead) -> Result<Option<String>, Failure> {
         match &self.ca_file {
             Some(path) if path.as_os_str() == "none" => Ok(Some("none".into())),
-            path => path.as_ref().map(|path| secret_file::read("--ca-file", path, input)).transpose(),
+            path => path.as_ref().map(|path| secret_file::read_pem("--ca-file", path, input)).transpose(),
         }
     }
 }

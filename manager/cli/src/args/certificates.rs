@@ -12,7 +12,7 @@ pub enum CaCommands {
         /// Show this cluster's CA [default: the deployment's CA, which proves the API]
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
-        /// Print only the bundle that clients must trust, for `> ca.pem`
+        /// Print only the bundle that clients must trust: `> ca.pem` for a cluster, `> pgstead-ca.pem` for the deployment
         #[arg(long)]
         pem: bool,
     },
@@ -32,7 +32,7 @@ pub enum CaCommands {
     /// Add a CA to the profile: a new CA of the deployment that the profile has missed, or the CA of your own
     /// certificate for the API. With --server, the profile asks that server first from now on
     #[command(
-        after_help = "Examples:\n  pgstead ca trust ca.pem\n  pgstead ca trust corp-root.pem --server api.example.com"
+        after_help = "Examples:\n  pgstead ca trust pgstead-ca.pem\n  pgstead ca trust corp-root.pem --server api.example.com"
     )]
     Trust {
         /// The CA's certificate in PEM, or - for standard input

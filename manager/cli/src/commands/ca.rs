@@ -64,8 +64,10 @@ async fn wait_until_loaded(args: &CaArgs, without: &[String], client: &Client) -
 pub fn trust(file: &Path, global: &GlobalArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let path = Profile::path(global.profile.as_deref())?;
     let mut profile = Profile::load(&path)?;
-    let pem: String = secret_file::read("`ca trust`", file, screen.input)?;
-    pinned_tls(&pem).map_err(|why| Failure::usage(format!("{} cannot be used: {why}", file.display())))?;
+    let pem: String = secret_file::read_pem("`ca trust`", file, screen.input)?;
+    let bad = |why: &dyn std::fmt::Display| Failure::usage(format!("{} cannot be used: {why}", file.display()));
+    pinned_tls(&pem).map_err(|why| bad(&why))?;
+    ca_bundle::check_for_profile(&profile.ca_pem, &pem).map_err(|why| bad(&why))?;
     let (ca_pem, added) = ca_bundle::add(&profile.ca_pem, &pem);
     let first: Vec<String> = global.server.iter().map(ToString::to_string).collect();
     profile.servers.retain(|server| !first.contains(server));

@@ -11,11 +11,11 @@ use pgstead_types::Secret;
 pub async fn run(command: &CertificateCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let view = match command {
         CertificateCommands::Set { name, cert, key, default } => {
-            let chain_pem: String = secret_file::read("--cert", cert, screen.input)?;
+            let chain_pem: String = secret_file::read_pem("--cert", cert, screen.input)?;
             // One file may hold both, and standard input can be read only once.
             let key_pem: String = match key == cert {
                 true => chain_pem.clone(),
-                false => secret_file::read("--key", key, screen.input)?,
+                false => secret_file::read_pem("--key", key, screen.input)?,
             };
             let body = CertificateBody { chain_pem, key_pem: Secret::new(key_pem), without_sni: *default };
             client.set_certificate(name, &body).await?

@@ -17,6 +17,10 @@ pub async fn run(args: &EventsArgs, client: &Client, screen: &mut Screen<'_>) ->
     let query =
         EventQuery { after: args.after, cluster: args.cluster.as_deref(), by: args.by.as_deref(), since: args.since };
     let mut view = client.all_events(query).await?;
+    // A revoked token still has its events, so an unknown name is no error.
+    if let Some(by) = query.by.filter(|_| view.unknown_token && view.events.is_empty()) {
+        screen.note(&format!("no token has the name or id {by:?} now; `pgstead access list` shows the tokens"))?;
+    }
     if !args.follow {
         note_missed(&view, screen)?;
         return screen.show(&view, |view, width| render::events(&view.events, width));

@@ -16,6 +16,10 @@ use std::time::Duration;
 const ROTATION_PATIENCE: Duration = Duration::from_secs(120);
 const ASK_AGAIN: Duration = Duration::from_millis(500);
 
+pub const EXPOSED_READER: &str = "an exposed token can still read new passwords, and each one that it reads is exposed \
+    again. Get a new token with `pgstead access recover` on an honest host, and change the tokens in `pgstead exposure \
+    list` now";
+
 /// The profile for the lock-out of `node`, without any server that could be its host.
 pub fn avoiding(node: &str, global: &GlobalArgs, profile: &Profile, path: &Path) -> Result<Profile, Failure> {
     let known = KnownNodes::load(path);
@@ -97,10 +101,7 @@ async fn rotate_passwords(
         }
     }
     if exposure.entries.iter().any(|entry| entry.kind == "token") {
-        screen.warn(
-            "an exposed token can still read the new passwords; change the tokens now, and look for reads in `pgstead \
-             events`",
-        )?;
+        screen.warn(EXPOSED_READER)?;
     }
     Ok(failed)
 }

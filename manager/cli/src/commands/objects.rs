@@ -115,6 +115,9 @@ pub async fn password(args: &PasswordArgs, client: &Client, screen: &mut Screen<
     let present = args.take_over.then(|| read_password("Current", &role, screen)).transpose()?;
     let new = args.set.then(|| read_password("New", &role, screen)).transpose()?;
     let changed = client.change_password(name, &role, &PasswordBody { present, new }).await?;
+    if changed.exposed_reader {
+        screen.warn(super::lock_out::EXPOSED_READER)?;
+    }
     if changed.expired {
         screen.note(&format!(
             "warning: role {role} has expired, so no password logs in. As the superuser (`pgstead psql {name} --superuser`), \

@@ -37,7 +37,8 @@ fn next_step(view: &CaView) -> Option<String> {
     let of = view.cluster.as_ref().map_or_else(String::new, |one| format!(" --cluster {}", one.name));
     let spread = match view.cluster {
         Some(_) => format!("Give every client the bundle: pgstead ca status{of} --pem > ca.pem"),
-        None => "Use every profile once, so that it learns the new CA. Other clients need: pgstead ca status --pem"
+        None => "Use every profile once, so that it learns the new CA. Other clients need: pgstead ca status --pem \
+                 > pgstead-ca.pem"
             .to_string(),
     };
     match view.phase {

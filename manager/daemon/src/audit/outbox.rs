@@ -46,11 +46,12 @@ impl Outbox {
     pub(super) fn add(&self, event: DeferredEvent, now: Tick) -> bool {
         let mut state = self.state();
         state.recent.retain(|(at, _)| now.since(*at).as_millis() < u128::from(QUIET_MS));
-        if state
-            .recent
-            .iter()
-            .any(|(_, held)| event.repeats(held.at, &held.kind, &held.message, held.cluster, &held.by))
-        {
+        // The password may have changed since the last read, and the new one needs its own mark.
+        let says_it = |held: &DeferredEvent| {
+            (event.exposes.is_none() || event.exposes == held.exposes)
+                && event.repeats(held.at, &held.kind, &held.message, held.cluster, &held.by)
+        };
+        if state.recent.iter().any(|(_, held)| says_it(held)) {
             return false;
         }
         if state.recent.len() >= WAITING_MAX {
@@ -131,5 +132,18 @@ mod tests {
             add(&outbox, minute * 60, "app");
         }
         assert_eq!(outbox.counts(), (5000, 2));
+    }
+
+    #[test]
+    fn a_read_that_exposes_another_password_is_no_repetition() {
+        let dir = tempfile::tempdir().unwrap();
+        let outbox = Outbox::open(dir.path().join("waiting.json"));
+        assert!(add(&outbox, 0, "app"));
+        let first = outbox.oldest(1).remove(0);
+        let read = |password: &str| {
+            let exposes = Some(pgstead_types::trust::lock_out::Fingerprint::of(password));
+            outbox.add(DeferredEvent { exposes, ..first.clone() }, Tick::from_millis(1))
+        };
+        assert_eq!(["one", "one", "two"].map(read), [true, false, true]);
     }
 }

@@ -162,7 +162,12 @@ fn read(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(failed)?;
     let text = pgstead_cli::decode(&bytes).filter(|_| bytes.len() as u64 <= FILE_BYTES_MAX);
-    text.ok_or_else(|| format!("{} is not a text of at most {FILE_BYTES_MAX} bytes; expected PEM", path.display()))
+    text.ok_or_else(|| {
+        format!(
+            "{} is not a text of at most {FILE_BYTES_MAX} bytes; expected PEM. Convert DER or PKCS #12 with openssl first",
+            path.display()
+        )
+    })
 }
 
 struct ByName {

@@ -21,7 +21,7 @@ use std::net::IpAddr;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 /// The start of the common name of a cluster's CA. The cluster's name follows it.
-pub const CA_NAME: &str = "pgstead cluster ";
+pub const CA_NAME: &str = pgstead_types::trust::authority::CLUSTER_CA_PREFIX;
 /// The start of the common name of a gateway's signer. With the node's id it fits the 63 bytes of `pg_stat_ssl.issuer_dn`.
 const GATEWAY_NAME: &str = "pgstead gateway ";
 /// A leaf is renewed daily, so it always has 29 days left when its daemon stops.

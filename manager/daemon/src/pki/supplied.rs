@@ -26,6 +26,13 @@ pub enum Unusable {
          DER or PKCS #12 with openssl first"
     )]
     NoCertificate,
+    #[error(
+        "the certificate and the key are swapped: the certificate's file holds a private key, and the key's file holds \
+         a certificate"
+    )]
+    Swapped,
+    #[error("the certificate's file holds only a private key; expected the certificate, followed by its intermediates")]
+    OnlyKey,
     #[error("certificate {0} of the chain is damaged; expected X.509 in PEM: copy the file again")]
     Damaged(usize),
     #[error(
@@ -73,6 +80,10 @@ pub struct Supplied {
 
 pub fn check(chain_pem: &str, key_pem: &Secret, now: WallTime) -> Result<Supplied, Unusable> {
     let mut ders = read_chain(chain_pem)?;
+    if ders.is_empty() && chain_pem.contains("PRIVATE KEY-----") {
+        let is_swapped = key_pem.expose().contains("-----BEGIN CERTIFICATE-----");
+        return Err(if is_swapped { Unusable::Swapped } else { Unusable::OnlyKey });
+    }
     let mut chain = Vec::new();
     for (place, der) in ders.iter().enumerate() {
         let parsed = X509Certificate::from_der(der).ok().zip(Summary::of_der(der));

@@ -2,6 +2,7 @@
 
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::time::WallTime;
+use crate::trust::lock_out::Fingerprint;
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
@@ -9,6 +10,8 @@ pub use super::retries::RetryKey;
 
 /// The kind of the event that says that a password was given out.
 pub const PASSWORD_READ: &str = "password_read";
+/// The kind of the event that says that an exposed token has supplied a password.
+pub const PASSWORD_EXPOSED: &str = "password_exposed";
 /// The kind of the event that says that a known token was refused.
 pub const REQUEST_REFUSED: &str = "request_refused";
 /// The kind of the event that precedes an action outside the record, such as dropping a database.
@@ -41,12 +44,20 @@ pub struct DeferredEvent {
     pub message: String,
     pub cluster: Option<ClusterId>,
     pub by: Requester,
+    /// The password that an exposed token has learned. The token or the password may change before the record has this event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exposes: Option<Fingerprint>,
 }
 
 impl DeferredEvent {
     pub fn password_read(at: WallTime, cluster: ClusterId, role: &str, by: Requester) -> Self {
         let message = format!("the password of role {role} was read");
-        Self { at, kind: PASSWORD_READ.into(), message, cluster: Some(cluster), by }
+        Self { at, kind: PASSWORD_READ.into(), message, cluster: Some(cluster), by, exposes: None }
+    }
+
+    pub fn password_exposed(at: WallTime, cluster: ClusterId, role: &str, by: Requester, mark: Fingerprint) -> Self {
+        let message = format!("an exposed token supplied the password of role {role}");
+        Self { at, kind: PASSWORD_EXPOSED.into(), message, cluster: Some(cluster), by, exposes: Some(mark) }
     }
 
     /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.

@@ -4,7 +4,8 @@
 use super::Record;
 use super::state::cluster::{ClusterRecord, Lifecycle};
 use super::state::repository::RepositoryRecord;
-use crate::ids::{ClusterId, NodeId};
+use crate::access::tokens::Role;
+use crate::ids::{AccessTokenId, ClusterId, NodeId};
 use crate::spec::CONSUMER_ROLE;
 use crate::time::WallTime;
 use crate::trust::authority::RotationPhase;
@@ -38,6 +39,7 @@ pub enum ExposedKind {
     Raft,
     Unheard,
     Token,
+    JoinToken,
     Joins,
     ConnectionStrings,
     Ca,
@@ -56,6 +58,7 @@ impl ExposedKind {
             Self::Raft => "raft",
             Self::Unheard => "unheard",
             Self::Token => "token",
+            Self::JoinToken => "join_token",
             Self::Joins => "joins",
             Self::ConnectionStrings => "connection_strings",
             Self::Ca => "ca",
@@ -112,6 +115,7 @@ impl Record {
         // The record has only the hashes of tokens, but the host has seen the tokens of all requests that it handled.
         let tokens = self.access_tokens();
         let mut values: Vec<&str> = tokens.by_id.values().map(|token| token.secret_sha256.as_str()).collect();
+        values.extend(self.join_tokens.values().map(|token| token.secret_sha256.as_str()));
         for cas in self.authorities().into_iter().chain(self.clusters.values().map(|held| held.secrets.authorities())) {
             values.push(cas.oldest().key_pem.expose());
             values.extend(cas.rotation().map(|rotation| rotation.next_key_pem.expose()));
@@ -127,8 +131,28 @@ impl Record {
         values.into_iter().filter(|value| !value.is_empty()).map(Fingerprint::of).collect()
     }
 
-    fn was_exposed(&self, value: &str) -> bool {
+    pub(super) fn was_exposed(&self, value: &str) -> bool {
         self.trust.lock_outs.exposed.contains(&Fingerprint::of(value))
+    }
+
+    /// Whether the intruder may know this token's present secret.
+    pub fn is_token_exposed(&self, token: AccessTokenId) -> bool {
+        !self.trust.lock_outs.exposed.is_empty()
+            && self.access_tokens().by_id.get(&token).is_some_and(|held| self.was_exposed(&held.secret_sha256))
+    }
+
+    /// Whether an exposed token can read the passwords of this cluster.
+    pub fn has_exposed_reader(&self, cluster: ClusterId, now: WallTime) -> bool {
+        let tokens = self.access_tokens();
+        let mut readers = tokens.by_id.values().filter(|held| held.role >= Role::Owner && held.scope.contains(cluster));
+        readers.any(|held| !held.has_expired(now) && self.was_exposed(&held.secret_sha256))
+    }
+
+    /// The mark that a role's password needs when this token learns it. `None` if the token is not exposed, or the password is already.
+    pub fn mark_for_password(&self, by: Option<AccessTokenId>, cluster: ClusterId, role: &str) -> Option<Fingerprint> {
+        by.filter(|token| self.is_token_exposed(*token))?;
+        let password = self.clusters.get(&cluster)?.password(role)?.expose();
+        (!self.was_exposed(password)).then(|| Fingerprint::of(password))
     }
 
     /// Everything that is still to be done after the lock-outs, most urgent first.
@@ -142,8 +166,17 @@ impl Record {
             tokens.by_id.values().filter(|held| !held.has_expired(now) && self.was_exposed(&held.secret_sha256))
         {
             let name = &token.name;
-            let remedy = format!("run `pgstead access rotate {name}`, or revoke the token");
+            let remedy = format!(
+                "with a token from `pgstead access recover` on an honest host, run `pgstead access rotate {name}`, or \
+                 revoke the token"
+            );
             all.push(Exposed::new(ExposedKind::Token, name, format!("the API token {name}"), remedy));
+        }
+        let usable = self.join_tokens.values().filter(|held| held.used_by.is_none() && held.expires_at > now);
+        for token in usable.filter(|held| self.was_exposed(&held.secret_sha256)) {
+            let id = token.id.to_string();
+            let (what, remedy) = (format!("the join token {id}"), format!("run `pgstead token revoke {id}`"));
+            all.push(Exposed::new(ExposedKind::JoinToken, &id, what, remedy));
         }
         all.extend(self.exposed_ca(None, "deployment"));
         for cluster in self.clusters.values().filter(|cluster| cluster.is_in_service()) {
@@ -233,8 +266,10 @@ impl Record {
             }
             FollowUp::Inform { node, .. } => {
                 let name = &self.accepted_nodes().find(|held| held.id == *node)?.name;
-                let what = format!("node {name} has not confirmed the lock-out, so it may still accept the intruder");
-                let remedy = "start its daemon and connect it with the others, or stop its gateway and its members";
+                let what =
+                    format!("node {name} has not confirmed the lock-out yet, so it may still accept the intruder");
+                let remedy = "a reachable node confirms within seconds; if this entry stays, start its daemon and \
+                              connect it with the others, or stop its gateway and its members";
                 return Some(Exposed::new(ExposedKind::Unheard, name, what, remedy.into()));
             }
             FollowUp::ReviewJoins { node } => self.recent_joins(lock_out(node)?)?,

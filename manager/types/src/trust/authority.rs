@@ -6,6 +6,8 @@ use serde::{Deserialize, Serialize};
 
 /// The common name of every CA of a deployment begins with this. A profile tells these CAs from the user's own by it.
 pub const DEPLOYMENT_CA_PREFIX: &str = "pgstead deployment ";
+/// The name of a cluster's CA begins with this text.
+pub const CLUSTER_CA_PREFIX: &str = "pgstead cluster ";
 
 /// A rotation that has begun. It ends when the old CA is retired.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

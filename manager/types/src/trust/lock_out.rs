@@ -14,8 +14,8 @@ pub struct LockOuts {
     /// The lock-outs, oldest first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub all: Vec<LockOut>,
-    /// The secrets that the record held at the last lock-out. A secret is exposed for as long as its value is among them, so the mark
-    /// follows it through forks, rollbacks and rotations, and goes with any change of the value.
+    /// The secrets that the record held at the last lock-out, and those that exposed tokens have learned since. A secret is exposed for as
+    /// long as its value is among them, so the mark follows it through forks, rollbacks and rotations, and goes with any change of the value.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub exposed: BTreeSet<Fingerprint>,
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]

@@ -35,7 +35,7 @@ pub fn of(record: &Record, cluster: Option<ClusterId>, reports: Option<&Reports>
         },
         phase_began_at: rotation.map(|rotation| rotation.since.to_string()),
         authorities: pems.filter_map(authority).collect(),
-        ca_pem: held.bundle(),
+        ca_pem: named.map_or_else(|| held.bundle(), |named| named.client_bundle()),
         waiting_for,
         distrusting: cluster.zip(reports).map(|(id, reports)| distrusting(record, id, reports)).unwrap_or_default(),
     })
@@ -62,4 +62,29 @@ fn distrusting(record: &Record, cluster: ClusterId, reports: &Reports) -> Vec<Di
             node: node_ref(node),
         })
         .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{announce, app, record};
+    use super::*;
+    use pgstead_api::view::ConnectionView;
+    use pgstead_types::trust::cluster::OwnCertificate;
+
+    #[test]
+    fn every_answer_gives_the_same_ca_file_with_the_users_root() {
+        let mut record = record();
+        let id = app(&record);
+        announce(&mut record, Some(id));
+        for certified in ["first.example.com", "second.example.com"] {
+            let cluster = record.clusters.get_mut(&id).unwrap();
+            cluster.spec.tls.names = vec!["first.example.com".into(), "second.example.com".into()];
+            let (names, root_pem) = (vec![certified.into()], Some("the root".into()));
+            cluster.secrets.trust.certificate = Some(OwnCertificate { names, root_pem, ..OwnCertificate::default() });
+            let file = of(&record, Some(id), None).unwrap().ca_pem;
+            assert!(file.ends_with("\nthe root") && file.matches("BEGIN CERTIFICATE").count() == 2, "{file}");
+            let view = ConnectionView::of_owner(&record, &record.clusters[&id]);
+            assert_eq!((view.ca_pem, view.named.unwrap().ca_pem), (file.clone(), Some(file)));
+        }
+    }
 }

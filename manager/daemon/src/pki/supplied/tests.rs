@@ -119,3 +119,10 @@ fn ed25519_and_a_certificate_for_clients_are_refused() {
     });
     assert_eq!(checked(&[&client], &client.key), Err(Unusable::NotForServers));
 }
+
+#[test]
+fn a_key_in_the_place_of_the_certificate_is_named() {
+    let [leaf, ..] = three();
+    assert_eq!(check(leaf.key.expose(), &Secret::new(leaf.pem.clone()), NOW).err(), Some(Unusable::Swapped));
+    assert_eq!(check(leaf.key.expose(), &leaf.key, NOW).err(), Some(Unusable::OnlyKey));
+}

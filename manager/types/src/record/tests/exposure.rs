@@ -2,8 +2,11 @@
 
 use super::lock_out::{close, lock_out};
 use super::*;
+use crate::access::audit::Requester;
+use crate::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope};
 use crate::backups::Credentials;
 use crate::trust::authority::{Rotation, RotationPhase};
+use crate::trust::change::TrustChange;
 use crate::trust::cluster::OwnCertificate;
 use crate::trust::lock_out::FollowUp;
 use std::path::Path;
@@ -197,4 +200,83 @@ fn a_fork_inherits_the_exposure_of_the_passwords_that_it_copies() {
     close(&mut record, FollowUp::SqlPasswords { cluster: APP }).unwrap();
     assert!(fork(&record, true, 5000).is_empty());
     assert_eq!(fork(&record, true, 5), ["sql_passwords:twin"], "its snapshot is older than the change");
+}
+
+fn access(record: &mut Record, change: AccessChange) {
+    record.apply(&Command::Access { at: WallTime(0), change }).unwrap();
+}
+
+fn rotate(record: &mut Record, id: crate::AccessTokenId, hash: &str, by: crate::AccessTokenId) {
+    let expires_at = Some(WallTime(9000));
+    access(record, AccessChange::Rotate { id, secret_sha256: hash.into(), expires_at, by });
+}
+
+fn recover(record: &mut Record) -> crate::AccessTokenId {
+    let id = crate::AccessTokenId::from_u128(9);
+    let token = Presented { id, sha256: "recovered".into() };
+    access(record, AccessChange::Recover { token, node: NodeId::from_u128(1) });
+    id
+}
+
+#[test]
+fn tokens_that_an_exposed_token_makes_or_rotates_are_exposed() {
+    let listed = |record: &Record| Vec::from_iter(entries(record).into_iter().filter(|id| id.starts_with("token:")));
+    let mut record = deployment();
+    lock_out(&mut record, 2).unwrap();
+    let token: AccessToken = super::access_tokens::token(1, Role::Admin, Scope::Deployment);
+    let made = token.id;
+    access(&mut record, AccessChange::Create { token, by: FOUNDING });
+    rotate(&mut record, made, "by its parent", FOUNDING);
+    rotate(&mut record, FOUNDING, "by itself", FOUNDING);
+    assert_eq!(listed(&record), ["token:admin", "token:t1"]);
+    let exposed = record.exposed(WallTime(0));
+    assert!(exposed.iter().any(|one| one.id() == "token:t1" && one.remedy.contains("pgstead access recover")));
+
+    let honest = recover(&mut record);
+    rotate(&mut record, FOUNDING, "honest", honest);
+    assert_eq!(listed(&record), ["token:t1"], "it outlasts the rotation of its parent");
+    assert!(record.has_exposed_reader(APP, WallTime(0)) && !record.has_exposed_reader(APP, WallTime(9000)));
+    rotate(&mut record, made, "honest too", honest);
+    assert!(listed(&record).is_empty() && !record.has_exposed_reader(APP, WallTime(0)));
+}
+
+#[test]
+fn the_join_token_of_an_exposed_token_is_listed_and_its_use_needs_a_review() {
+    let mut record = deployment();
+    lock_out(&mut record, 2).unwrap();
+    let honest = recover(&mut record);
+    for (n, by) in [(1, FOUNDING), (2, honest)] {
+        let (id, secret_sha256) = (TokenId::from_u128(n), format!("join {n}"));
+        access(&mut record, AccessChange::AddJoinToken { id, secret_sha256, expires_at: WallTime(9000), by });
+    }
+    let listed = |record: &Record| Vec::from_iter(entries(record).into_iter().filter(|id| id.starts_with("join")));
+    close(&mut record, FollowUp::ReviewJoins { node: NodeId::from_u128(2) }).unwrap();
+    assert_eq!(listed(&record), [format!("join_token:{}", TokenId::from_u128(1))]);
+    record.apply(&Command::AdmitNode { at: WallTime(0), token: TokenId::from_u128(1), node: node(7) }).unwrap();
+    assert_eq!(listed(&record), ["joins:n2"]);
+}
+
+#[test]
+fn an_exposed_token_closes_no_entry() {
+    let close_as = |record: &mut Record, token| {
+        let change = TrustChange::CloseFollowUps { done: [FollowUp::SqlPasswords { cluster: APP }].into() };
+        let by = Requester { name: "any".into(), token: Some(token), address: None, request_id: "1".into() };
+        let command = Command::Trust { at: WallTime(0), change }.into();
+        record.apply(&Command::Requested { by, retry: None, command })
+    };
+    let mut record = deployment();
+    lock_out(&mut record, 2).unwrap();
+    assert!(close_as(&mut record, FOUNDING).unwrap_err().to_string().contains("pgstead access recover"));
+    assert!(entries(&record).contains("sql_passwords:app"));
+    let honest = recover(&mut record);
+    close_as(&mut record, honest).unwrap();
+    assert!(!entries(&record).contains("sql_passwords:app"));
+}
+
+#[test]
+fn the_remedy_for_an_unheard_node_does_not_presume_that_it_is_down() {
+    let mut record = deployment();
+    lock_out(&mut record, 2).unwrap();
+    let entry = record.exposed(WallTime(0)).into_iter().find(|one| one.id() == "unheard:n1").unwrap();
+    assert!(entry.remedy.starts_with("a reachable node confirms within seconds"), "{}", entry.remedy);
 }

@@ -55,6 +55,13 @@ impl Record {
     }
 
     pub(super) fn change_access(&mut self, at: WallTime, change: &AccessChange) -> Result<(), Refusal> {
+        let mark = match change {
+            AccessChange::Create { token, by } => self.mark_for_issued(*by, &token.secret_sha256),
+            AccessChange::Rotate { secret_sha256, by, .. } | AccessChange::AddJoinToken { secret_sha256, by, .. } => {
+                self.mark_for_issued(*by, secret_sha256)
+            }
+            AccessChange::Revoke { .. } | AccessChange::Recover { .. } | AccessChange::RevokeJoinToken { .. } => None,
+        };
         // Change a copy, so that a refusal leaves the record unchanged.
         let mut tokens = self.access_tokens().into_owned();
         let (kind, message) = match change {
@@ -86,6 +93,9 @@ impl Record {
         self.tokens = tokens;
         if let Some(deployment) = &mut self.deployment {
             deployment.admin_token_sha256.clear();
+        }
+        if let Some(mark) = mark {
+            self.mark_exposed(mark);
         }
         let node = match change {
             AccessChange::Recover { node, .. } => Some(*node),

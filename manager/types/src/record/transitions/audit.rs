@@ -21,7 +21,10 @@ impl Record {
             return Err(conflict("another request with this Idempotency-Key was recorded first"));
         }
         let (first, revision) = (self.next_event, self.revision);
-        self.apply(command)?;
+        match by.token.is_some_and(|token| self.is_token_exposed(token)) {
+            true => self.apply_for_exposed(command)?,
+            false => self.apply(command)?,
+        };
         for event in self.events.iter_mut().rev().take_while(|event| event.sequence >= first) {
             Arc::make_mut(event).by = Some(by.clone());
         }
@@ -41,6 +44,9 @@ impl Record {
     }
 
     fn note_deferred(&mut self, new: &DeferredEvent) {
+        if let Some(password) = &new.exposes {
+            self.mark_exposed(password.clone());
+        }
         let says_it = |held: &EventRecord| {
             held.by.as_ref().is_some_and(|by| new.repeats(held.at, &held.kind, &held.message, held.cluster, by))
         };

@@ -24,6 +24,7 @@ mod rollback;
 mod setting_overrides;
 mod settings;
 pub(super) mod soft_delete;
+mod spread_exposure;
 mod sync_set;
 mod trust;
 mod update_spec;

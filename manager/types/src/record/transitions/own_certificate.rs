@@ -35,6 +35,15 @@ impl Record {
 }
 
 impl ClusterRecord {
+    /// The one CA file for all clients: the cluster's CAs, and the root of the user's certificate if its chain has one.
+    pub fn client_bundle(&self) -> String {
+        let bundle = self.secrets.authorities().bundle();
+        match self.secrets.trust.certificate.as_ref().and_then(|own| own.root_pem.as_ref()) {
+            Some(root) => format!("{}\n{root}", bundle.trim_end()),
+            None => bundle,
+        }
+    }
+
     /// The server names for which gateways present the user's certificate. A node that joined under such a name keeps the cluster's CA.
     pub fn names_of_own_certificate(&self, record: &Record) -> Vec<String> {
         let covered = self.secrets.trust.certificate.iter().flat_map(|own| own.covered(&self.spec.tls.names));

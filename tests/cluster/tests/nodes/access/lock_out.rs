@@ -122,8 +122,13 @@ async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_
     for step in [&["ca", "switch", "--cluster", "app"][..], &["ca", "retire", "--cluster", "app"]] {
         bed.pgstead(step).await?.output()?;
     }
-    bed.pgstead(&["exposure", "done", "sql_passwords:app"]).await?.output()?;
-    bed.pgstead(&["access", "rotate", "admin"]).await?.output()?;
+    let done = ["exposure", "done", "sql_passwords:app"];
+    ensure!(bed.pgstead(&done).await?.stderr.contains("pgstead access recover"), "an exposed token closes no entry");
+    let config = bed.node(2).config().display().to_string();
+    let (own, honest) = (bed.profile().display().to_string(), bed.folder().join("honest.json").display().to_string());
+    bed.pgstead(&["access", "recover", "--config", &config, "--save", &honest]).await?.output()?;
+    bed.pgstead(&["access", "rotate", "admin", "--profile", &honest, "--save", &own]).await?.output()?;
+    bed.pgstead(&done).await?.output()?;
     let client = bed.client_of_any(&[2, 3])?;
     let left = client.exposure().await?;
     let is_done = |entry: &&str| entry.ends_with(":app") || *entry == "token:admin";
