@@ -39,17 +39,25 @@ pub fn may_leave(
     observed: &Observed,
     policy: &Policy,
 ) -> bool {
-    if let Evacuation::Lost { .. } = why {
-        // A lost leader is replaced by an election instead. A cluster's only member cannot be replaced.
-        let silent = standby_silence(cluster, member, observed, policy);
-        let replaced = cluster.spec.replace_after.0.zip(silent).is_some_and(|(after, silent)| silent >= after);
-        // A locked-out node never returns, so `replace_after` does not apply to it.
-        let replaced = replaced || (silent.is_some() && observed.locked_out.contains(&member.node));
-        if !replaced || cluster.spec.members == 1 {
-            return false;
-        }
+    // A lost leader is replaced by an election instead. A cluster's only member cannot be replaced.
+    if matches!(why, Evacuation::Lost { .. })
+        && (!is_given_up(cluster, member, observed, policy) || cluster.spec.members == 1)
+    {
+        return false;
     }
     obstacle_to_leaving(cluster, member, observed, policy).is_none()
+}
+
+/// Whether a standby is no longer expected back: its node has been unreachable for `replace_after`, or is locked out.
+pub(crate) fn is_given_up(
+    cluster: &ClusterRecord,
+    member: &MemberRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> bool {
+    standby_silence(cluster, member, observed, policy).is_some_and(|silent| {
+        observed.locked_out.contains(&member.node) || cluster.spec.replace_after.0.is_some_and(|after| silent >= after)
+    })
 }
 
 /// Why a member cannot begin to leave its node now, in words for the operator.

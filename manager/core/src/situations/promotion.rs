@@ -4,7 +4,7 @@ use super::new_epoch::leave_set;
 use super::{change_leader, isolated_leader, new_epoch, sync_set};
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
-use crate::assessments::{health, lease, streaming, zone_survival};
+use crate::assessments::{evacuation, health, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -266,13 +266,16 @@ fn replace_sync_set(
     };
     let neighbours = observed.neighbours(cluster, leader);
     let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
-    // A locked-out standby never returns. A standby that needs a rebuild must then replace it, and only an election can order that before
+    // If a standby of the set is not expected back, one that needs a rebuild must replace it. Only an election can order that before
     // the confirmation.
-    let is_locked_out = |incarnation: &Incarnation| {
-        cluster.members.get(&incarnation.member).is_some_and(|member| observed.locked_out.contains(&member.node))
+    let is_given_up = |incarnation: &Incarnation| {
+        cluster
+            .members
+            .get(&incarnation.member)
+            .is_some_and(|member| evacuation::is_given_up(cluster, member, observed, policy))
     };
     let is_rebuilt_instead = |member: &MemberRecord| {
-        config.sync_set.members.iter().any(is_locked_out)
+        config.sync_set.members.iter().any(is_given_up)
             && why_rebuild(cluster, observed, policy, member).is_some()
             && health::no_good_source(cluster, observed, leader, member).is_none()
     };

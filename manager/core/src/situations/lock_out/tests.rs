@@ -112,6 +112,18 @@ fn a_diverged_standby_is_rebuilt_to_confirm_an_epoch_whose_only_standby_is_locke
 }
 
 #[test]
+fn a_diverged_standby_is_rebuilt_likewise_once_the_only_standby_is_lost_for_replace_after() {
+    let promoted = three().chosen("b", set(&["c"], 1)).promotes("b").noted("b").promised("a", 2, at(2, END + 50));
+    let mut lost = promoted.with_primary(|primary| primary.senders.clear()).gone("c");
+    lost.decide();
+    let after = lost.record.spec.replace_after.0.unwrap();
+    let mut lost = lost.later(after / 2);
+    assert_eq!(lost.decide().change, None, "the standby may still return");
+    let change = lost.later(after).decide().change;
+    assert!(matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::SyncSetChange, .. })), "{change:?}");
+}
+
+#[test]
 fn the_forecast_says_whether_the_other_members_can_serve() {
     let pair = || world().leader("a").standby("b", lag(0));
     let available = pair().recorded(|record| record.spec.durability = Durability::Available);
