@@ -1,6 +1,7 @@
 //! Requests about repositories, backups and restores, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::caller::Caller;
 use crate::spec_change::SpecChange;
 use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
@@ -10,7 +11,8 @@ use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A `source` is the name or id of a cluster, which may exist in a repository only.
+/// A `source` is the name or id of a cluster, which may exist in a repository only. Errors and warnings name only
+/// clusters whose backups the `caller` sees.
 #[async_trait]
 pub trait BackupService: StoreService + Send + Sync {
     async fn add_repository(&self, name: String, location: Location, key: Option<RecoveryKey>) -> Result<(), Rejected>;
@@ -18,7 +20,7 @@ pub trait BackupService: StoreService + Send + Sync {
     /// Has every node write, read and delete an object.
     async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected>;
     async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected>;
-    async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected>;
+    async fn archives(&self, source: &str, repository: Option<&str>, caller: &Caller) -> Result<Vec<ArchiveView>, Rejected>;
     /// Every cluster in a repository, with the times that can be restored.
     async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected>;
     /// The newest backup if `id` is absent.
@@ -48,7 +50,7 @@ pub trait BackupService: StoreService + Send + Sync {
         job: JobAsked,
     ) -> Result<JobView, Rejected>;
     async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected>;
-    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody) -> Result<RestoreView, Rejected>;
+    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody, caller: &Caller) -> Result<RestoreView, Rejected>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,9 +3,11 @@
 use crate::problem::{Code, Problem};
 use axum::extract::FromRequestParts;
 use http::request::Parts;
+use pgstead_types::access::retries::request_sha256;
 use pgstead_types::access::tokens::{AccessToken, Role, Scope};
 use pgstead_types::record::Record;
 use pgstead_types::{AccessTokenId, ClusterId};
+use uuid::{Builder, Variant, Version};
 
 /// A request with a valid token has this extension. A route gets it as an argument.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -34,6 +36,26 @@ impl Caller {
     /// The caller with the scope that it has in `record`. A fork or a rollback may have extended it since the request began.
     pub fn at(&self, record: &Record) -> Self {
         record.tokens.by_id.get(&self.token).map_or_else(|| self.clone(), Self::of)
+    }
+
+    /// Whether the caller may know of this cluster's backups. Only an admin may if the cluster is gone.
+    pub fn sees_backups_of(&self, cluster: ClusterId, record: &Record) -> bool {
+        self.role == Role::Admin || (record.clusters.contains_key(&cluster) && self.sees(cluster))
+    }
+
+    /// The id of a new cluster for which the caller has given an id. Backups are found by id, so only an admin may choose it freely.
+    /// Other callers get the given id's time, and a hash of their token's id and the given id. A repeated request gets the same id.
+    pub(crate) fn new_cluster_id(&self, given: ClusterId) -> ClusterId {
+        /// The first 48 bits of a version 7 UUID.
+        const TIME: u128 = u128::MAX << 80;
+        if self.role == Role::Admin {
+            return given;
+        }
+        let (token, given) = (self.token.as_uuid(), given.as_uuid());
+        let hash = request_sha256(&[token.as_bytes().as_slice(), given.as_bytes().as_slice()]);
+        let hash = hash.chars().filter_map(|digit| digit.to_digit(16)).fold(0_u128, |bits, digit| (bits << 4) | u128::from(digit));
+        let id = Builder::from_u128((given.as_u128() & TIME) | (hash & !TIME));
+        ClusterId::from_uuid(id.with_version(Version::SortRand).with_variant(Variant::RFC4122).into_uuid())
     }
 
     /// Refuses a caller below admin if the request has a `privileged` part, such as `the setting "dynamic_library_path"`.

@@ -1,5 +1,6 @@
 //! The middleware for every request: time limit, log line, and the answer after a panic.
 
+use crate::masking::masked_path;
 use crate::problem::{Code, Problem};
 use axum::extract::Request;
 use axum::middleware::Next;
@@ -42,8 +43,9 @@ pub fn after_panic(panic: Box<dyn Any + Send + 'static>) -> Response {
     .into_response()
 }
 
-/// The span of a request. Neither headers nor the query go into it.
+/// The span of a request. Neither headers nor the query go into it, and a token in the path is masked.
 pub fn span(request: &http::Request<axum::body::Body>) -> tracing::Span {
     let id = request.headers().get("x-request-id").and_then(|id| id.to_str().ok()).unwrap_or("-");
-    tracing::info_span!("request", method = %request.method(), path = request.uri().path(), request_id = id)
+    let path = masked_path(request.uri().path());
+    tracing::info_span!("request", method = %request.method(), path = path.as_str(), request_id = id)
 }

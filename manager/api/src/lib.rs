@@ -28,6 +28,7 @@ mod for_generators;
 mod forms;
 mod forward;
 mod guard;
+mod masking;
 pub mod openapi;
 pub mod origin;
 mod page;

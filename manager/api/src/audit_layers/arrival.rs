@@ -4,6 +4,7 @@ use super::subject::{cluster_in, printable};
 use crate::app::App;
 use crate::audit::sender::Arrival;
 use crate::caller::RefusedToken;
+use crate::masking::masked_path;
 use crate::origin::Origin;
 use crate::retry_headers::HONOURED;
 use axum::extract::{Request, State};
@@ -25,11 +26,12 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
     let record = app.record();
     match answer.extensions_mut().remove::<RefusedToken>() {
         Some(RefusedToken { token, name, why }) if record.knows_access() => {
+            let line = printable(&format!("{method} {}", masked_path(uri.path())));
             let event = DeferredEvent {
                 exposes: None,
                 at: WallTime::now(),
                 kind: REQUEST_REFUSED.into(),
-                message: format!("{} was refused: {}", printable(&format!("{method} {}", uri.path())), printable(&why)),
+                message: format!("{line} was refused: {}", printable(&why)),
                 cluster: cluster_in(uri.path(), &record),
                 by: arrival.by(&name, Some(token)),
             };

@@ -9,8 +9,10 @@ use crate::app::App;
 use crate::audit::context::{Context, keepable};
 use crate::audit::sender::requester;
 use crate::backend::Rejected;
+use crate::caller::Caller;
 use crate::effects::{Effect, effect_of};
 use crate::extract::too_large;
+use crate::masking::masked_path;
 use crate::problem::{Code, Problem};
 use crate::unknown_input;
 use axum::body::Body;
@@ -100,7 +102,7 @@ struct Run {
 impl Run {
     async fn change_record(&self, parts: Parts, body: Bytes, next: Next) -> Response {
         let (first_event, path) = (self.app.record().next_event, parts.uri.path().to_string());
-        let text = subject::printable(&format!("{} {path}", parts.method));
+        let text = subject::printable(&format!("{} {}", parts.method, masked_path(&path)));
         let (answer, body) = self.ask_route(parts, body, next).await;
         let record = self.app.record();
         if !answer.status().is_success() || !record.knows_access() {
@@ -127,6 +129,9 @@ impl Run {
 
     async fn act_outside(&self, text: String, job: Option<Uuid>, parts: Parts, body: Bytes, next: Next) -> Response {
         let cluster = subject::cluster_of(parts.uri.path(), &*self.app).await;
+        if let Some(refusal) = cluster.and_then(|cluster| self.refuse_foreign_snapshot(&parts, cluster)) {
+            return refusal;
+        }
         let text = job.map_or_else(|| text.clone(), |id| format!("{text}, id {id}"));
         let intent = format!("{text}: requested");
         self.context.state().progress = Progress::Begun;
@@ -160,6 +165,16 @@ impl Run {
         self.context.state().progress = progress;
         self.note_result(kind, format!("{text}: {result}"), cluster).await;
         answer
+    }
+
+    /// A snapshot's path names no cluster, so its scope is still unchecked. The intent must not be recorded on another's cluster.
+    fn refuse_foreign_snapshot(&self, parts: &Parts, cluster: ClusterId) -> Option<Response> {
+        let asked = subject::snapshot_in(parts.uri.path())?;
+        let caller = parts.extensions.get::<Caller>().filter(|caller| !caller.at(&self.app.record()).sees(cluster))?;
+        let why = format!("cluster {cluster} is outside the scope of token {}", caller.name);
+        let mut answer = Problem::not_found("snapshot", &asked).into_response();
+        answer.extensions_mut().insert(caller.refused(why));
+        Some(answer)
     }
 
     /// Whether this token's last event about a job is its intent. The request then only asks for the job's progress.

@@ -2,6 +2,8 @@
 
 use crate::backend::Backend;
 use crate::extract::find_cluster;
+use crate::masking::masked;
+use crate::percent::decoded;
 use http::Uri;
 use pgstead_types::record::Record;
 use pgstead_types::{ClusterId, SnapshotId};
@@ -23,19 +25,9 @@ const QUOTED: [&str; 10] = [
     "backup_ids",
 ];
 
+/// Makes text from a request fit for an event: no token, no control character, and a bounded length.
 pub(super) fn printable(text: &str) -> String {
-    text.chars().map(|letter| if letter.is_control() { '?' } else { letter }).take(CHARS_MAX).collect()
-}
-
-fn decoded(segment: &str) -> String {
-    let (mut bytes, mut rest) = (Vec::new(), segment.as_bytes());
-    while let [first, after @ ..] = rest {
-        let digits = after.get(..2).filter(|_| *first == b'%').and_then(|digits| std::str::from_utf8(digits).ok());
-        let escaped = digits.and_then(|digits| u8::from_str_radix(digits, 16).ok());
-        bytes.push(escaped.unwrap_or(*first));
-        rest = if escaped.is_some() { &after[2..] } else { after };
-    }
-    String::from_utf8_lossy(&bytes).into_owned()
+    masked(text).chars().map(|letter| if letter.is_control() { '?' } else { letter }).take(CHARS_MAX).collect()
 }
 
 /// The cluster that a path names, if the record has it.
@@ -44,10 +36,15 @@ pub(super) fn cluster_in(path: &str, record: &Record) -> Option<ClusterId> {
     find_cluster(record, &decoded(asked)).ok().map(|cluster| cluster.id)
 }
 
+/// The snapshot that a path names.
+pub(super) fn snapshot_in(path: &str) -> Option<String> {
+    path.strip_prefix("/v1/snapshots/").map(decoded)
+}
+
 /// The cluster that a path names, or whose snapshot it names.
 pub(super) async fn cluster_of(path: &str, app: &dyn Backend) -> Option<ClusterId> {
-    let Some(snapshot) = path.strip_prefix("/v1/snapshots/") else { return cluster_in(path, &app.record()) };
-    let snapshot: SnapshotId = decoded(snapshot).parse().ok()?;
+    let Some(snapshot) = snapshot_in(path) else { return cluster_in(path, &app.record()) };
+    let snapshot: SnapshotId = snapshot.parse().ok()?;
     let observed = app.observed().await?;
     observed.storage.values().flat_map(|seen| &seen.snapshots).find(|seen| seen.id == snapshot).map(|seen| seen.cluster)
 }

@@ -48,10 +48,11 @@ struct ListParams {
 ))]
 async fn list(
     State(app): State<App>,
+    caller: Caller,
     Asked(asked): Asked,
     Params(params): Params<ListParams>,
 ) -> Result<Json<Vec<ArchiveView>>, Problem> {
-    Ok(Json(app.backups()?.archives(&asked, params.repository.as_deref()).await?))
+    Ok(Json(app.backups()?.archives(&asked, params.repository.as_deref(), &caller).await?))
 }
 
 /// One backup, with the cluster's spec.
@@ -190,5 +191,5 @@ async fn restore(
         caller.check_admin_for(privileged::in_spec(Some(&source), &change.apply_to(source.clone())))?;
     }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
-    Ok(Json(app.backups()?.restore(&asked, target, body).await?))
+    Ok(Json(app.backups()?.restore(&asked, target, body, &caller).await?))
 }

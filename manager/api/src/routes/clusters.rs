@@ -227,6 +227,7 @@ fn is_same_spec(one: &ClusterSpec, other: &ClusterSpec) -> bool {
 pub struct ForkCluster {
     /// The new cluster's id; generated if absent. Repeat the request with the same id to keep waiting for the same
     /// fork. If the snapshot is a copy, starting the fork can take longer than one request allows.
+    /// Below the role admin, the cluster gets an id that is derived from this one. The answer has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>, format = "uuid")]
     pub id: Option<ClusterId>,
@@ -269,8 +270,9 @@ async fn fork(
     Asked(asked): Asked,
     Body(body): Body<ForkCluster>,
 ) -> Result<Response, Problem> {
+    let id = body.id.map(|given| caller.new_cluster_id(given));
     // Before anything is looked up: the source may have no leader by now, or a snapshot that was used may be gone.
-    if let Some(id) = body.id
+    if let Some(id) = id
         && let Some(begun) = app.fork_begun(id, &body.name).await
     {
         let begun = begun?;
@@ -299,7 +301,7 @@ async fn fork(
             Problem::new(Code::Conflict, format!("{} has no leader now; name a member", source.spec.name))
         })?),
     };
-    let ForkCluster { id, name, members, keep_passwords, new_system_identifier, .. } = body;
+    let ForkCluster { name, members, keep_passwords, new_system_identifier, .. } = body;
     let (members, renumbered) = (members.unwrap_or(1), new_system_identifier);
     if !(1..=MEMBERS_MAX).contains(&members) {
         return Err(Rejected::from(SpecError::BadMembers { asked: members }).into());

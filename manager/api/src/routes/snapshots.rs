@@ -14,7 +14,7 @@ use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::storage::{OrphanState, SnapshotSeen};
-use pgstead_types::{NodeId, SnapshotId, VolumeId};
+use pgstead_types::{ClusterId, NodeId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,9 +108,8 @@ async fn take(
     let look = Look::take(&*app).await;
     // Asked for again, when another member leads perhaps.
     let id = body.id.unwrap_or_else(|| SnapshotId::from_uuid(job_id()));
-    if let Ok((node, taken)) = find(&look, &id.to_string())
-        && taken.cluster == find_cluster(&look.record, &asked)?.id
-    {
+    if let Ok((node, taken)) = find(&look, &id.to_string()) {
+        check_belongs(&taken, find_cluster(&look.record, &asked)?.id)?;
         return Ok((StatusCode::CREATED, Json(SnapshotView::new(&look.world(), node, &taken))));
     }
     let (cluster, of) = {
@@ -132,6 +131,8 @@ async fn take(
         (cluster.id, of)
     };
     let taken = app.take_snapshot(cluster, of, Some(id), keep).await?;
+    // The node may have had a snapshot with this id that it had not reported yet.
+    check_belongs(&taken, cluster)?;
     let look = Look::take(&*app).await;
     let node = match of {
         SnapshotOf::Orphan { node, .. } => Some(node),
@@ -142,6 +143,14 @@ async fn take(
     };
     let view = SnapshotView::new(&look.world(), node.unwrap_or_default(), &taken);
     Ok((StatusCode::CREATED, Json(view)))
+}
+
+/// Refuses an id that another cluster's snapshot has.
+fn check_belongs(snapshot: &SnapshotSeen, cluster: ClusterId) -> Result<(), Problem> {
+    match snapshot.cluster == cluster {
+        true => Ok(()),
+        false => Err(Problem::new(Code::Exists, format!("the id {} is taken; choose another one", snapshot.id))),
+    }
 }
 
 /// Finds a volume in the nodes' reports that belonged to the cluster and now has no member.

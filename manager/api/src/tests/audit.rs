@@ -168,3 +168,20 @@ async fn while_an_older_build_may_run_no_entry_has_a_sender_or_a_key() {
     }
     assert!(!fake.record().knows_access());
 }
+
+#[tokio::test]
+async fn a_token_in_the_place_of_a_name_reaches_no_event() {
+    let (fake, secret) = audited();
+    let api = router(&fake);
+    for (name, role, line, body) in [
+        ("a", Role::Viewer, format!("DELETE /v1/access-tokens/{secret}"), Value::Null),
+        ("b", Role::Owner, format!("DELETE /v1/tokens/pgstead1_{}", &secret[37..]), Value::Null),
+        ("c", Role::Owner, format!("GET /v1/clusters/{secret}/backups"), Value::Null),
+        ("d", Role::Admin, format!("DELETE /v1/snapshots/{}", &secret[37..]), Value::Null),
+        ("e", Role::Admin, "POST /v1/clusters/app/roles".to_string(), json!({ "name": secret })),
+    ] {
+        ask(&api, &fake.add_token(name, role, Scope::Deployment, None), &line, &body, &[]).await;
+        let events = caused(&fake, name).concat();
+        assert!(events.contains("<secret>") && !events.contains(&secret[37..53]), "{name}: {events}");
+    }
+}

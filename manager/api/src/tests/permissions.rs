@@ -1,13 +1,15 @@
 //! Every operation of the description with every role, inside and outside the token's scope, and the values that need an admin.
 
 use super::agreement::{filled, right_body};
+use super::audit::caused;
 use super::{Answer, post, router, send_as};
+use crate::caller::Caller;
 use crate::fake::{APP, Fake, orphan};
 use crate::permissions::{ROUTES, Reach, of_route};
 use crate::{Backend, authorize, openapi};
 use http::StatusCode;
-use pgstead_types::Finding;
 use pgstead_types::access::tokens::{Role, Scope};
+use pgstead_types::{ClusterId, Finding};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -211,4 +213,50 @@ async fn an_owner_cannot_reach_the_host_but_may_keep_the_values_of_an_admin() {
     spec["settings"]["work_mem"] = "8MB".into();
     let check = send_as(&api, &owner, "POST", "/v1/clusters/set-up/check-update", &spec).await;
     assert_eq!(check.json()["differences"][0]["name"], "settings.work_mem", "{}", check.text);
+}
+
+#[tokio::test]
+async fn only_an_admin_chooses_the_id_of_a_fork() {
+    let gone: ClusterId = "0192f3a0-7c1e-7000-8000-000000000001".parse().unwrap();
+    let mut made = BTreeSet::new();
+    for (role, scope) in [(Role::Admin, Scope::Deployment), (Role::Owner, Scope::Deployment), (Role::Owner, of_app())] {
+        let fake = Fake::new(1);
+        let (api, token) = (router(&fake), fake.add_token("ci", role, scope, None));
+        let body = json!({ "name": "copy", "id": gone });
+        let first = send_as(&api, &token, "POST", "/v1/clusters/app/forks", &body).await;
+        assert_eq!(first.status, StatusCode::ACCEPTED, "{}", first.text);
+        assert_eq!(send_as(&api, &token, "POST", "/v1/clusters/app/forks", &body).await.text, first.text);
+        let id = fake.record().cluster_named("copy").unwrap().id;
+        assert_eq!(first.json()["cluster"], id.to_string());
+        assert_eq!(id == gone, role == Role::Admin, "{role}");
+        assert!(id.to_string().starts_with("0192f3a0-7c1e-7") && made.insert(id), "{id}");
+    }
+}
+
+#[tokio::test]
+async fn below_admin_only_backups_of_present_clusters_in_the_scope_are_seen() {
+    let (fake, other) = two_clusters().await;
+    let (record, gone) = (fake.record(), ClusterId::from_u128(4711));
+    for (role, scope, expected) in [
+        (Role::Admin, Scope::Deployment, [true, true]),
+        (Role::Owner, Scope::Deployment, [true, false]),
+        (Role::Owner, Scope::Cluster { ids: [APP, gone].into() }, [true, false]),
+        (Role::Owner, other, [false, false]),
+    ] {
+        let caller = Caller { token: Default::default(), name: "ci".into(), role, scope };
+        assert_eq!([APP, gone].map(|cluster| caller.sees_backups_of(cluster, &record)), expected, "{caller:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_snapshot_of_another_cluster_is_neither_deleted_nor_taken_again() {
+    let (fake, other) = two_clusters().await;
+    let (api, token) = (router(&fake), fake.add_token("tenant", Role::Owner, other, None));
+    let id = post(&api, "/v1/clusters/app/snapshots", "{}").await.json()["id"].as_str().unwrap().to_string();
+    let answer = send_as(&api, &token, "DELETE", &format!("/v1/snapshots/{id}"), &Value::Null).await;
+    assert_eq!(answer.status, StatusCode::NOT_FOUND, "{}", answer.text);
+    let events = caused(&fake, "tenant");
+    assert!(events.len() == 1 && events[0].starts_with("request_refused"), "{events:?}");
+    let answer = send_as(&api, &token, "POST", "/v1/clusters/other/snapshots", &json!({ "id": id })).await;
+    assert_eq!(answer.problem(), "exists");
 }

@@ -31,31 +31,35 @@ struct Job<T> {
     _task: JoinSet<()>,
 }
 
-pub struct Jobs<T>(Mutex<BTreeMap<BackupId, Job<T>>>);
+/// Jobs by their key `K`. Clients choose the ids, so a table that serves requests for several clusters needs [`SourceAndId`].
+pub struct Jobs<T, K = BackupId>(Mutex<BTreeMap<K, Job<T>>>);
 
-impl<T: Clone + Send + Sync + 'static> Jobs<T> {
+/// A cluster as the request names it, and the job's id.
+pub type SourceAndId = (String, BackupId);
+
+impl<T: Clone + Send + Sync + 'static, K: Clone + Ord> Jobs<T, K> {
     pub fn new() -> Self {
         Self(Mutex::default())
     }
 
-    pub async fn follow<F>(&self, id: BackupId, begin: impl FnOnce(Arc<Progress>) -> F) -> JobState<T>
+    pub async fn follow<F>(&self, key: K, begin: impl FnOnce(Arc<Progress>) -> F) -> JobState<T>
     where
         F: Future<Output = anyhow::Result<T>> + Send + 'static,
     {
         let (progress, mut end) = {
             let mut jobs = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            if jobs.len() >= JOBS_MAX && !jobs.contains_key(&id) {
+            if jobs.len() >= JOBS_MAX && !jobs.contains_key(&key) {
                 let oldest = jobs
                     .iter()
                     .filter(|(_, job)| job.end.borrow().is_some())
                     .min_by_key(|(_, job)| job.asked)
-                    .map(|(id, _)| *id);
+                    .map(|(key, _)| key.clone());
                 let Some(oldest) = oldest else {
                     return JobState::Failed(format!("{JOBS_MAX} jobs are under way; wait for them to end"));
                 };
                 jobs.remove(&oldest);
             }
-            let job = jobs.entry(id).or_insert_with(|| {
+            let job = jobs.entry(key).or_insert_with(|| {
                 let (progress, (ends, end), mut task) = (Arc::default(), watch::channel(None), JoinSet::new());
                 let work = begin(Arc::clone(&progress));
                 task.spawn(async move {
@@ -75,5 +79,20 @@ impl<T: Clone + Send + Sync + 'static> Jobs<T> {
     /// Cancels and forgets the jobs that no request has polled for `time`.
     pub fn forget_idle(&self, time: Duration) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).retain(|_, job| Tick::now().since(job.asked) < time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn the_same_id_is_another_job_for_another_source() {
+        let jobs = Jobs::<u8, SourceAndId>::new();
+        for (source, result, expected) in [("app", 1, 1), ("other", 2, 2), ("app", 3, 1)] {
+            let key = (source.to_string(), BackupId::from_u128(7));
+            let state = jobs.follow(key, |_| std::future::ready(Ok(result))).await;
+            assert!(matches!(state, JobState::Ended(found) if found == expected), "{source}: {state:?}");
+        }
     }
 }

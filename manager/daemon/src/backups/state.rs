@@ -1,7 +1,7 @@
 //! This node's in-memory state for backups. None of it is needed after a restart.
 
 use super::build_standby::Builds;
-use super::jobs::Jobs;
+use super::jobs::{Jobs, SourceAndId};
 use super::peer_requests::{Copied, Nodes};
 use super::restoring::Restores;
 use super::shared_task_state::Keeper;
@@ -28,9 +28,9 @@ pub struct Backups {
     pub restores: Restores,
     pub builds: Builds,
     /// On the controller: the verification jobs for archives that no leader writes to.
-    pub verifications: Arc<Jobs<Option<ArchiveView>>>,
+    pub verifications: Arc<Jobs<Option<ArchiveView>, SourceAndId>>,
     /// On the controller: the jobs of `backup remove`, and the lock that lets one run at a time.
-    pub removals: Arc<Jobs<ArchiveView>>,
+    pub removals: Arc<Jobs<ArchiveView, SourceAndId>>,
     pub removal_turn: Arc<tokio::sync::Mutex<()>>,
     /// A finding for each member that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,

@@ -111,7 +111,7 @@ impl NodeBackend {
         let Some(key) = next.filter(|_| !record.clusters.values().any(runs)) else { return };
         let asked =
             RestoreBody { purpose: RestorePurpose::Drill, repository: Some(key.1.clone()), ..RestoreBody::default() };
-        let begun = self.begin_restore(&key.0.to_string(), None, asked).await;
+        let begun = self.begin_restore(&key.0.to_string(), None, asked, None).await;
         self.drills.0.send_modify(|refused| match begun {
             Ok(_) => drop(refused.remove(&key)),
             Err(why) => drop(refused.insert(key, (Tick::now(), why.to_string()))),

@@ -4,6 +4,7 @@
 use crate::backups::detached_threads::blocking;
 use anyhow::anyhow;
 use futures::StreamExt;
+use pgstead_api::caller::Caller;
 use pgstead_api::view::HeldClusterView;
 use pgstead_backups::{Archive, Catalog, Repository};
 use pgstead_types::record::{Record, RepositoryRecord};
@@ -68,15 +69,30 @@ async fn before<T: Send + 'static>(
     }
 }
 
+/// The clusters that a message may name besides the request's `own`.
+pub struct Others<'a> {
+    pub record: &'a Record,
+    pub own: Option<ClusterId>,
+    /// Without a caller, a message names none, because it is recorded where every token of the cluster reads it.
+    pub caller: Option<&'a Caller>,
+}
+
+impl Others<'_> {
+    fn contains(&self, cluster: ClusterId) -> bool {
+        Some(cluster) != self.own && self.caller.is_some_and(|caller| caller.sees_backups_of(cluster, self.record))
+    }
+}
+
 /// Describes the other clusters that have had this name, with their restorable times, for an error message. Returns `None` if there are
 /// none.
-pub async fn namesakes(record: &Record, name: &str, only: Option<&str>, own: Option<ClusterId>) -> Option<String> {
+pub async fn namesakes(name: &str, only: Option<&str>, others: &Others<'_>) -> Option<String> {
+    let record = others.record;
     let repositories: Vec<_> =
         record.repositories.values().filter(|held| only.is_none_or(|only| only == held.name)).collect();
     let lists = futures::future::join_all(repositories.iter().map(|held| list(record, held, Some(name)))).await;
     let mut lines = BTreeSet::new();
     for (repository, all) in repositories.iter().zip(lists) {
-        for view in all.into_iter().flatten().filter(|view| Some(view.id) != own) {
+        for view in all.into_iter().flatten().filter(|view| others.contains(view.id)) {
             let Some((first, last)) = view.restorable.first().zip(view.restorable.last()) else { continue };
             let renamed = view.name.filter(|last| last != name).map(|last| format!(" (last called {last})"));
             let (id, renamed) = (view.id, renamed.unwrap_or_default());
@@ -93,17 +109,38 @@ pub async fn namesakes(record: &Record, name: &str, only: Option<&str>, own: Opt
 }
 
 /// Returns a warning if other clusters have had this name, because the operator may mean one of them. It reads only names, not catalogs.
-pub async fn warn_of_namesakes(repository: &RepositoryRecord, name: &str, own: ClusterId) -> Option<String> {
+pub async fn warn_of_namesakes(repository: &RepositoryRecord, name: &str, own: ClusterId, others: &Others<'_>) -> Option<String> {
     let held = repository.clone();
     let pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
-    let others = pairs.iter().rev().filter(|(id, called)| called == name && *id != own).take(NAMED_MAX);
+    warning(&repository.name, &pairs, name, own, others)
+}
+
+fn warning(repository: &str, pairs: &[(ClusterId, String)], name: &str, own: ClusterId, others: &Others<'_>) -> Option<String> {
+    let others = pairs.iter().rev().filter(|(id, called)| called == name && others.contains(*id)).take(NAMED_MAX);
     let others: Vec<String> = others.map(|(id, _)| id.to_string()).collect();
     (!others.is_empty()).then(|| {
         format!(
             "{name} means the cluster {own} here, but other clusters have had that name: {}. `pgstead repository show \
-             {}` has their times; give an id to restore one of them",
-            others.join(", "),
-            repository.name
+             {repository}` has their times; give an id to restore one of them",
+            others.join(", ")
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::access::tokens::{FOUNDING, Role, Scope};
+
+    #[test]
+    fn only_an_admin_is_told_of_a_namesake_that_is_gone() {
+        let (record, gone, own) = (Record::default(), ClusterId::from_u128(1), ClusterId::from_u128(2));
+        let pairs = [(gone, "app".to_string()), (own, "app".to_string())];
+        let told = |role: Option<Role>| {
+            let caller = role.map(|role| Caller { token: FOUNDING, name: "ci".into(), role, scope: Scope::Deployment });
+            warning("main", &pairs, "app", own, &Others { record: &record, own: Some(own), caller: caller.as_ref() })
+        };
+        assert!(told(Some(Role::Admin)).unwrap().contains(&format!("have had that name: {gone}. ")));
+        assert_eq!((told(Some(Role::Owner)), told(None)), (None, None));
+    }
 }

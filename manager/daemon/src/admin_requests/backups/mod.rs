@@ -20,6 +20,7 @@ use api_errors::refused;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, JobAsked, RestoreBody};
+use pgstead_api::caller::Caller;
 use pgstead_api::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
 use pgstead_types::record::{Command, SAFEGUARDS};
@@ -50,14 +51,14 @@ impl BackupService for NodeBackend {
         Ok(held.into_iter().map(|(id, name)| ClusterRef { id, name }).collect())
     }
 
-    async fn archives(&self, source: &str, repository: Option<&str>) -> Result<Vec<ArchiveView>, Rejected> {
+    async fn archives(&self, source: &str, repository: Option<&str>, caller: &Caller) -> Result<Vec<ArchiveView>, Rejected> {
         let record = self.consensus.record();
         let view = |(repository, found): (String, anyhow::Result<find_archives::Source>)| match found {
             Ok(found) => archive_view(&record, found.archive.cluster, &repository, &found.catalog),
             Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
         };
         let found = match find_archives::find(&self.backups.nodes, source, repository).await {
-            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, repository).await),
+            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, repository, Some(caller)).await),
             found => found?,
         };
         Ok(found.into_iter().map(view).collect())
@@ -84,8 +85,9 @@ impl BackupService for NodeBackend {
         id: BackupId,
     ) -> Result<Option<JobView>, Rejected> {
         repository.as_deref().map(|name| self.consensus.record().repository(name).map(drop)).transpose()?;
+        let key = (source.clone(), id);
         let verify = |progress| show_and_verify::verify(self.backups.nodes.clone(), source, repository, progress);
-        match self.backups.verifications.follow(id, verify).await {
+        match self.backups.verifications.follow(key, verify).await {
             JobState::Running(done) => Ok(Some(JobView { id, progress: done.to_string(), result: None })),
             JobState::Ended(found) => Ok(found.map(|view| JobView { id, progress: "done".into(), result: Some(view) })),
             JobState::Failed(why) => Err(refused(why)),
@@ -132,7 +134,7 @@ impl BackupService for NodeBackend {
         self.backups.nodes.ask_leader(cluster, &Call::Mark { cluster, name }).await.map_err(refused)
     }
 
-    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody) -> Result<RestoreView, Rejected> {
-        self.begin_restore(source, target, asked).await
+    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody, caller: &Caller) -> Result<RestoreView, Rejected> {
+        self.begin_restore(source, target, asked, Some(caller)).await
     }
 }

@@ -40,7 +40,8 @@ pub async fn follow(
     id: BackupId,
     asked: RemoveBackups,
 ) -> Result<JobView, Rejected> {
-    match backups.removals.follow(id, |progress| run(backups.clone(), source, asked, progress)).await {
+    let key = (source.clone(), id);
+    match backups.removals.follow(key, |progress| run(backups.clone(), source, asked, progress)).await {
         JobState::Running(done) => Ok(JobView { id, progress: done.to_string(), result: None }),
         JobState::Ended(archive) => Ok(JobView { id, progress: "done".into(), result: Some(archive) }),
         JobState::Failed(why) => Err(Rejected::Conflict { why }),

@@ -2,13 +2,15 @@
 
 use super::api_errors::refused;
 use super::find_archives::{self, Source};
-use super::{list_clusters, restored_spec};
+use super::list_clusters::{self, Others};
+use super::restored_spec;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::rollback::free_name;
 use crate::admin_requests::settings_change::refuse_apply_delay;
 use crate::backups::detached_threads::blocking;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
+use pgstead_api::caller::Caller;
 use pgstead_api::view::{AcceptedView, RestoreView};
 use pgstead_backups::{Catalog, Plan, plan};
 use pgstead_core::{PlacementRequest, place};
@@ -32,15 +34,17 @@ struct Planned {
 }
 
 impl NodeBackend {
+    /// A scheduled drill has no `caller`.
     pub(super) async fn begin_restore(
         &self,
         source: &str,
         target: Option<Target>,
         asked: RestoreBody,
+        caller: Option<&Caller>,
     ) -> Result<RestoreView, Rejected> {
         let planned = match self.best_plan(source, target, &asked).await {
             Err(Rejected::Conflict { why }) => {
-                return Err(self.with_namesakes(why, source, asked.repository.as_deref()).await);
+                return Err(self.with_namesakes(why, source, asked.repository.as_deref(), caller).await);
             }
             planned => planned?,
         };
@@ -48,7 +52,8 @@ impl NodeBackend {
         let record = self.consensus.record();
         let mut warnings = Vec::from_iter(outdated);
         if source.parse::<ClusterId>().is_err() {
-            warnings.extend(list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster).await);
+            let others = Others { record: &record, own: Some(cluster), caller };
+            warnings.extend(list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &others).await);
         }
         let live = record.clusters.get(&cluster);
         let replaced = (asked.purpose == RestorePurpose::InPlace).then(|| self.cluster(cluster)).transpose()?;
@@ -138,11 +143,12 @@ impl NodeBackend {
     }
 
     /// Adds other clusters of the same name to an error, because the wanted backups may belong to one of them.
-    pub(super) async fn with_namesakes(&self, why: String, source: &str, only: Option<&str>) -> Rejected {
+    pub(super) async fn with_namesakes(&self, why: String, source: &str, only: Option<&str>, caller: Option<&Caller>) -> Rejected {
         let record = self.consensus.record();
         let live = find_archives::live(&record, source);
         let name = live.map_or(source, |live| &live.spec.name);
-        match list_clusters::namesakes(&record, name, only, live.map(|live| live.id)).await {
+        let others = Others { record: &record, own: live.map(|live| live.id), caller };
+        match list_clusters::namesakes(name, only, &others).await {
             Some(others) => refused(format!("{why}. {others}")),
             None => refused(why),
         }
