@@ -20,7 +20,12 @@ pub trait BackupService: StoreService + Send + Sync {
     /// Has every node write, read and delete an object.
     async fn check_repository(&self, name: &str) -> Result<Vec<ReachView>, Rejected>;
     async fn clusters_in(&self, repository: &str) -> Result<Vec<ClusterRef>, Rejected>;
-    async fn archives(&self, source: &str, repository: Option<&str>, caller: &Caller) -> Result<Vec<ArchiveView>, Rejected>;
+    async fn archives(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        caller: &Caller,
+    ) -> Result<Vec<ArchiveView>, Rejected>;
     /// Every cluster in a repository, with the times that can be restored.
     async fn held_clusters(&self, repository: &str) -> Result<Vec<HeldClusterView>, Rejected>;
     /// The newest backup if `id` is absent.
@@ -50,7 +55,13 @@ pub trait BackupService: StoreService + Send + Sync {
         job: JobAsked,
     ) -> Result<JobView, Rejected>;
     async fn create_restore_point(&self, cluster: ClusterId, name: String) -> Result<Lsn, Rejected>;
-    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody, caller: &Caller) -> Result<RestoreView, Rejected>;
+    async fn restore(
+        &self,
+        source: &str,
+        target: Option<Target>,
+        asked: RestoreBody,
+        caller: &Caller,
+    ) -> Result<RestoreView, Rejected>;
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

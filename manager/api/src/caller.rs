@@ -53,7 +53,10 @@ impl Caller {
         }
         let (token, given) = (self.token.as_uuid(), given.as_uuid());
         let hash = request_sha256(&[token.as_bytes().as_slice(), given.as_bytes().as_slice()]);
-        let hash = hash.chars().filter_map(|digit| digit.to_digit(16)).fold(0_u128, |bits, digit| (bits << 4) | u128::from(digit));
+        let hash = hash
+            .chars()
+            .filter_map(|digit| digit.to_digit(16))
+            .fold(0_u128, |bits, digit| (bits << 4) | u128::from(digit));
         let id = Builder::from_u128((given.as_u128() & TIME) | (hash & !TIME));
         ClusterId::from_uuid(id.with_version(Version::SortRand).with_variant(Variant::RFC4122).into_uuid())
     }

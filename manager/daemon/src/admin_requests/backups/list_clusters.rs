@@ -109,13 +109,24 @@ pub async fn namesakes(name: &str, only: Option<&str>, others: &Others<'_>) -> O
 }
 
 /// Returns a warning if other clusters have had this name, because the operator may mean one of them. It reads only names, not catalogs.
-pub async fn warn_of_namesakes(repository: &RepositoryRecord, name: &str, own: ClusterId, others: &Others<'_>) -> Option<String> {
+pub async fn warn_of_namesakes(
+    repository: &RepositoryRecord,
+    name: &str,
+    own: ClusterId,
+    others: &Others<'_>,
+) -> Option<String> {
     let held = repository.clone();
     let pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
     warning(&repository.name, &pairs, name, own, others)
 }
 
-fn warning(repository: &str, pairs: &[(ClusterId, String)], name: &str, own: ClusterId, others: &Others<'_>) -> Option<String> {
+fn warning(
+    repository: &str,
+    pairs: &[(ClusterId, String)],
+    name: &str,
+    own: ClusterId,
+    others: &Others<'_>,
+) -> Option<String> {
     let others = pairs.iter().rev().filter(|(id, called)| called == name && others.contains(*id)).take(NAMED_MAX);
     let others: Vec<String> = others.map(|(id, _)| id.to_string()).collect();
     (!others.is_empty()).then(|| {

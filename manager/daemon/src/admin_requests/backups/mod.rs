@@ -51,14 +51,21 @@ impl BackupService for NodeBackend {
         Ok(held.into_iter().map(|(id, name)| ClusterRef { id, name }).collect())
     }
 
-    async fn archives(&self, source: &str, repository: Option<&str>, caller: &Caller) -> Result<Vec<ArchiveView>, Rejected> {
+    async fn archives(
+        &self,
+        source: &str,
+        repository: Option<&str>,
+        caller: &Caller,
+    ) -> Result<Vec<ArchiveView>, Rejected> {
         let record = self.consensus.record();
         let view = |(repository, found): (String, anyhow::Result<find_archives::Source>)| match found {
             Ok(found) => archive_view(&record, found.archive.cluster, &repository, &found.catalog),
             Err(why) => ArchiveView { repository, failure: Some(format!("{why:#}")), ..ArchiveView::default() },
         };
         let found = match find_archives::find(&self.backups.nodes, source, repository).await {
-            Err(Rejected::Conflict { why }) => return Err(self.with_namesakes(why, source, repository, Some(caller)).await),
+            Err(Rejected::Conflict { why }) => {
+                return Err(self.with_namesakes(why, source, repository, Some(caller)).await);
+            }
             found => found?,
         };
         Ok(found.into_iter().map(view).collect())
@@ -134,7 +141,13 @@ impl BackupService for NodeBackend {
         self.backups.nodes.ask_leader(cluster, &Call::Mark { cluster, name }).await.map_err(refused)
     }
 
-    async fn restore(&self, source: &str, target: Option<Target>, asked: RestoreBody, caller: &Caller) -> Result<RestoreView, Rejected> {
+    async fn restore(
+        &self,
+        source: &str,
+        target: Option<Target>,
+        asked: RestoreBody,
+        caller: &Caller,
+    ) -> Result<RestoreView, Rejected> {
         self.begin_restore(source, target, asked, Some(caller)).await
     }
 }

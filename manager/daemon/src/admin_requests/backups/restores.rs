@@ -53,7 +53,9 @@ impl NodeBackend {
         let mut warnings = Vec::from_iter(outdated);
         if source.parse::<ClusterId>().is_err() {
             let others = Others { record: &record, own: Some(cluster), caller };
-            warnings.extend(list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &others).await);
+            warnings.extend(
+                list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &others).await,
+            );
         }
         let live = record.clusters.get(&cluster);
         let replaced = (asked.purpose == RestorePurpose::InPlace).then(|| self.cluster(cluster)).transpose()?;
@@ -143,7 +145,13 @@ impl NodeBackend {
     }
 
     /// Adds other clusters of the same name to an error, because the wanted backups may belong to one of them.
-    pub(super) async fn with_namesakes(&self, why: String, source: &str, only: Option<&str>, caller: Option<&Caller>) -> Rejected {
+    pub(super) async fn with_namesakes(
+        &self,
+        why: String,
+        source: &str,
+        only: Option<&str>,
+        caller: Option<&Caller>,
+    ) -> Rejected {
         let record = self.consensus.record();
         let live = find_archives::live(&record, source);
         let name = live.map_or(source, |live| &live.spec.name);
