@@ -48,6 +48,14 @@ pub struct Setup {
     pub disk: Option<Disk>,
 }
 
+impl Setup {
+    /// Shortens the controller's long waits: before a member leaves the sync set or the cluster, and before a standby is cascaded.
+    pub fn with_short_waits(mut self) -> Self {
+        self.env.push(("PGSTEAD_TEST_SHORT_WAITS".to_string(), "1".to_string()));
+        self
+    }
+}
+
 /// One node of a testbed. Nodes are numbered from 1.
 pub struct Node {
     pub number: usize,

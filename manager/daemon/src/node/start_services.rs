@@ -85,7 +85,13 @@ pub fn start_controller(
 }
 
 fn policy(host: &LocalHost) -> Policy {
-    Policy { suspicion: Duration::from_millis(host.config.timing.suspicion_ms()), ..Policy::default() }
+    let policy = Policy { suspicion: Duration::from_millis(host.config.timing.suspicion_ms()), ..Policy::default() };
+    if std::env::var_os("PGSTEAD_TEST_SHORT_WAITS").is_none() {
+        return policy;
+    }
+    // For tests that would only sit these waits out. The order of the timeouts stays, and no safety rule depends on their lengths.
+    let seconds = Duration::from_secs;
+    Policy { shrink_after: seconds(11), cascade_after: seconds(3), cascade_pause: seconds(5), ..policy }
 }
 
 /// A random number that identifies this run of the daemon in its reports.

@@ -10,7 +10,8 @@ use pgstead_types::spec::{Cascade, ClusterSpec};
 
 /// Starts a testbed with a cluster of four members in two zones.
 pub async fn bed(cascade: Cascade) -> anyhow::Result<Bed> {
-    let bed = Bed::start_with(Setup { nodes: 4, zones: 2, config: LONG_LEASE.to_string(), ..Setup::default() }).await?;
+    let setup = Setup { nodes: 4, zones: 2, config: LONG_LEASE.to_string(), ..Setup::default() };
+    let bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec { members: 4, cascade, ..ClusterSpec::named("app") }).await?;
     Ok(bed)
 }

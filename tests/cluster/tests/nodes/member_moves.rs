@@ -9,8 +9,8 @@ use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::Tick;
 use pgstead_types::spec::{ClusterSpec, Durability};
 
-async fn four_nodes() -> anyhow::Result<Bed> {
-    let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
+async fn four_nodes(setup: Setup) -> anyhow::Result<Bed> {
+    let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..setup };
     let bed = Bed::start_with(setup).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     Ok(bed)
@@ -23,7 +23,7 @@ fn name(bed: &Bed, number: usize) -> anyhow::Result<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_leaders_node_is_drained_while_clients_write() -> anyhow::Result<()> {
-    let bed = four_nodes().await?;
+    let bed = four_nodes(Setup::default().with_short_waits()).await?;
     let leader = bed.leader_node("app").await?;
     let old = bed.member_on("app", leader).await?;
     let (_, folder) = volume(&bed, &old)?;
@@ -67,7 +67,7 @@ async fn the_leaders_node_is_drained_while_clients_write() -> anyhow::Result<()>
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
-    let mut bed = four_nodes().await?;
+    let mut bed = four_nodes(Setup::default()).await?;
     let (leader, standbys) = (bed.leader_node("app").await?, bed.standbys("app").await?);
     let (leads, moves) = (bed.member_on("app", leader).await?, bed.member_on("app", standbys[0]).await?);
     let free = (1..=4).find(|n| *n != leader && !standbys.contains(n)).context("a free node")?;
@@ -124,7 +124,7 @@ async fn a_member_moves_and_a_move_can_be_cancelled() -> anyhow::Result<()> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_host_returns() -> anyhow::Result<()> {
-    let mut bed = four_nodes().await?;
+    let mut bed = four_nodes(Setup::default().with_short_waits()).await?;
     let said = bed.pgstead(&["cluster", "update", "app", "--replace-after", "9s"]).await?;
     ensure!(!said.succeeded() && said.stderr.contains("10s"), "{said:?}");
     bed.pgstead(&["cluster", "update", "app", "--replace-after", "10s"]).await?.output()?;
@@ -154,7 +154,7 @@ async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_h
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn both_standbys_that_a_commit_needs_are_replaced_when_their_hosts_are_lost() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
+    let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec { sync_replicas: Some(2), ..ClusterSpec::named("app") }).await?;
     let writers = bed.writers().await?;
     let standbys = bed.standbys("app").await?;
@@ -209,7 +209,7 @@ async fn is_orphaned(bed: &Bed, lost: &MemberView) -> anyhow::Result<()> {
 async fn commits_that_only_a_lost_leader_had_are_recovered_from_its_volume() -> anyhow::Result<()> {
     // An asynchronous leader is replaced only after its lease has expired, so the lease is kept short.
     let setup = Setup { nodes: 3, config: "[timing]\nlease_ms = 15000".to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
+    let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     let durability = Durability::Asynchronous;
     bed.create_cluster(&ClusterSpec { members: 2, durability, ..ClusterSpec::named("app") }).await?;
     bed.pgstead(&["cluster", "update", "app", "--replace-after", "10s"]).await?.output()?;

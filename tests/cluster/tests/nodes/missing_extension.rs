@@ -39,7 +39,7 @@ async fn install_into(folder: &Path) -> anyhow::Result<(PathBuf, Package)> {
 async fn a_lost_member_is_not_replaced_on_a_host_that_lacks_an_extension_before_it_is_installed() -> anyhow::Result<()>
 {
     let setup = Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() };
-    let mut bed = Bed::prepared(setup).await?;
+    let mut bed = Bed::prepared(setup.with_short_waits()).await?;
     let (bin, package) = install_into(&bed.node(4).folder.join("installed")).await?;
     let hidden = |path: &Path| path.with_extension("hidden");
     for path in [&package.control, &package.library] {

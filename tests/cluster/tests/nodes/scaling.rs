@@ -101,7 +101,7 @@ async fn members_are_added_and_removed_while_clients_write() -> anyhow::Result<(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed() -> anyhow::Result<()> {
     let setup = Setup { nodes: 5, config: LONG_LEASE.to_string(), ..Setup::default() };
-    let mut bed = Bed::start_with(setup).await?;
+    let mut bed = Bed::start_with(setup.with_short_waits()).await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let (leader, standbys) = (bed.leader_node("app").await?, bed.standbys("app").await?);
     let (lost, survivor) = (bed.member_on("app", leader).await?, bed.member_on("app", standbys[1]).await?);

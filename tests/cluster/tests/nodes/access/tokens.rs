@@ -11,7 +11,7 @@ use std::path::Path;
 use std::time::Duration;
 
 async fn three_nodes() -> anyhow::Result<Bed> {
-    Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }).await
+    Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await
 }
 
 /// Runs a command that has no quoted arguments, and returns its output.

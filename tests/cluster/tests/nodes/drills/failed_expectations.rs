@@ -40,8 +40,9 @@ async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_
     let bed = Bed::empty().await?;
     let file = bed.drill_file("[[fault]]\ndo = 'freeze-host'\non = 'leader-zone'")?;
     // The drill's `--command` connects only after the built-in load has passed its warm-up. The command succeeds however its session ends,
-    // unless the session hangs.
-    let command = "until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
+    // unless the session hangs. It sorts the hosts, because their order follows the placement of the members.
+    let command = "PGHOST=$(echo $PGHOST | tr , '\\n' | sort | paste -sd,); \
+                   until [ \"$(psql -XAtc 'select sum(cardinality(list)) > 1500 from lists, pg_sleep(0.2)' pgstead_drill)\" = t ]; do :; done; \
                    echo connecting with $PGPASSWORD >/dev/stderr; timeout 25 psql -Xc 'select pg_sleep(600)'; [ $? != 124 ]";
     let said = bed.drill(&file, &["--command", command], 1).await?;
     let (before, _) = said.stderr.split_once("freeze-host").unwrap_or_default();
