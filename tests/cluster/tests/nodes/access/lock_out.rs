@@ -128,6 +128,8 @@ async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_
     let (own, honest) = (bed.profile().display().to_string(), bed.folder().join("honest.json").display().to_string());
     bed.pgstead(&["access", "recover", "--config", &config, "--save", &honest]).await?.output()?;
     bed.pgstead(&["access", "rotate", "admin", "--profile", &honest, "--save", &own]).await?.output()?;
+    // The saved profile has the servers of the honest one, but the testbed expects one for each node.
+    Profile { servers: profile.servers, ..Profile::load(&bed.profile())? }.save(&bed.profile())?;
     bed.pgstead(&done).await?.output()?;
     let client = bed.client_of_any(&[2, 3])?;
     let left = client.exposure().await?;

@@ -48,7 +48,7 @@ async fn an_application_cannot_pass_by_starting_late_or_by_waiting_for_a_frozen_
     let (before, _) = said.stderr.split_once("freeze-host").unwrap_or_default();
     ensure!(before.contains("connecting"), "{said:?}");
     let page = std::fs::read_to_string(bed.folder().join("report/report.html"))?;
-    ensure!(page.contains("<code>until [") && page.contains("connecting with ********"), "{page}");
+    ensure!(page.contains("<code>PGHOST=") && page.contains("connecting with ********"), "{page}");
     misses(&bed, &["command_failures"])
 }
 
