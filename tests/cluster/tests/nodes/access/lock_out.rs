@@ -72,7 +72,9 @@ fn entries(view: &ExposureView) -> Vec<&str> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn locking_out_the_running_host_of_leader_and_controller_loses_no_row_and_leaks_no_secret() -> anyhow::Result<()>
 {
-    let mut bed = Bed::found(Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() }, 3).await?;
+    let mut bed =
+        Bed::found(Setup { nodes: 4, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits(), 3)
+            .await?;
     lead_and_control_from_the_first_node(&bed).await?;
     let (client, address) = (bed.client_of_any(&[2, 3])?, bed.node(1).host.clone());
     let remove = ["node", "remove", "n1", "--compromised"];
