@@ -6,6 +6,8 @@
 
 save_all() { # KIND
     local pair
+    # `--save` makes directories for their owner only, but PgBouncer runs as another user.
+    mkdir -m 755 "$work/$1"
     for pair in "${tried[@]}"; do
         pgstead cluster connection app --format "${pair#*-}" --save "$work/$1/$pair" >/dev/null 2>&1
     done
