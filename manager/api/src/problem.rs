@@ -1,7 +1,7 @@
 //! Errors as `application/problem+json` (RFC 9457): a stable code for programs and one sentence for people that says
 //! what is wrong, what was expected and what to do.
 
-use crate::backend::Rejected;
+use crate::backend_answers::rejected::Rejected;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use pgstead_types::record::Refusal;

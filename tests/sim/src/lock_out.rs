@@ -56,7 +56,7 @@ pub fn run_lock_out_seed(seed: u64) -> RunResult {
 
 fn course(world: &mut World) -> Result<(), String> {
     settle(world, Duration::from_secs(60))?;
-    let leader = world.leader().ok_or("nobody leads")?;
+    let leader = world.leader().ok_or("the cluster has no leader")?;
     let standbys: Vec<usize> = world.member_machines().into_iter().filter(|n| *n != leader).collect();
     let standby = standbys[world.rng.below(standbys.len() as u64) as usize];
     let compromised = if world.rng.chance(45) { leader } else { standby };

@@ -472,3 +472,23 @@ fn the_changes_of_form_4_are_stored_as_they_always_were() {
         assert_eq!(serde_json::to_value(&change).unwrap(), stored);
     }
 }
+
+#[test]
+fn an_audited_entry_keeps_its_stored_form_and_raises_the_snapshot_to_version_10() {
+    use serde_json::json;
+    let note =
+        json!({ "at": 5, "change": { "change": "note", "kind": "action_done", "message": "done", "cluster": null } });
+    let by = json!({ "name": "ci", "token": null, "address": "10.1.2.3", "request_id": "r1" });
+    let stored = json!({ "kind": "requested", "body": { "by": by, "command": { "kind": "audit", "body": note } } });
+    let command: Command = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&command).unwrap(), stored);
+
+    let mut record = Record::default();
+    for command in [&one_of_each()[0], &command] {
+        record.apply(command).unwrap();
+    }
+    let snapshot = SnapshotEnvelope::Known(Arc::new(record));
+    let text = serde_json::to_string(&snapshot).unwrap();
+    assert!(text.contains(r#""version":10,"kind":"record""#) && text.contains("10.1.2.3"), "{text}");
+    assert_eq!(serde_json::from_str::<SnapshotEnvelope>(&text).unwrap(), snapshot);
+}
