@@ -98,7 +98,8 @@ impl Finisher {
         self.allow_reused_addresses(&record).await;
     }
 
-    /// The entry that records this follows the membership change in the log. So that change is committed when the entry is applied.
+    /// The controller proposes this follow-up after the change of membership. Raft commits entries in order, so that change is
+    /// committed when a node applies the follow-up.
     fn dropped_from_raft(&self, record: &Record) -> BTreeSet<FollowUp> {
         let members = self.consensus.membership().addresses;
         let dropped = record.trust.lock_outs.still_in_raft().filter(|lock_out| !members.contains_key(&lock_out.node));

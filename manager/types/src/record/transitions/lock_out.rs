@@ -164,7 +164,7 @@ impl Record {
                 FollowUp::Inform { .. } => continue,
                 FollowUp::DropFromRaft { node } => {
                     let message = format!("the Raft group has dropped node {}", name(node));
-                    // A secret that was proposed just before the lock-out was applied may stand behind it in the log.
+                    // A secret that was proposed just before the lock-out may follow it in the Raft log, and may have reached the node.
                     let late = self.fingerprints();
                     self.trust.lock_outs.exposed.extend(late);
                     ("node_dropped", message, None)

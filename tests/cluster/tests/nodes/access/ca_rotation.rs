@@ -204,7 +204,7 @@ mod long {
         let clock = directory.path().join("clock");
         let env = vec![("PGSTEAD_TEST_CLOCK".to_string(), clock.display().to_string())];
         let bed = Bed::start_with(Setup { nodes: 1, env, ..Setup::default() }).await?;
-        // The API's certificate follows the moved clock, so only the log can be read.
+        // The daemon dates its API certificate by the moved clock, so clients refuse it. The test reads the daemon's log instead.
         for (days, step) in [(2930, "Rotate"), (3630, "Switch"), (3660, "Retire")] {
             std::fs::write(&clock, (days * 24 * 3600).to_string())?;
             let taken = async || {
