@@ -188,7 +188,12 @@ impl RoutesFeed {
         let distrusting = self.shared.distrusting.borrow().clone();
         Applied {
             applied: table.revision,
-            report: GatewayReport { form: pgstead_types::record::FORM, trust_serial: table.trust_serial, distrusting },
+            report: GatewayReport {
+                form: pgstead_types::record::FORM,
+                trust_serial: table.trust_serial,
+                distrusting,
+                parking: Default::default(),
+            },
             listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),
             errors: taken.chain(self.certificate_errors.iter().cloned()).chain(refused).collect(),
         }

@@ -33,6 +33,8 @@ pub use report::member_trouble::Trouble;
 pub use report::{sessions, software, storage};
 pub use secret::Secret;
 pub use spec::{locale, objects};
-pub use spec_values::{io_limits, maintenance_window, memory, replace_after, size, snapshot_schedule, volume_growth};
+pub use spec_values::{
+    io_limits, maintenance_window, memory, replace_after, size, snapshot_schedule, volume_growth, wait,
+};
 pub use step::Step;
 pub use time::{Tick, WallTime};

@@ -84,6 +84,7 @@ fn route(
             names,
             denied: record.trust.lock_outs.denied_addresses(),
         },
+        sessions: Default::default(),
     }
 }
 

@@ -25,6 +25,7 @@ fn routes(revision: u64, epoch: u64, leader: Option<u128>, replicas: &[u128]) ->
         key_pem: Secret::new(PEMS.1.clone()),
         ca_pem: PEMS.0.clone(),
         access: Default::default(),
+        sessions: Default::default(),
     };
     Routes { version: 1, revision, clusters: vec![route], trust_serial: 0, signer: None }
 }

@@ -154,6 +154,7 @@ impl World {
             key_pem: Secret::new(certificates.key_pem.clone()),
             ca_pem: certificates.ca_pem.clone(),
             access: Default::default(),
+            sessions: Default::default(),
         };
         let routes = Routes { version: 1, revision: 0, clusters: vec![route], trust_serial: 0, signer: None };
         let daemon = Some(Daemon::listen(&options.routes_socket));

@@ -6,6 +6,7 @@ mod client_sessions;
 pub mod clients;
 mod creation;
 mod error;
+pub mod gateway;
 mod limits;
 pub mod locale;
 mod names;

@@ -9,3 +9,4 @@ pub mod replace_after;
 pub mod size;
 pub mod snapshot_schedule;
 pub mod volume_growth;
+pub mod wait;

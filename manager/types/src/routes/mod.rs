@@ -1,5 +1,8 @@
 //! The routes that a daemon sends to its gateway. They are sent in full at each change, and the gateway saves them on disk.
 
+pub mod session_list;
+pub mod sessions;
+
 use crate::ids::ClusterId;
 use crate::position::Epoch;
 use crate::secret::Secret;
@@ -7,6 +10,7 @@ use crate::spec::clients::ClientRules;
 use crate::trust::cluster::{OwnCertificate, TrustStage};
 pub use crate::trust::seen::Distrusting;
 use serde::{Deserialize, Serialize};
+use sessions::{ParkReport, RouteSessions};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -74,6 +78,8 @@ pub struct ClusterRoute {
     pub ca_pem: String,
     #[serde(default)]
     pub access: RouteAccess,
+    #[serde(default)]
+    pub sessions: RouteSessions,
 }
 
 /// The address of a member's Postgres.
@@ -99,4 +105,6 @@ pub struct GatewayReport {
     pub trust_serial: u64,
     /// The clients that refused the gateway's certificate since it started, by cluster.
     pub distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
+    /// The sessions of the clusters that have a planned change.
+    pub parking: BTreeMap<ClusterId, ParkReport>,
 }
