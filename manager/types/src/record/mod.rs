@@ -52,7 +52,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = ACCESS;
+pub const FORM: u32 = SESSIONS;
+/// The format version for the table `[gateway]`, the limits of roles, and planned changes that keep sessions.
+pub const SESSIONS: u32 = 6;
 /// The format version for access tokens, the audit, node keys, rotation of CAs, and rules for clients.
 pub const ACCESS: u32 = 5;
 /// The format version for entries and fields that pgstead 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
