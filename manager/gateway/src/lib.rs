@@ -10,6 +10,7 @@ mod gateway;
 mod listener;
 mod login;
 mod options;
+mod pool;
 mod protocol;
 mod routes_feed;
 mod routing_table;
