@@ -6,4 +6,5 @@ pub(crate) mod client;
 pub(crate) mod client_stream;
 pub(crate) mod leader_opening;
 pub(crate) mod member;
+pub(crate) mod signals;
 pub(crate) mod sockets;
