@@ -23,6 +23,8 @@ pub struct Request<'a> {
     pub body_bytes: usize,
     /// The backend is at a safe point, so this message starts a transaction.
     pub is_first: bool,
+    /// Postgres is skipping to the next Sync, after an error. It will skip hidden messages too.
+    pub is_skipping: bool,
 }
 
 impl Request<'_> {
@@ -37,6 +39,8 @@ pub enum Check {
     Pass,
     /// Collect the whole message and ask again. For a whole message, or one over [`WHOLE_BYTES_MAX`], this means `Pass`.
     Gather,
+    /// Keep the message unsent, call [`Tap::on_wait`], and ask again after the next answers. Some answer must be outstanding.
+    Wait,
     /// Keep the message unsent and return `Halt::Tap`. The next run asks again.
     Halt,
 }
@@ -102,6 +106,7 @@ pub struct Edit<'a> {
     pub(super) to_member: &'a mut Vec<u8>,
     pub(super) head: Option<(usize, Vec<u8>)>,
     pub(super) answer: Option<Vec<u8>>,
+    pub(super) appended: Vec<(Sent, Vec<u8>)>,
 }
 
 impl Edit<'_> {
@@ -115,6 +120,16 @@ impl Edit<'_> {
         if let Some(&kind) = message.first() {
             self.hidden.push(Sent { id, kind, is_hidden: true });
             self.to_member.extend_from_slice(message);
+        }
+        id
+    }
+
+    /// Sends one whole message of the gateway after the client's message.
+    pub fn append(&mut self, message: &[u8]) -> RequestId {
+        *self.last_id += 1;
+        let id = RequestId(*self.last_id);
+        if let Some(&kind) = message.first() {
+            self.appended.push((Sent { id, kind, is_hidden: true }, message.to_vec()));
         }
         id
     }
@@ -137,6 +152,8 @@ pub trait Tap {
     fn check(&mut self, _request: &Request<'_>) -> Check {
         Check::Pass
     }
+    /// Called after each [`Check::Wait`] of any tap. Only [`Edit::insert`] has an effect here. The message's id is not final yet.
+    fn on_wait(&mut self, _request: &Request<'_>, _edit: &mut Edit<'_>) {}
     /// Called once for each message, as it is sent.
     fn on_request(&mut self, _request: &Request<'_>, _edit: &mut Edit<'_>) {}
     /// The next piece of a message that was not whole in [`Tap::on_request`].
@@ -165,6 +182,10 @@ macro_rules! compose {
             fn on_request(&mut self, request: &Request<'_>, edit: &mut Edit<'_>) {
                 let $this = self;
                 $(if let Some($tap) = $part { $tap.on_request(request, edit); })+
+            }
+            fn on_wait(&mut self, request: &Request<'_>, edit: &mut Edit<'_>) {
+                let $this = self;
+                $(if let Some($tap) = $part { $tap.on_wait(request, edit); })+
             }
             fn on_body(&mut self, piece: &[u8], left_bytes: usize) {
                 let $this = self;
