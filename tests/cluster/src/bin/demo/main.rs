@@ -1,9 +1,11 @@
-//! `make demo` starts three nodes on loopback and a cluster under load, kills the leader's node, and restores a dropped table.
+//! `make demo` starts three nodes on loopback and a cluster under load, keeps a session through a switchover, kills the leader's node,
+//! and restores a dropped table.
 //! In a terminal the cluster keeps running afterwards. Without a terminal the demo exits, and its last line is the result.
 
 mod backups;
 mod prerequisites;
 mod screen;
+mod switchover;
 
 use anyhow::{Context, bail};
 use pgstead_api::client::Client;
@@ -100,6 +102,7 @@ async fn show(bed: &mut Testbed, screen: &mut Screen) -> anyhow::Result<Outcome>
     let connection = create_cluster(bed, screen).await?;
     let target = Target::of(&connection, &connection.read_write)?;
     let writers = write(bed, screen, &connection, &target).await?;
+    switchover::show(bed, screen, &target, &writers).await?;
     let (leader, failover) = lose_leader(bed, screen, &writers).await?;
     bring_back(bed, screen, leader).await?;
 
