@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Tries what `pgstead cluster connection --format` prints on the real drivers, against three real nodes. The last line counts.
 #
-# The drivers come from their registries, in the versions that are named here, and stay in target/drivers.
+# The drivers come from their registries, in the versions that are named here, and stay in target/drivers. TRY names another script
+# to run with them.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -36,4 +37,4 @@ if [ "$(cat "$here/installed" 2>/dev/null)" != "$wanted" ]; then
     )
     echo "$wanted" >"$here/installed"
 fi
-exec target/debug/with-cluster tests/drivers/try.sh "$here"
+exec target/debug/with-cluster "${TRY:-tests/drivers/try.sh}" "$here"
