@@ -75,6 +75,10 @@ model: ## Search every state of small clusters, larger ones than `make test` doe
 drivers: ## Try the printed connection strings on the real drivers, against real nodes
 	@tests/drivers/run.sh $(LOCKED)
 
+.PHONY: switchovers
+switchovers: ## Switch over 100 times while the real drivers write, and expect no error (SWITCHOVERS=n for another number)
+	@TRY=tests/drivers/switchovers/try.sh tests/drivers/run.sh $(LOCKED)
+
 # The released commits: 0.1.0 and 0.2.0.
 FROM ?= 2d6163f bce2dfa
 .PHONY: upgrade
@@ -147,7 +151,7 @@ bench-failover: ## Measure failovers beside a plain Postgres pair, and the cost 
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-failover
 	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) target/release/bench-failover
 
-# Another pgstead binary that `bench-logins` measures in turn with this build.
+# Another pgstead binary that `bench-logins` and `bench-gateway` measure in turn with this build.
 BESIDE ?=
 
 .PHONY: bench-logins
@@ -155,6 +159,12 @@ bench-logins: ## Measure logins per second through a gateway, with channel bindi
 	@scripts/setup.sh build postgres
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-logins
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" target/release/bench-logins
+
+.PHONY: bench-gateway
+bench-gateway: ## Measure the gateway beside direct connections, PgBouncer and HAProxy (PARTS=selects,memory,pauses for some)
+	@scripts/setup.sh build postgres
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-gateway
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" scripts/bench-gateway.sh target/release/bench-gateway
 
 .PHONY: bench-regions
 bench-regions: ## Lose each of three distant regions in turn under pgbench, and print the write gaps, as root (PGSTEAD_BIN names a binary)

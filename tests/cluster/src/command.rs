@@ -195,15 +195,20 @@ pub async fn run_postgres(program: &str, args: &[&str]) -> anyhow::Result<String
 
 /// Starts a plain Postgres server that pgstead does not manage.
 pub async fn spawn_postgres(args: &[String], log: &Path) -> anyhow::Result<Child> {
+    spawn_as_postgres(&postgres_bin()?.join("postgres"), args, log).await
+}
+
+/// Starts a server as the user that runs Postgres, in a process group of its own.
+pub async fn spawn_as_postgres(program: &Path, args: &[String], log: &Path) -> anyhow::Result<Child> {
     let (uid, gid) = postgres_user().await?;
     let out = OpenOptions::new().create(true).append(true).open(log)?;
-    let mut command = std::process::Command::new(postgres_bin()?.join("postgres"));
+    let mut command = std::process::Command::new(program);
     command.args(args).env("LC_ALL", "C").current_dir("/").process_group(0);
     command.stdin(Stdio::null()).stdout(out.try_clone()?).stderr(out);
     if rustix::process::geteuid().is_root() {
         command.gid(gid).uid(uid);
     }
-    command.spawn().context("Postgres cannot be started")
+    command.spawn().with_context(|| format!("{} cannot be started", program.display()))
 }
 
 /// Runs a program synchronously, for code that cannot await, such as `drop`.

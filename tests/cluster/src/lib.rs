@@ -1,8 +1,10 @@
 //! A testbed of real nodes on loopback. Daemons, guards, gateways and Postgres run as separate processes, and each node has its own
-//! directory and address. The cluster tests, `make demo` and `make bench-failover` use it.
+//! directory and address. The cluster tests, `make demo` and the benchmarks use it.
 
 mod command;
+pub mod figures;
 mod lab;
+pub mod outage;
 mod place;
 mod processes;
 mod reference_postgres;
@@ -11,7 +13,7 @@ mod writers;
 
 pub use command::{
     Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
-    spawn_piped,
+    spawn_as_postgres, spawn_piped,
 };
 pub use lab::{Direction, Disk, Lab, between};
 pub use pgstead_drills::load::{

@@ -4,36 +4,26 @@
 mod idle_usage;
 mod report;
 
-use anyhow::{Context, bail};
-use pgstead_api::SwitchoverBody;
-use pgstead_cluster_tests::{Load, Reference, Target, Testbed, Writers, Written, check};
+use anyhow::bail;
+use pgstead_cluster_tests::figures::rounds_or;
+use pgstead_cluster_tests::outage::{
+    ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, measure_pgstead, measure_reference, warm_up, wind_down,
+};
+use pgstead_cluster_tests::{Load, Reference, Testbed, check};
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
-use report::{Fault, Proof, Report, Round, Subject, ms};
+use report::{Proof, Report, Round, Subject, ms};
 use std::time::Duration;
 
-const CLUSTER: &str = "app";
-const PATIENCE: Duration = Duration::from_secs(120);
-/// How long the clients write before the fault (`BEFORE`) and after they have recovered (`AFTER`).
-const BEFORE: Duration = Duration::from_millis(1000);
-const AFTER: Duration = Duration::from_millis(300);
 const IDLE: Duration = Duration::from_secs(30);
 /// The benchmark measures pgstead's idle memory and CPU use a second time with this many clusters.
 const MANY: usize = 5;
-/// Number of acknowledged writes that shows that clients have resumed after a fault.
-const ENOUGH: usize = 100;
-/// How many times the benchmark tries to inject a fault while the controller runs on the leader's node. One try may not suffice, because
-/// the controller moves away from that node automatically.
-const ATTEMPTS: usize = 10;
 /// Size of each round's range of row ids, so that ids of different rounds never collide.
 const IDS_PER_ROUND: i64 = 1_000_000;
 
 #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
 async fn main() -> anyhow::Result<()> {
-    let rounds = match std::env::var("ROUNDS") {
-        Ok(text) => text.parse().ok().filter(|rounds| *rounds > 0).context("ROUNDS must be a number above 0")?,
-        Err(_) => 20,
-    };
+    let rounds = rounds_or(20)?;
     let faults = match std::env::var("FAULTS").ok().filter(|text| !text.is_empty()) {
         Some(text) => text.split(',').map(Fault::parse).collect::<anyhow::Result<Vec<_>>>()?,
         None => Fault::ALL.to_vec(),
@@ -60,16 +50,16 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     for round in 1..=rounds {
         for fault in faults.iter().copied() {
             first_id += IDS_PER_ROUND;
-            let begun_round = Round::of(Subject::Pgstead, fault, round);
-            let Some(lost) = measure_pgstead(&mut bed, begun_round, load, first_id).await? else {
+            let Some(outage) = measure_pgstead(&mut bed, fault, load, first_id).await? else {
                 println!(
                     "  {round}  {fault} is left out: the controller did not stay where it needs it, {ATTEMPTS} times"
                 );
                 continue;
             };
-            results.push(lost);
+            results.push(Round::of(Subject::Pgstead, fault, round, outage));
             println!("{}", results[results.len() - 1].line());
-            results.push(measure_reference(&mut reference, fault, round, load, first_id).await?);
+            let outage = measure_reference(&mut reference, fault, load, first_id).await?;
+            results.push(Round::of(Subject::Reference, fault, round, outage));
             println!("{}", results[results.len() - 1].line());
         }
     }
@@ -124,121 +114,6 @@ async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> 
     Ok(usages)
 }
 
-/// Returns the node of the cluster's leader, and whether the controller runs on that node too.
-async fn leader_and_controller(bed: &Testbed) -> anyhow::Result<(usize, bool)> {
-    let leader = bed.leader_node(CLUSTER).await?;
-    let name = &bed.node(leader).name;
-    Ok((leader, bed.client()?.nodes().await?.iter().any(|node| node.controller && node.name == *name)))
-}
-
-/// Prepares a fault. If the fault is to kill both the leader and the controller, moves the leader to the controller's node. For any other
-/// fault, waits until the controller has left the leader's node.
-async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
-    bed.wait_healthy(CLUSTER, PATIENCE).await?;
-    match fault {
-        Fault::ControllerNodeKilled => {
-            let controller = bed.client()?.nodes().await?.into_iter().find(|node| node.controller);
-            let controller = controller.context("no node is the controller")?.name;
-            let (leader, there) = leader_and_controller(bed).await?;
-            if !there {
-                let members = bed.client()?.cluster_members(CLUSTER).await?;
-                let target = members.iter().find(|member| member.node.name == controller).context("no member there")?;
-                bed.client()?
-                    .switchover(CLUSTER, &SwitchoverBody { to: Some(target.name.clone()), ..Default::default() }, None)
-                    .await?;
-                bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
-                bed.wait_healthy(CLUSTER, PATIENCE).await?;
-            }
-            Ok(())
-        }
-        _ => {
-            let away = async || match leader_and_controller(bed).await {
-                Ok((_, false)) => Ok(()),
-                Ok((_, true)) => Err("the controller is on the leader's node".to_string()),
-                Err(error) => Err(format!("{error:#}")),
-            };
-            bed.wait_for("the controller leaves the leader's node", PATIENCE, away).await
-        }
-    }
-}
-
-/// Injects one fault into the pgstead cluster and measures the outage. Returns `None` if the controller was on the wrong node for this
-/// fault in every attempt. That can happen because the controller moves away from a leader's node as soon as it can.
-async fn measure_pgstead(bed: &mut Testbed, round: Round, load: Load, first_id: i64) -> anyhow::Result<Option<Round>> {
-    let fault = round.fault;
-    for attempt in 0..ATTEMPTS {
-        arrange(bed, fault).await?;
-        let target = bed.read_write(CLUSTER).await?;
-        let writers = warm_up(&target, load, first_id + (attempt * 10_000) as i64).await?;
-        let (leader, controller_there) = leader_and_controller(bed).await?;
-        if controller_there != (fault == Fault::ControllerNodeKilled) {
-            writers.stop().await;
-            continue;
-        }
-        let postmaster = bed.postmaster(CLUSTER, leader).await?;
-        let at = Tick::now();
-        match fault {
-            Fault::PostmasterKilled => {
-                if !postmaster.signal(rustix::process::Signal::KILL) {
-                    bail!("{postmaster} had ended by itself");
-                }
-            }
-            Fault::NodeKilled | Fault::ControllerNodeKilled => {
-                bed.kill_node(leader)?;
-            }
-            Fault::NodeFrozen => {
-                bed.freeze_node(leader);
-            }
-            Fault::Switchover => {
-                bed.client()?.switchover(CLUSTER, &SwitchoverBody::default(), None).await?;
-            }
-        }
-        bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
-        if fault == Fault::NodeFrozen {
-            // Clients of the frozen node's gateway hang until the thaw. Clients of the other gateways must resume before that.
-            let since = Tick::now();
-            let gone_on = async || match writers.acknowledged_since(since) {
-                0..ENOUGH => Err("they do not".to_string()),
-                _ => Ok(()),
-            };
-            bed.wait_for("clients of the other gateways write", PATIENCE, gone_on).await?;
-            bed.thaw_node(leader);
-        }
-        let written = wind_down(writers).await;
-        if matches!(fault, Fault::NodeKilled | Fault::ControllerNodeKilled) {
-            bed.start_daemon(leader)?;
-        }
-        return judge(&target, &written?, at, Round { controller_there, ..round }).await.map(Some);
-    }
-    Ok(None)
-}
-
-async fn measure_reference(
-    reference: &mut Reference,
-    fault: Fault,
-    round: usize,
-    load: Load,
-    first_id: i64,
-) -> anyhow::Result<Round> {
-    let target = reference.read_write();
-    let writers = warm_up(&target, load, first_id).await?;
-    let standby = reference.standby_session().await?;
-    let at = Tick::now();
-    match fault {
-        Fault::PostmasterKilled => reference.kill_postmaster_and_promote(&standby).await?,
-        // In the baseline, a plain Postgres pair, the primary is killed instead of frozen. The promotion would be just as quick after a
-        // freeze, but the clients would not notice that the primary is frozen.
-        Fault::NodeKilled | Fault::ControllerNodeKilled | Fault::NodeFrozen => {
-            reference.kill_all_and_promote(&standby).await?;
-        }
-        Fault::Switchover => reference.switch_over(&standby).await?,
-    }
-    let written = wind_down(writers).await?;
-    let result = judge(&target, &written, at, Round::of(Subject::Reference, fault, round)).await;
-    reference.rebuild_standby().await?;
-    result
-}
-
 /// Loses rows on purpose, to prove that the check detects a loss: clients use `synchronous_commit = off`, and a lagging standby is
 /// promoted.
 async fn prove_the_check(reference: &mut Reference, load: Load, first_id: i64) -> anyhow::Result<Proof> {
@@ -254,31 +129,4 @@ async fn prove_the_check(reference: &mut Reference, load: Load, first_id: i64) -
     let written = wind_down(writers).await?;
     let checked = check(&target, &written.acknowledged).await?;
     Ok(Proof { acknowledged: checked.acknowledged, lost: checked.lost.len() })
-}
-
-/// Starts the writers, and returns them after each has written for a while.
-async fn warm_up(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writers> {
-    let writers = Writers::start_at(target, load, first_id).await?;
-    writers.all_write_again(Tick::now(), PATIENCE).await?;
-    tokio::time::sleep(BEFORE).await;
-    Ok(writers)
-}
-
-/// Waits until every writer has resumed, and then stops the writers.
-async fn wind_down(writers: Writers) -> anyhow::Result<Written> {
-    writers.all_write_again(Tick::now(), PATIENCE).await?;
-    tokio::time::sleep(AFTER).await;
-    Ok(writers.stop().await)
-}
-
-async fn judge(target: &Target, written: &Written, at: Tick, round: Round) -> anyhow::Result<Round> {
-    let checked = check(target, &written.acknowledged).await?;
-    Ok(Round {
-        gap_ms: ms(written.longest_gap(at).length),
-        client_gap_ms: ms(written.longest_gap_of_a_client(at).length),
-        acknowledged: checked.acknowledged,
-        lost: checked.lost.len(),
-        failures: written.failures,
-        ..round
-    })
 }

@@ -1,49 +1,10 @@
 //! The results of the failover benchmark, printed as a table and saved as JSON.
 
 use crate::idle_usage::Usage;
-use anyhow::Context;
+use pgstead_cluster_tests::outage::{Fault, Outage};
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Fault {
-    PostmasterKilled,
-    NodeKilled,
-    /// The leader's node is killed while it also runs the controller, which leads Raft.
-    ControllerNodeKilled,
-    /// Every process of the leader's node gets SIGSTOP, so its connections stay open but never answer.
-    NodeFrozen,
-    Switchover,
-}
-
-impl Fault {
-    pub const ALL: [Fault; 5] =
-        [Fault::PostmasterKilled, Fault::NodeKilled, Fault::ControllerNodeKilled, Fault::NodeFrozen, Fault::Switchover];
-
-    /// Parses a fault by the name that it has in the JSON report.
-    pub fn parse(name: &str) -> anyhow::Result<Fault> {
-        let faults = || Fault::ALL.iter().map(|fault| serde_json::to_value(fault).unwrap_or_default());
-        let at = faults().position(|known| known == name);
-        at.and_then(|at| Fault::ALL.get(at).copied()).with_context(|| {
-            let known: Vec<String> = faults().filter_map(|known| known.as_str().map(str::to_string)).collect();
-            format!("FAULTS names {name:?}; known are {}", known.join(","))
-        })
-    }
-}
-
-impl fmt::Display for Fault {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(match self {
-            Fault::PostmasterKilled => "postmaster killed",
-            Fault::NodeKilled => "whole node killed",
-            Fault::ControllerNodeKilled => "controller's node",
-            Fault::NodeFrozen => "whole node frozen",
-            Fault::Switchover => "switchover",
-        })
-    }
-}
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -192,17 +153,19 @@ impl fmt::Display for Report {
 
 impl Round {
     /// Returns the result of one benchmark round, with all measurements still zero.
-    pub fn of(subject: Subject, fault: Fault, round: usize) -> Self {
+    pub fn of(subject: Subject, fault: Fault, round: usize, outage: Outage) -> Self {
+        let Outage { gap, client_gap, acknowledged, lost, failures } = outage;
+        let controller_there = subject == Subject::Pgstead && fault == Fault::ControllerNodeKilled;
         Self {
             subject,
             fault,
             round,
-            gap_ms: 0,
-            client_gap_ms: 0,
-            acknowledged: 0,
-            lost: 0,
-            failures: 0,
-            controller_there: false,
+            gap_ms: ms(gap),
+            client_gap_ms: ms(client_gap),
+            acknowledged,
+            lost,
+            failures,
+            controller_there,
         }
     }
 

@@ -2,7 +2,8 @@
 //! binary. Both deployments then run at the same time and take turns, so a change in the machine's speed affects both alike.
 
 use anyhow::{Context, bail};
-use pgstead_cluster_tests::{Place, Setup, Testbed, pgstead_binary, postgres_bin, run};
+use pgstead_cluster_tests::figures::{binaries, ratio, rounds_or, summary};
+use pgstead_cluster_tests::{Place, Setup, Testbed, postgres_bin, run};
 use pgstead_types::spec::ClusterSpec;
 use std::path::{Path, PathBuf};
 
@@ -13,15 +14,7 @@ const CLIENTS: [&str; 2] = ["1", "4"];
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
-    let rounds = match std::env::var("ROUNDS") {
-        Ok(text) => text.parse().ok().filter(|rounds| *rounds > 0).context("ROUNDS must be a number above 0")?,
-        Err(_) => 10,
-    };
-    let mut binaries = vec![pgstead_binary()?];
-    if let Some(path) = std::env::var_os("BESIDE").filter(|path| !path.is_empty()) {
-        let missing = || format!("BESIDE is {}; expected the path of a pgstead binary", path.display());
-        binaries.push(std::fs::canonicalize(&path).with_context(missing)?);
-    }
+    let (rounds, binaries) = (rounds_or(10)?, binaries()?);
     tokio::select! {
         result = bench(&binaries, rounds) => result,
         // Cancelling the benchmark drops the testbeds, which kills every process of the nodes.
@@ -89,15 +82,7 @@ async fn bench(binaries: &[PathBuf], rounds: usize) -> anyhow::Result<()> {
             }
         }
         let [ours, beside] = rates;
-        let ratios = ours.iter().zip(&beside).map(|(ours, beside)| ours / beside).collect();
-        println!("| {clients} | {} | {} | {} |", summary(ours, 0), summary(beside, 0), summary(ratios, 3));
+        println!("| {clients} | {} | {} | {} |", summary(&ours, 0), summary(&beside, 0), ratio(&ours, &beside));
     }
     Ok(())
-}
-
-fn summary(mut values: Vec<f64>, decimals: usize) -> String {
-    values.sort_by(f64::total_cmp);
-    let (Some(lowest), Some(highest)) = (values.first(), values.last()) else { return String::new() };
-    let median = f64::midpoint(values[(values.len() - 1) / 2], values[values.len() / 2]);
-    format!("{median:.decimals$} ({lowest:.decimals$} to {highest:.decimals$})")
 }
