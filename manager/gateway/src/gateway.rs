@@ -5,6 +5,8 @@ use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
 use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
+use crate::pool::RateLimits;
+use crate::registry::Registry;
 use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
 use crate::state_dir::{StateDir, StateDirError};
@@ -29,13 +31,16 @@ impl Gateway {
     pub async fn start(options: GatewayOptions) -> Result<Self, StateDirError> {
         let state_dir = StateDir::open(&options.state_dir)?;
         let (alive, all_gone) = mpsc::channel(1);
+        let stopping = watch::Sender::new(Stopping::No);
         let shared = Arc::new(Shared {
-            admission: Admission::new(options.connections_max, options.connections_per_cluster_max),
+            admission: Admission::new(options.connections_max),
             // Refusals and cancels need a start-up too, also when all places are taken.
             startups: Arc::new(Semaphore::new(options.connections_max.max(16))),
             options,
             routes: watch::Sender::new(Arc::default()),
-            stopping: watch::Sender::new(Stopping::No),
+            registry: Registry::start(stopping.subscribe()),
+            rate_limits: RateLimits::default(),
+            stopping,
             cancels: CancelKeys::default(),
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),

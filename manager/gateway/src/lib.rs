@@ -12,6 +12,7 @@ mod login;
 mod options;
 mod pool;
 mod protocol;
+mod registry;
 mod relay;
 mod routes_feed;
 mod routing_table;

@@ -15,8 +15,6 @@ pub struct GatewayOptions {
     pub hold: Duration,
     /// Client connections in all. Each costs about 100 KiB while it moves data.
     pub connections_max: usize,
-    /// Client connections of one cluster, so that one busy cluster cannot shut the others out.
-    pub connections_per_cluster_max: usize,
     /// The timeout for a client's whole start-up: first packet, TLS handshake and start-up packet.
     pub startup_deadline: Duration,
     /// How long busy sessions may go on after the order to stop; idle ones end at once.
@@ -30,7 +28,6 @@ impl GatewayOptions {
             state_dir: state_dir.into(),
             hold: Duration::from_secs(15),
             connections_max: 2000,
-            connections_per_cluster_max: 1500,
             startup_deadline: Duration::from_secs(10),
             drain: Duration::from_secs(5),
         }

@@ -172,7 +172,7 @@ impl RoutesFeed {
         self.certificate_errors =
             errors.into_iter().map(|(address, why)| AddressError { address, why: why.to_string() }).collect();
         let next = Arc::new(next);
-        self.shared.routes.send_replace(next.clone());
+        self.shared.put_routes(next.clone());
         if current.clusters.keys().any(|id| !next.clusters.contains_key(id)) {
             self.shared.retain_clusters(&next);
         }

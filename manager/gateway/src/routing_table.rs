@@ -5,14 +5,20 @@ use crate::connections::member::Member;
 use crate::tls::cluster::{ClusterTls, is_same_tls};
 use crate::tls::pem::TlsError;
 use crate::tls::signer::Signer;
+use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
 use pgstead_types::trust::cluster::TrustStage;
-use pgstead_types::{ClusterId, Epoch};
+use pgstead_types::{ClusterId, Epoch, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The newest version of `Routes` that this gateway understands.
 pub const ROUTES_VERSION_MAX: u32 = 1;
+
+/// The longest holds by a phase whose routes stay as they are, because the controller or the daemon has died.
+const PARKING_MAX: Duration = Duration::from_secs(2);
+const LISTENERS_FIRST_MAX: Duration = Duration::from_secs(1);
 
 /// The two addresses of a cluster.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -36,6 +42,8 @@ pub struct Cluster {
     pub tls: Option<ClusterTls>,
     /// Whether the leader in these routes has begun to accept clients.
     pub opening: Arc<Opening>,
+    /// When this gateway first saw the present phase of the planned change.
+    phase_began: Tick,
     /// False if a part of `tls` is missing or comes from earlier routes.
     is_loaded: bool,
     signer: Option<Arc<Signer>>,
@@ -91,7 +99,14 @@ impl RouteTable {
                 }
                 _ => Arc::default(),
             };
-            let cluster = Cluster { route: route.clone(), tls, opening, is_loaded, signer: signer.clone() };
+            let phase_of =
+                |route: &ClusterRoute| route.sessions.change.as_ref().map(|change| (change.step, change.leader));
+            let phase_began = match before {
+                Some(cluster) if phase_of(&cluster.route) == phase_of(route) => cluster.phase_began,
+                _ => Tick::now(),
+            };
+            let cluster =
+                Cluster { route: route.clone(), tls, opening, phase_began, is_loaded, signer: signer.clone() };
             clusters.insert(route.cluster, Arc::new(cluster));
         }
         let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
@@ -157,6 +172,32 @@ impl Cluster {
         }
         targets.extend(self.route.leader.iter().map(|leader| target(leader, Some(self.route.epoch))));
         targets
+    }
+
+    /// The phase of the leader's planned change. A phase that holds clients counts as over once its time is up.
+    pub fn phase(&self, now: Tick) -> Option<LeaderPhase> {
+        let phase = self.route.sessions.change.as_ref()?.leader?;
+        self.hold_ends().is_none_or(|end| now < end).then_some(phase)
+    }
+
+    /// When the present phase stops holding clients. The time may have passed. `None` if the phase holds no clients of a leader.
+    pub fn hold_ends(&self) -> Option<Tick> {
+        match self.route.sessions.change.as_ref()?.leader? {
+            LeaderPhase::Parking => Some(self.phase_began + PARKING_MAX),
+            LeaderPhase::ListenersFirst => Some(self.phase_began + LISTENERS_FIRST_MAX),
+            LeaderPhase::Announced | LeaderPhase::Draining => None,
+        }
+    }
+
+    /// The step of the planned change that is under way.
+    pub fn step(&self) -> Option<u64> {
+        self.route.sessions.change.as_ref().map(|change| change.step)
+    }
+
+    /// Whether this is a standby that will stop or be promoted.
+    pub fn is_leaving(&self, target: &Target) -> bool {
+        let change = self.route.sessions.change.as_ref();
+        target.leads.is_none() && change.is_some_and(|change| change.leaving.contains(&target.member.endpoint.member))
     }
 
     /// Whether a session with this target may go on.

@@ -5,6 +5,8 @@ use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
 use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
+use crate::pool::RateLimits;
+use crate::registry::Registry;
 use crate::routing_table::{Cluster, RouteTable};
 use crate::tls::distrust::note_distrust;
 use pgstead_types::routes::Distrusting;
@@ -30,6 +32,8 @@ pub struct Shared {
     pub cancels: CancelKeys,
     pub snapshots: SharedSnapshots,
     pub admission: Admission,
+    pub registry: Registry,
+    pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
     /// The clients that have refused the gateway's certificate.
     pub distrusting: watch::Sender<BTreeMap<ClusterId, Vec<Distrusting>>>,
@@ -43,6 +47,11 @@ pub struct Shared {
 impl Shared {
     pub fn cluster(&self, id: ClusterId) -> Option<Arc<Cluster>> {
         self.routes.borrow().clusters.get(&id).cloned()
+    }
+    /// Puts routes in force, and signals the sessions that they concern.
+    pub fn put_routes(&self, next: Arc<RouteTable>) {
+        let before = self.routes.send_replace(next.clone());
+        self.registry.on_routes(&before, &next);
     }
     pub fn on_distrust(&self, cluster: ClusterId, address: IpAddr) {
         let client = Distrusting { address, last_at: WallTime::now() };

@@ -1,0 +1,1 @@
+//! Tests the sums of the reports, the alarms and the gates.
