@@ -19,6 +19,8 @@ pub enum Obstacle {
     RandomSeed,
     /// The session has run `LOAD`.
     LoadedLibrary,
+    /// The session has called `dblink_connect`.
+    RemoteConnection,
     Replication,
     /// The session or a routine sets a custom setting whose name is computed.
     ComputedSetting,
@@ -57,6 +59,7 @@ impl Obstacle {
             Self::HeldCursors => "the session has cursors WITH HOLD",
             Self::RandomSeed => "the session has called setseed",
             Self::LoadedLibrary => "the session has run LOAD",
+            Self::RemoteConnection => "the session has called dblink_connect",
             Self::Replication => "the session is a replication connection",
             Self::ComputedSetting => "a custom setting has a computed name; see gateway.custom_settings",
             Self::Listening => "the session listens, and could miss a notification",
