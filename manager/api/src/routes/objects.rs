@@ -130,7 +130,7 @@ async fn create_role(
     let CreateRole { name, login, member_of, connection_limit, createdb, password } = body;
     crate::spec_limits::check_member_of(member_of.len()).map_err(|why| Problem::new(Code::Invalid, why))?;
     caller.check_admin_for(privileged::in_memberships(&member_of))?;
-    let role = RoleSpec { login, member_of, connection_limit, createdb };
+    let role = RoleSpec { login, member_of, connection_limit, createdb, ..RoleSpec::default() };
     if password.is_some() && !role.logs_in() {
         return Err(Problem::new(Code::Invalid, "a role that cannot log in has no password; leave out one of the two"));
     }

@@ -1,8 +1,19 @@
 //! The spec's table `[gateway]`: how gateways keep, pool and limit the sessions of a cluster. All keys change without a restart.
 
+use super::error::SpecError;
 use crate::spec_values::wait::Wait;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
+
+/// Postgres allows no more connections than 262,143, and runs badly long before that.
+const POOL_SIZE_MAX: u32 = 10_000;
+const CLIENTS_MAX: u32 = 1_000_000;
+const TRANSACTIONS_PER_SECOND_MAX: u32 = 1_000_000;
+/// Every probe of a session asks Postgres for each of these settings.
+const CUSTOM_SETTINGS_MAX: usize = 100;
+const SETTING_NAME_BYTES_MAX: usize = 127;
+/// A planned change blocks other operations on the cluster while it waits.
+const PATIENCE_MAX: Wait = Wait(Duration::from_secs(600));
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -48,6 +59,48 @@ impl GatewaySpec {
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
+
+    pub fn check(&self) -> Result<(), SpecError> {
+        check_count("gateway.pool_size", self.pool_size, POOL_SIZE_MAX)?;
+        check_count("gateway.clients_max", self.clients_max, CLIENTS_MAX)?;
+        if self.switchover_patience > PATIENCE_MAX {
+            let why = format!("{} is too long; expected at most {PATIENCE_MAX}", self.switchover_patience);
+            return Err(SpecError::OutOfBounds { key: "gateway.switchover_patience", why });
+        }
+        if self.pool_wait.0.is_zero() {
+            let why = "0 would fail every request that needs a new backend; expected a time such as 15s".to_string();
+            return Err(SpecError::OutOfBounds { key: "gateway.pool_wait", why });
+        }
+        let key = "gateway.custom_settings";
+        if self.custom_settings.len() > CUSTOM_SETTINGS_MAX {
+            let why = format!("{} names are too many; expected at most {CUSTOM_SETTINGS_MAX}", self.custom_settings.len());
+            return Err(SpecError::OutOfBounds { key, why });
+        }
+        if let Some(name) = self.custom_settings.iter().find(|name| !is_custom_setting(name)) {
+            let name: String = name.chars().take(80).collect();
+            let why = format!(
+                "{name:?} is not the name of a custom setting; expected words with dots between them, such as app.tenant_id, \
+                 and at most {SETTING_NAME_BYTES_MAX} bytes"
+            );
+            return Err(SpecError::OutOfBounds { key, why });
+        }
+        Ok(())
+    }
+}
+
+fn check_count(key: &'static str, count: u32, most: u32) -> Result<(), SpecError> {
+    if (1..=most).contains(&count) {
+        return Ok(());
+    }
+    Err(SpecError::OutOfBounds { key, why: format!("{count} is out of range; expected 1 to {most}") })
+}
+
+/// Postgres' rule in `valid_custom_variable_name`: two or more plain identifiers, with dots between them.
+fn is_custom_setting(name: &str) -> bool {
+    let begins = |sign: char| sign.is_ascii_alphabetic() || sign == '_' || !(sign.is_ascii() || sign.is_control());
+    let is_word =
+        |word: &str| word.starts_with(begins) && word.chars().all(|sign| begins(sign) || sign.is_ascii_digit() || sign == '$');
+    name.len() <= SETTING_NAME_BYTES_MAX && name.contains('.') && name.split('.').all(is_word)
 }
 
 /// What happens to a session when its member stops serving it.
@@ -74,4 +127,16 @@ pub struct RoleLimits {
     pub pool_size: Option<u32>,
     /// Counted per gateway, over all sessions of the role.
     pub transactions_per_second: Option<u32>,
+}
+
+impl RoleLimits {
+    pub fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+
+    pub fn check(&self) -> Result<(), SpecError> {
+        self.pool_size.map_or(Ok(()), |size| check_count("pool_size of a role", size, POOL_SIZE_MAX))?;
+        self.transactions_per_second
+            .map_or(Ok(()), |rate| check_count("transactions_per_second of a role", rate, TRANSACTIONS_PER_SECOND_MAX))
+    }
 }

@@ -29,6 +29,7 @@ use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::spec_values::volume_growth::VolumeGrowth;
 use crate::survival::Survive;
 use clients::ClientRules;
+use gateway::{GatewaySpec, RoleLimits};
 use objects::{Databases, Roles, check_objects};
 use owned_settings::{FEEDBACK, check_setting};
 use serde::{Deserialize, Serialize};
@@ -170,6 +171,9 @@ pub struct ClusterSpec {
     /// Which clients are admitted, and how each role logs in.
     #[serde(default, skip_serializing_if = "ClientRules::is_default")]
     pub clients: ClientRules,
+    /// How gateways keep, pool and limit the sessions of clients.
+    #[serde(default, skip_serializing_if = "GatewaySpec::is_default")]
+    pub gateway: GatewaySpec,
 }
 
 fn is_not(asked: &bool) -> bool {
@@ -190,6 +194,7 @@ impl ClusterSpec {
             members: three(),
             tls: TlsSpec::default(),
             clients: ClientRules::default(),
+            gateway: GatewaySpec::default(),
             sync_replicas: None,
             durability: Durability::Strict,
             survive: Survive::Host,
@@ -233,6 +238,17 @@ impl ClusterSpec {
             && self.backups.is_default()
             && self.recovery_window.is_default()
             && self.drills.is_default())
+    }
+
+    /// The limits that gateways apply, for the roles that have some.
+    pub fn role_limits(&self) -> BTreeMap<String, RoleLimits> {
+        let all = self.roles.iter().map(|(name, role)| (name.clone(), role.limits()));
+        all.filter(|(_, limits)| !limits.is_default()).collect()
+    }
+
+    /// Whether the spec has a key of `[gateway]` or a limit of a role. Such a spec needs the record format `SESSIONS`.
+    pub fn names_gateway_keys(&self) -> bool {
+        !self.gateway.is_default() || self.roles.values().any(|role| !role.limits().is_default())
     }
 
     pub fn backups_in_words(&self) -> String {
@@ -350,6 +366,7 @@ impl ClusterSpec {
         self.repositories.iter().try_for_each(|name| check_name("repository name", name))?;
         check_objects(&self.roles, &self.databases)?;
         self.clients.check()?;
+        self.gateway.check()?;
         if self.slot_wal_budget != WalBudget::Auto && self.setting("max_slot_wal_keep_size").is_some() {
             return Err(SpecError::TwoWalBudgets { budget: self.slot_wal_budget });
         }

@@ -2,6 +2,7 @@
 //! The leader creates missing objects. Objects that the spec does not name are not touched.
 
 use super::client_sessions::{ClusterSessions, SessionSeen};
+use super::gateway::{PoolMode, RoleLimits};
 use super::locale::LocaleChoice;
 use crate::secret::Secret;
 use crate::spec::error::SpecError;
@@ -87,9 +88,23 @@ pub struct RoleSpec {
     /// Whether the role may create databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub createdb: Option<bool>,
+    /// `session` or `transaction`. It overrides `gateway.pool` for this role.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<PoolMode>,
+    /// The most shared backends of this role per gateway and database. It overrides `gateway.pool_size`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_size: Option<u32>,
+    /// The most transactions that the role may start per second at each gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactions_per_second: Option<u32>,
 }
 
 impl RoleSpec {
+    /// The options that gateways apply. Postgres knows nothing of them.
+    pub fn limits(&self) -> RoleLimits {
+        RoleLimits { pool: self.pool, pool_size: self.pool_size, transactions_per_second: self.transactions_per_second }
+    }
+
     /// Returns a warning if a membership gives the role access to the host's files or programs.
     pub fn host_access_warning(&self, role: &str) -> Option<String> {
         let granted = HOST_ACCESS_ROLES.into_iter().find(|name| self.member_of.contains(*name))?;
@@ -141,6 +156,7 @@ pub fn check_objects(roles: &Roles, databases: &Databases) -> Result<(), SpecErr
     for (name, role) in roles {
         check_object(Kind::Role, name)?;
         role.member_of.iter().try_for_each(|of| check_granted_role(of))?;
+        role.limits().check()?;
     }
     for (name, database) in databases {
         check_object(Kind::Database, name)?;
