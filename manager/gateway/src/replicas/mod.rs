@@ -1,0 +1,183 @@
+//! Chooses the member for a session. It knows how fresh each standby is, which standbys fail to answer, and how many sessions each has.
+//! Nothing runs here until a session asks for fresh data, or a standby fails. What clients may rely on: `docs/setup/replicas.md`.
+
+mod breaker;
+mod choice;
+mod demand;
+mod freshness;
+mod ledger;
+mod need;
+mod sample_query;
+mod sampler;
+mod trial;
+
+pub use breaker::Outcome;
+pub use need::Need;
+
+use crate::routing_table::{Access, Cluster, RouteTable, Target};
+use choice::{Candidate, rank_standbys};
+use ledger::{Ledger, Routes, is_leaving, lock, target_of};
+use pgstead_types::{ClusterId, MemberId, Tick};
+use std::collections::BTreeMap;
+use std::pin::pin;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+/// How long a transaction waits for a standby to catch up. A healthy standby needs a few milliseconds.
+const FRESH_WAIT: Duration = Duration::from_millis(100);
+
+pub struct Replicas {
+    routes: Routes,
+    clusters: Mutex<BTreeMap<ClusterId, Arc<Ledger>>>,
+}
+
+/// Counts one session on a member until it is dropped.
+pub struct Counted {
+    _share: Arc<()>,
+}
+
+impl Replicas {
+    pub fn new(routes: Routes) -> Self {
+        Self { routes, clusters: Mutex::default() }
+    }
+
+    /// The members that may serve a session now, best first: fresh standbys, the leader, and then standbys with an open breaker.
+    /// It lists no standby that is leaving or too stale. A target with `leads` is the leader.
+    pub fn rank(&self, cluster: &Cluster, access: Access, need: Need) -> Vec<Target> {
+        let route = &cluster.route;
+        let leader = route.leader.as_ref().and_then(|leader| target_of(cluster, leader, Some(route.epoch)));
+        if access == Access::ReadWrite {
+            return leader.into_iter().collect();
+        }
+        let ledger = self.ledger(route.cluster);
+        sampler::ensure_running(&ledger, &self.routes, cluster, need, None);
+        let mut state = ledger.state();
+        state.turn = state.turn.wrapping_add(1);
+        let fresh = route.replicas.iter().filter(|standby| {
+            !is_leaving(cluster, standby.member) && state.freshness.meets(standby.member, need)
+        });
+        let candidates = fresh.map(|standby| Candidate {
+            standby,
+            is_far: need.max_lag.is_some() && !route.sessions.near.contains(&standby.member),
+            sessions: state.sessions(standby.member),
+        });
+        let (broken, healthy): (Vec<_>, Vec<_>) = rank_standbys(candidates.collect(), state.turn)
+            .into_iter()
+            .filter_map(|standby| target_of(cluster, standby, None))
+            .partition(|target| state.is_open(target.member.endpoint.member));
+        let leader = leader.filter(|_| state.freshness.leader_meets(route.sessions.timeline, need));
+        healthy.into_iter().chain(leader).chain(broken).collect()
+    }
+
+    /// Like [`Self::rank`], but first waits up to 100 ms for a standby that meets `need`. It never waits for [`Need::ANY`].
+    pub async fn choose(&self, cluster: &Cluster, access: Access, need: Need) -> Vec<Target> {
+        if access == Access::ReadOnly && need != Need::ANY {
+            let standbys = cluster.route.replicas.iter().map(|standby| standby.member);
+            let ledger = self.ledger(cluster.route.cluster);
+            let usable: Vec<_> =
+                standbys.filter(|member| !is_leaving(cluster, *member) && !ledger.state().is_open(*member)).collect();
+            self.wait_for_one(cluster, &usable, need).await;
+        }
+        self.rank(cluster, access, need)
+    }
+
+    /// Whether a transaction may start on `target` now. The leader is fresh, unless a standby shows that it has been replaced.
+    /// For [`Need::ANY`] the answer costs nothing. Otherwise it takes two locks, and keeps the samples coming.
+    pub fn is_fresh(&self, cluster: &Cluster, target: &Target, need: Need) -> bool {
+        if need == Need::ANY {
+            return true;
+        }
+        let ledger = self.ledger(cluster.route.cluster);
+        sampler::ensure_running(&ledger, &self.routes, cluster, need, None);
+        let state = ledger.state();
+        match target.leads {
+            Some(_) => state.freshness.leader_meets(cluster.route.sessions.timeline, need),
+            None => state.freshness.meets(target.member.endpoint.member, need),
+        }
+    }
+
+    /// Waits up to 100 ms for `target` to meet `need`. After `false`, take the next member from [`Self::rank`], which does not wait again.
+    pub async fn wait_fresh(&self, cluster: &Cluster, target: &Target, need: Need) -> bool {
+        if target.leads.is_none() && need != Need::ANY {
+            self.wait_for_one(cluster, &[target.member.endpoint.member], need).await;
+        }
+        self.is_fresh(cluster, target, need)
+    }
+
+    /// Runs one attempt to connect to `target`, and tells the breaker its outcome and its duration. `attempt` must not wait for a client.
+    /// Returns `None` if a standby was too slow and another standby can be tried instead.
+    pub async fn watch_connect<T>(
+        &self,
+        cluster: &Cluster,
+        target: &Target,
+        attempt: impl Future<Output = T>,
+        judge: impl FnOnce(&T) -> Outcome,
+    ) -> Option<T> {
+        if target.leads.is_some() {
+            return Some(attempt.await);
+        }
+        let (ledger, member) = (self.ledger(cluster.route.cluster), target.member.endpoint.member);
+        // Attempts count as sessions, or a burst of connections would all choose the same standby.
+        let _counted = self.count(cluster, target);
+        let (began, patience) = (Tick::now(), ledger.state().member(member).breaker.patience());
+        let mut attempt = pin!(attempt);
+        let result = match tokio::time::timeout(patience, attempt.as_mut()).await {
+            Ok(result) => result,
+            Err(_) => {
+                trial::note_fault(&ledger, &self.routes, cluster, member, began);
+                if ledger.state().has_substitute(cluster, member) {
+                    return None;
+                }
+                attempt.await
+            }
+        };
+        match judge(&result) {
+            Outcome::Answered => ledger.state().member(member).breaker.on_answer(began, Tick::now()),
+            Outcome::Fault => trial::note_fault(&ledger, &self.routes, cluster, member, began),
+            Outcome::Unclear => {}
+        }
+        Some(result)
+    }
+
+    /// Counts a session, or a pooled backend, on `target`. Keep the result as long as the backend.
+    pub fn count(&self, cluster: &Cluster, target: &Target) -> Counted {
+        let ledger = self.ledger(cluster.route.cluster);
+        let share = ledger.state().member(target.member.endpoint.member).shares.clone();
+        Counted { _share: share }
+    }
+
+    /// How often a breaker of the cluster has opened since the gateway started.
+    pub fn breakers_opened(&self, cluster: ClusterId) -> u64 {
+        lock(&self.clusters).get(&cluster).map_or(0, |ledger| ledger.state().breakers_opened)
+    }
+
+    /// Forgets the clusters and members that are not in `table`.
+    pub fn retain_clusters(&self, table: &RouteTable) {
+        lock(&self.clusters).retain(|id, ledger| {
+            table.clusters.get(id).inspect(|cluster| ledger.state().retain_members(cluster)).is_some()
+        });
+    }
+
+    fn ledger(&self, cluster: ClusterId) -> Arc<Ledger> {
+        lock(&self.clusters).entry(cluster).or_insert_with(|| Arc::new(Ledger::new(cluster))).clone()
+    }
+
+    /// Returns when one of `standbys` meets `need`, when none of them can, or after [`FRESH_WAIT`].
+    async fn wait_for_one(&self, cluster: &Cluster, standbys: &[MemberId], need: Need) {
+        let ledger = self.ledger(cluster.route.cluster);
+        let until = Tick::now() + FRESH_WAIT;
+        let waiting = async {
+            loop {
+                let learned = ledger.learned.notified();
+                if !ledger.state().is_worth_waiting(cluster, standbys, need) {
+                    return;
+                }
+                if !sampler::ensure_running(&ledger, &self.routes, cluster, need, Some(until)) {
+                    return;
+                }
+                learned.await;
+            }
+        };
+        let _ = tokio::time::timeout(FRESH_WAIT, waiting).await;
+    }
+}
