@@ -7,6 +7,7 @@ use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::pool::RateLimits;
 use crate::registry::Registry;
+use crate::replicas::Replicas;
 use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
 use crate::state_dir::{StateDir, StateDirError};
@@ -32,12 +33,14 @@ impl Gateway {
         let state_dir = StateDir::open(&options.state_dir)?;
         let (alive, all_gone) = mpsc::channel(1);
         let stopping = watch::Sender::new(Stopping::No);
+        let routes = watch::Sender::new(Arc::default());
         let shared = Arc::new(Shared {
             admission: Admission::new(options.connections_max),
             // Refusals and cancels need a start-up too, also when all places are taken.
             startups: Arc::new(Semaphore::new(options.connections_max.max(16))),
             options,
-            routes: watch::Sender::new(Arc::default()),
+            replicas: Replicas::new(routes.subscribe()),
+            routes,
             registry: Registry::start(stopping.subscribe()),
             rate_limits: RateLimits::default(),
             stopping,

@@ -14,6 +14,7 @@ mod pool;
 mod protocol;
 mod registry;
 mod relay;
+mod replicas;
 mod routes_feed;
 mod routing_table;
 mod session;

@@ -7,6 +7,7 @@ use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::pool::RateLimits;
 use crate::registry::Registry;
+use crate::replicas::Replicas;
 use crate::routing_table::{Cluster, RouteTable};
 use crate::tls::distrust::note_distrust;
 use pgstead_types::routes::Distrusting;
@@ -35,6 +36,7 @@ pub struct Shared {
     pub registry: Registry,
     pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
+    pub replicas: Replicas,
     /// The clients that have refused the gateway's certificate.
     pub distrusting: watch::Sender<BTreeMap<ClusterId, Vec<Distrusting>>>,
     /// Limits the connections that have not finished their start-up.
@@ -59,6 +61,7 @@ impl Shared {
     }
     /// Drops the verifiers and addresses of clusters that are not in `table`.
     pub fn retain_clusters(&self, table: &RouteTable) {
+        self.replicas.retain_clusters(table);
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
         self.distrusting.send_modify(|lists| lists.retain(|id, _| table.clusters.contains_key(id)));
     }

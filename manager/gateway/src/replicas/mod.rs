@@ -53,9 +53,10 @@ impl Replicas {
         sampler::ensure_running(&ledger, &self.routes, cluster, need, None);
         let mut state = ledger.state();
         state.turn = state.turn.wrapping_add(1);
-        let fresh = route.replicas.iter().filter(|standby| {
-            !is_leaving(cluster, standby.member) && state.freshness.meets(standby.member, need)
-        });
+        let fresh = route
+            .replicas
+            .iter()
+            .filter(|standby| !is_leaving(cluster, standby.member) && state.freshness.meets(standby.member, need));
         let candidates = fresh.map(|standby| Candidate {
             standby,
             is_far: need.max_lag.is_some() && !route.sessions.near.contains(&standby.member),

@@ -125,7 +125,8 @@ fn parse_answer(mut bytes: &[u8]) -> Option<Result<String, SampleError>> {
 }
 
 fn parse_leader(row: &str) -> Option<LeaderSample> {
-    let [timeline, inserted, flushed, xmax, running, delay_ms, page_bytes] = row.split(' ').collect::<Vec<_>>()[..] else {
+    let [timeline, inserted, flushed, xmax, running, delay_ms, page_bytes] = row.split(' ').collect::<Vec<_>>()[..]
+    else {
         return None;
     };
     Some(LeaderSample {
@@ -156,10 +157,14 @@ mod tests {
 
     #[test]
     fn a_leaders_position_never_points_behind_a_page_header() {
-        let inserted = |lsn: &str| parse_leader(&format!("0000001A {lsn} 0/1 740 2 200 8192")).unwrap().inserted.to_string();
+        let inserted =
+            |lsn: &str| parse_leader(&format!("0000001A {lsn} 0/1 740 2 200 8192")).unwrap().inserted.to_string();
         assert_eq!(["0/3000028", "0/3002018", "0/3002030"].map(inserted), ["0/3000000", "0/3002000", "0/3002030"]);
         let sample = parse_leader("0000001A 0/70 0/60 740 2 200 8192").unwrap();
-        assert_eq!((sample.timeline, sample.snapshot, sample.flushes_within.as_millis()), (Timeline(26), (740, 2), 600));
+        assert_eq!(
+            (sample.timeline, sample.snapshot, sample.flushes_within.as_millis()),
+            (Timeline(26), (740, 2), 600)
+        );
         for odd in ["", "1 0/70 0/60 740 2 200", "1 0/70 0/60 740 2 200 0", "x 0/70 0/60 740 2 200 8192"] {
             assert_eq!(parse_leader(odd), None, "{odd}");
         }

@@ -39,8 +39,13 @@ pub fn ensure_running(
         let sampler = &mut state.member(endpoint.member).sampler;
         if *sampler == Sampler::Off {
             *sampler = Sampler::Running;
-            let task =
-                Task { ledger: ledger.clone(), routes: routes.clone(), endpoint: endpoint.clone(), leads, session: None };
+            let task = Task {
+                ledger: ledger.clone(),
+                routes: routes.clone(),
+                endpoint: endpoint.clone(),
+                leads,
+                session: None,
+            };
             tokio::spawn(task.run());
         }
     }
@@ -57,7 +62,8 @@ struct Task {
 
 impl Task {
     async fn run(mut self) {
-        let (mut routes, id, endpoint, leads) = (self.routes.clone(), self.ledger.cluster, self.endpoint.clone(), self.leads);
+        let (mut routes, id, endpoint, leads) =
+            (self.routes.clone(), self.ledger.cluster, self.endpoint.clone(), self.leads);
         let has_role = |cluster: &Arc<Cluster>| match leads {
             Some(epoch) => cluster.route.epoch == epoch && cluster.route.leader.as_ref() == Some(&endpoint),
             None => cluster.route.replicas.contains(&endpoint),
@@ -80,7 +86,9 @@ impl Task {
             let wanted = ledger.wanted.notified();
             let sampled = match self.due(asked_at) {
                 Due::Never => return,
-                Due::Now => tokio::time::timeout(SAMPLE_DEADLINE, self.sample()).await.unwrap_or(Err(SampleError::Lost)),
+                Due::Now => {
+                    tokio::time::timeout(SAMPLE_DEADLINE, self.sample()).await.unwrap_or(Err(SampleError::Lost))
+                }
                 Due::After(pause) => tokio::select! {
                     () = wanted => continue,
                     () = tokio::time::sleep(pause) => continue,

@@ -73,7 +73,8 @@ impl GatewaySpec {
         }
         let key = "gateway.custom_settings";
         if self.custom_settings.len() > CUSTOM_SETTINGS_MAX {
-            let why = format!("{} names are too many; expected at most {CUSTOM_SETTINGS_MAX}", self.custom_settings.len());
+            let why =
+                format!("{} names are too many; expected at most {CUSTOM_SETTINGS_MAX}", self.custom_settings.len());
             return Err(SpecError::OutOfBounds { key, why });
         }
         if let Some(name) = self.custom_settings.iter().find(|name| !is_custom_setting(name)) {
@@ -98,8 +99,9 @@ fn check_count(key: &'static str, count: u32, most: u32) -> Result<(), SpecError
 /// Postgres' rule in `valid_custom_variable_name`: two or more plain identifiers, with dots between them.
 fn is_custom_setting(name: &str) -> bool {
     let begins = |sign: char| sign.is_ascii_alphabetic() || sign == '_' || !(sign.is_ascii() || sign.is_control());
-    let is_word =
-        |word: &str| word.starts_with(begins) && word.chars().all(|sign| begins(sign) || sign.is_ascii_digit() || sign == '$');
+    let is_word = |word: &str| {
+        word.starts_with(begins) && word.chars().all(|sign| begins(sign) || sign.is_ascii_digit() || sign == '$')
+    };
     name.len() <= SETTING_NAME_BYTES_MAX && name.contains('.') && name.split('.').all(is_word)
 }
 
