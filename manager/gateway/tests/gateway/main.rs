@@ -9,6 +9,7 @@ mod leader_changes;
 mod own_certificate;
 mod own_leaves;
 mod packets;
+mod pair;
 mod postgres;
 mod programs;
 mod raw;

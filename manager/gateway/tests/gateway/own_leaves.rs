@@ -84,7 +84,8 @@ impl OwnLeaves {
         let (ca, node) = (Authority::new("cluster CA"), Authority::new("node n1"));
         let member_leaf = ca.sign(&named("member"));
         let hba = format!(
-            "local all postgres trust\nhostssl postgres pgstead_gateway all cert\nhostssl all etl all cert\n\
+            "local all postgres trust\nlocal replication postgres trust\n\
+             hostssl postgres pgstead_gateway all cert\nhostssl all etl all cert\n\
              hostssl all erp all md5\nhostssl all ann all password\nhostssl all {REFUSED} all reject\n\
              hostssl all all all scram-sha-256\n"
         );

@@ -4,6 +4,7 @@ use crate::programs;
 use crate::world::{Certificates, eventually, free_port};
 use pgstead_types::MemberId;
 use pgstead_types::routes::Endpoint;
+use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
@@ -65,6 +66,20 @@ fn template() -> std::sync::Arc<tempfile::TempDir> {
     made
 }
 
+fn write_upstream(data: &Path, upstream: &Postgres) {
+    let settings = format!("primary_conninfo = '{}'\nwal_retrieve_retry_interval = 20ms\n", upstream.socket_conninfo());
+    write_files(data, &[("standby.signal", ""), ("postgresql.auto.conf", &settings)]);
+}
+
+fn spawn(dir: &Path, port: u16, settings: &[String]) -> Child {
+    let data = dir.join("data");
+    let (socket_dir, port) = (format!("unix_socket_directories={}", dir.display()), format!("port={port}"));
+    let mut args = vec!["-D", data.to_str().unwrap()];
+    let common = ["listen_addresses=127.0.0.1", "ssl=on", "fsync=off", &socket_dir, &port];
+    args.extend(common.into_iter().chain(settings.iter().map(String::as_str)).flat_map(|setting| ["-c", setting]));
+    programs::spawn_server(&args, fs::File::options().create(true).append(true).open(dir.join("log")).unwrap())
+}
+
 #[derive(Clone, Copy)]
 enum Role {
     Primary,
@@ -74,6 +89,7 @@ enum Role {
 pub struct Postgres {
     child: Child,
     pub port: u16,
+    settings: Vec<String>,
     dir: tempfile::TempDir,
     _template: std::sync::Arc<tempfile::TempDir>,
 }
@@ -110,32 +126,76 @@ impl Postgres {
         );
         fs::write(data.join("pg_hba.conf"), rules).unwrap();
         write_files(&data, files);
-        let ready = match role {
-            Role::Primary => "ready to accept connections",
-            Role::Standby => {
-                fs::write(data.join("standby.signal"), "").unwrap();
-                give(&data.join("standby.signal"), 0o600);
-                "ready to accept read-only connections"
-            }
-        };
-        let port = free_port();
-        let mut args = vec!["-D".to_string(), data.display().to_string()];
-        let socket_dir = format!("unix_socket_directories={}", dir.path().display());
-        let port_setting = format!("port={port}");
-        for setting in
-            ["listen_addresses=127.0.0.1", "ssl=on", "fsync=off", &socket_dir, &port_setting].iter().chain(settings)
-        {
-            args.extend(["-c".to_string(), setting.to_string()]);
+        if let Role::Standby = role {
+            write_files(&data, &[("standby.signal", "")]);
         }
-        let log = fs::File::create(dir.path().join("log")).unwrap();
-        let args: Vec<&str> = args.iter().map(String::as_str).collect();
-        let child = programs::spawn_server(&args, log);
-        let postgres = Self { child, port, dir, _template: template };
+        Self::launch(dir, settings.iter().map(ToString::to_string).collect(), template).await
+    }
+
+    /// A streaming standby with the same files and settings. `pg_hba.conf` needs a `local replication` line for that.
+    pub async fn start_copy(&self) -> Self {
+        let dir = server_dir();
+        let (data, source) = (dir.path().join("data"), self.socket_conninfo());
+        let options = ["--checkpoint=fast", "--no-sync", "--no-manifest", "--wal-method=fetch"];
+        programs::run_as_server(
+            "pg_basebackup",
+            &[&["-D", data.to_str().unwrap(), "-d", &source][..], &options].concat(),
+        );
+        write_upstream(&data, self);
+        Self::launch(dir, self.settings.clone(), template()).await
+    }
+
+    async fn launch(
+        dir: tempfile::TempDir,
+        settings: Vec<String>,
+        template: std::sync::Arc<tempfile::TempDir>,
+    ) -> Self {
+        let port = free_port();
+        let child = spawn(dir.path(), port, &settings);
+        let postgres = Self { child, port, settings, dir, _template: template };
+        postgres.until_ready().await;
+        postgres
+    }
+
+    async fn until_ready(&self) {
+        let is_ready = |status: &str| matches!(status.trim(), "ready" | "standby");
+        let pid_file = self.dir.path().join("data/postmaster.pid");
         eventually("Postgres accepts connections", async || {
-            fs::read_to_string(postgres.log()).unwrap().contains(ready)
+            let text = fs::read_to_string(&pid_file).unwrap_or_default();
+            text.lines().next() == Some(&self.child.id().to_string()) && text.lines().nth(7).is_some_and(is_ready)
         })
         .await;
-        postgres
+    }
+
+    /// `INT` is a fast shutdown, `QUIT` an immediate one. Returns when the postmaster has exited.
+    pub async fn stop(&mut self, signal: Signal) {
+        self.signal(signal);
+        eventually("Postgres has stopped", async || self.child.try_wait().unwrap().is_some()).await;
+    }
+
+    /// Signals the postmaster, if it still runs.
+    pub fn signal(&mut self, signal: Signal) {
+        if let Ok(None) = self.child.try_wait() {
+            let _ = rustix::process::kill_process(rustix::process::Pid::from_child(&self.child), signal);
+        }
+    }
+
+    /// Starts a stopped server on its old port. With `upstream`, it becomes a standby of that server.
+    pub async fn start_again(&mut self, upstream: Option<&Self>) {
+        if let Some(upstream) = upstream {
+            write_upstream(&self.dir.path().join("data"), upstream);
+        }
+        self.child = spawn(self.dir.path(), self.port, &self.settings);
+        self.until_ready().await;
+    }
+
+    /// The path of the Unix socket.
+    pub fn socket(&self) -> PathBuf {
+        self.dir.path().join(format!(".s.PGSQL.{}", self.port))
+    }
+
+    fn socket_conninfo(&self) -> String {
+        format!("host={} port={} user=postgres", self.socket().parent().unwrap().display(), self.port)
     }
 
     fn log(&self) -> PathBuf {
@@ -148,7 +208,7 @@ impl Postgres {
 
     /// Runs SQL as the superuser, on the Unix socket. `pg_hba.conf` needs a line for that.
     pub async fn sql(&self, sql: &str) -> String {
-        let conninfo = format!("host={} port={} user=postgres dbname=postgres", self.dir.path().display(), self.port);
+        let conninfo = format!("{} dbname=postgres", self.socket_conninfo());
         let output = programs::client("psql", &["-XAtq", "-d", &conninfo, "-c", sql]).await;
         assert!(output.status.success(), "{sql}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8_lossy(&output.stdout).trim().to_string()
@@ -175,9 +235,8 @@ impl Postgres {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        let pid = rustix::process::Pid::from_child(&self.child);
         // Immediate shutdown: the postmaster ends its children itself.
-        let _ = rustix::process::kill_process(pid, rustix::process::Signal::QUIT);
+        self.signal(Signal::QUIT);
         let _ = self.child.wait();
         if std::thread::panicking() {
             eprintln!("log of Postgres on port {}:\n{}", self.port, fs::read_to_string(self.log()).unwrap_or_default());

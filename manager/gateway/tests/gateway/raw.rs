@@ -1,7 +1,8 @@
 //! A client that says what it is told to, message by message: for pipelines, calls and protocol versions that the usual clients
-//! do not speak. It gives no password.
+//! do not speak.
 
 use crate::world::{World, soon};
+use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,6 +19,18 @@ pub struct Message {
 }
 
 impl Message {
+    /// A field of an error or a notice.
+    pub fn field(&self, kind: u8) -> String {
+        let found = self.body.split(|byte| *byte == 0).find_map(|field| field.strip_prefix(&[kind]));
+        String::from_utf8_lossy(found.unwrap_or_default()).into_owned()
+    }
+
+    /// The first value of a DataRow. NULL is empty.
+    pub fn first_value(&self) -> String {
+        let length = usize::try_from(i32::from_be_bytes(self.body[2..6].try_into().unwrap())).unwrap_or(0);
+        String::from_utf8_lossy(&self.body[6..6 + length]).into_owned()
+    }
+
     /// Whether it is an error with this SQLSTATE.
     pub fn is_error(&self, code: &str) -> bool {
         let field = format!("\0C{code}\0");
@@ -57,6 +70,48 @@ impl Raw {
         let greeting = raw.hear_until_ready().await;
         raw.key = greeting.into_iter().find(|message| message.kind == b'K').expect("a key for cancels").body;
         raw
+    }
+
+    /// A session that is ready, after a login by SCRAM without channel binding.
+    pub async fn log_in(world: &World, address: &str, parameters: &[(&str, &str)]) -> Self {
+        let mut raw = Self::start(world, address, PROTOCOL_3_0, parameters).await;
+        let mut scram = ScramSha256::new(crate::postgres::PASSWORD.as_bytes(), ChannelBinding::unsupported());
+        raw.hear_authentication().await;
+        let length = u32::try_from(scram.message().len()).unwrap().to_be_bytes();
+        raw.say(&[(b'p', &[&b"SCRAM-SHA-256\0"[..], &length, scram.message()].concat())]).await;
+        scram.update(&raw.hear_authentication().await).unwrap();
+        raw.say(&[(b'p', scram.message())]).await;
+        scram.finish(&raw.hear_authentication().await).unwrap();
+        let greeting = raw.hear_until_ready().await;
+        let key = greeting.iter().find(|message| message.kind == b'K');
+        raw.key = key.unwrap_or_else(|| panic!("no key for cancels: {greeting:?}")).body.clone();
+        raw
+    }
+
+    /// The data of the next Authentication message.
+    async fn hear_authentication(&mut self) -> Vec<u8> {
+        let message = self.hear().await.expect("the login goes on");
+        assert_eq!(message.kind, b'R', "{}", String::from_utf8_lossy(&message.body));
+        message.body[4..].to_vec()
+    }
+
+    /// The first value that a simple query returns. Panics at an error.
+    pub async fn value(&mut self, sql: &str) -> String {
+        let heard = self.query(sql).await;
+        let error = heard.iter().find(|message| message.kind == b'E').map(|error| String::from_utf8_lossy(&error.body));
+        assert!(error.is_none() && heard.last().is_some_and(|last| last.kind == b'Z'), "{sql}: {error:?}");
+        heard.iter().find(|message| message.kind == b'D').map(Message::first_value).unwrap_or_default()
+    }
+
+    /// Waits for the end of the session without sending anything. Returns the last error as `code: message`.
+    pub async fn hear_end(&mut self) -> String {
+        let mut error = String::new();
+        while let Some(message) = self.hear().await {
+            if message.kind == b'E' {
+                error = format!("{}: {}", message.field(b'C'), message.field(b'M'));
+            }
+        }
+        error
     }
 
     /// Says all of these messages at once.
