@@ -6,7 +6,8 @@ use crate::session;
 use crate::shared::Shared;
 use pgstead_types::ClusterId;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::os::fd::{AsFd, OwnedFd};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpListener;
 use tokio::sync::{oneshot, watch};
@@ -24,52 +25,101 @@ pub type Listening = BTreeMap<String, Result<(), String>>;
 
 pub struct Listeners {
     shared: Arc<Shared>,
-    tasks: BTreeMap<String, (ClusterId, Access, JoinHandle<()>)>,
+    is_open: bool,
+    /// The sockets of the previous gateway process, until the next `ensure`.
+    inherited: BTreeMap<String, TcpListener>,
+    tasks: BTreeMap<String, Accepting>,
     status: watch::Sender<Listening>,
+    /// Each client connection holds a receiver.
+    connections: watch::Sender<()>,
+}
+
+struct Accepting {
+    to: (ClusterId, Access),
+    /// Empty until the address is bound.
+    socket: Arc<OnceLock<TcpListener>>,
+    task: JoinHandle<()>,
+}
+
+impl Accepting {
+    /// The socket is closed when this returns, so its address can be bound again.
+    async fn stop(self) {
+        self.task.abort();
+        let _ = self.task.await;
+    }
 }
 
 impl Listeners {
+    /// They listen on nothing before `open`.
     pub fn new(shared: Arc<Shared>) -> Self {
-        Self { shared, tasks: BTreeMap::new(), status: watch::Sender::new(Listening::new()) }
+        Self {
+            shared,
+            is_open: false,
+            inherited: BTreeMap::new(),
+            tasks: BTreeMap::new(),
+            status: watch::Sender::default(),
+            connections: watch::Sender::default(),
+        }
     }
 
     pub fn subscribe(&self) -> watch::Receiver<Listening> {
         self.status.subscribe()
     }
 
+    /// Its `closed` returns when no client connection is open.
+    pub fn connections(&self) -> watch::Sender<()> {
+        self.connections.clone()
+    }
+
+    /// Lets `ensure` listen. It uses an inherited socket instead of binding that address.
+    pub fn open(&mut self, inherited: BTreeMap<String, TcpListener>) {
+        (self.is_open, self.inherited) = (true, inherited);
+    }
+
+    /// Duplicates the listening sockets for the next gateway process.
+    pub fn copy_sockets(&self) -> std::io::Result<BTreeMap<String, OwnedFd>> {
+        let bound = self.tasks.iter().filter_map(|(address, accepting)| Some((address, accepting.socket.get()?)));
+        bound.map(|(address, socket)| Ok((address.clone(), socket.as_fd().try_clone_to_owned()?))).collect()
+    }
+
     /// Listens on the addresses of `table` and no others. Returns when each has been tried once.
     pub async fn ensure(&mut self, table: &RouteTable) {
+        if !self.is_open {
+            return;
+        }
         let wanted = table.addresses();
+        let mut inherited = std::mem::take(&mut self.inherited);
+        inherited.retain(|address, _| wanted.contains_key(address));
         let unwanted: Vec<String> = self
             .tasks
             .iter()
-            .filter(|(address, (cluster, access, _))| wanted.get(*address) != Some(&(*cluster, *access)))
+            .filter(|(address, accepting)| wanted.get(*address) != Some(&accepting.to))
             .map(|(address, _)| address.clone())
             .collect();
         for address in unwanted {
-            if let Some((_, _, task)) = self.tasks.remove(&address) {
-                task.abort();
-                // The socket is closed only when the task is gone; the address may be bound again below.
-                let _ = task.await;
+            if let Some(accepting) = self.tasks.remove(&address) {
+                accepting.stop().await;
             }
             self.status.send_modify(|status| drop(status.remove(&address)));
         }
-        for (address, (cluster, access)) in wanted {
+        for (address, to) in wanted {
             if self.tasks.contains_key(&address) {
                 continue;
             }
+            let socket = Arc::new(inherited.remove(&address).map_or_else(OnceLock::new, OnceLock::from));
             let (tried, first_try) = oneshot::channel();
-            let task = listen(self.shared.clone(), address.clone(), cluster, access, self.status.clone(), tried);
-            self.tasks.insert(address, (cluster, access, tokio::spawn(task)));
+            let (status, connections) = (self.status.clone(), self.connections.clone());
+            let task = listen(self.shared.clone(), address.clone(), to, socket.clone(), status, connections, tried);
+            self.tasks.insert(address, Accepting { to, socket, task: tokio::spawn(task) });
             let _ = tokio::time::timeout(FIRST_TRY_WAIT, first_try).await;
         }
     }
 
     /// Stops accepting. Sessions go on.
     pub async fn close(&mut self) {
-        for (_, (_, _, task)) in std::mem::take(&mut self.tasks) {
-            task.abort();
-            let _ = task.await;
+        self.is_open = false;
+        for accepting in std::mem::take(&mut self.tasks).into_values() {
+            accepting.stop().await;
         }
         self.status.send_modify(Listening::clear);
     }
@@ -78,14 +128,18 @@ impl Listeners {
 async fn listen(
     shared: Arc<Shared>,
     address: String,
-    cluster: ClusterId,
-    access: Access,
+    (cluster, access): (ClusterId, Access),
+    socket: Arc<OnceLock<TcpListener>>,
     status: watch::Sender<Listening>,
+    connections: watch::Sender<()>,
     tried: oneshot::Sender<()>,
 ) {
     let mut tried = Some(tried);
     let listener = loop {
-        let result = TcpListener::bind(&address).await;
+        let result = match socket.get() {
+            Some(inherited) => Ok(inherited),
+            None => TcpListener::bind(&address).await.map(|bound| socket.get_or_init(|| bound)),
+        };
         let state = result.as_ref().map(|_| ()).map_err(ToString::to_string);
         status.send_if_modified(|status| {
             let changed = status.get(&address) != Some(&state);
@@ -115,7 +169,11 @@ async fn listen(
                 // anonymous.
                 let Ok(permit) = shared.startups.clone().try_acquire_owned() else { continue };
                 let to = (address.clone(), cluster, access);
-                tokio::spawn(session::serve(shared.clone(), stream, from, to, permit));
+                let (shared, open) = (shared.clone(), connections.subscribe());
+                tokio::spawn(async move {
+                    session::serve(shared, stream, from, to, permit).await;
+                    drop(open);
+                });
             }
             Err(why) => {
                 if !failing {

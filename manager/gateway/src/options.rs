@@ -1,5 +1,6 @@
 //! The gateway's start options: paths, limits and timeouts.
 
+use crate::processes::Slot;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use std::time::Duration;
 pub struct GatewayOptions {
     /// The daemon listens here and pushes `Routes`; the gateway connects, for ever again.
     pub routes_socket: PathBuf,
-    /// Holds `routes.json` (the last routes, with keys: mode 0600) and `gateway.lock`.
+    /// Holds `routes.json` (the last routes, with keys: mode 0600) `gateway.lock`, and a socket for each process.
     pub state_dir: PathBuf,
     /// How long a new connection waits without a member to serve it. Longer than a usual change of leader (about a
     /// second); much longer only hides an outage from clients that could report it.
@@ -19,6 +20,8 @@ pub struct GatewayOptions {
     pub startup_deadline: Duration,
     /// How long busy sessions may go on after the order to stop; idle ones end at once.
     pub drain: Duration,
+    /// The slot of the running gateway process that this one replaces.
+    pub take_over: Option<Slot>,
 }
 
 impl GatewayOptions {
@@ -30,6 +33,7 @@ impl GatewayOptions {
             connections_max: 2000,
             startup_deadline: Duration::from_secs(10),
             drain: Duration::from_secs(5),
+            take_over: None,
         }
     }
 }

@@ -1,18 +1,20 @@
 //! Receives the routes from the daemon, as one JSON line at every change. Without the daemon, the last routes stay in force.
-//! It reports back the applied revision and trust serial, the addresses that the gateway cannot listen on, and distrusting clients.
+//! It reports back the applied revision and trust serial, the process's stage, the sessions during a planned change, and problems.
 
-use crate::listener::{Listeners, Listening};
+use crate::handover::{Succession, TakeOverError, answer_all};
+use crate::listener::Listening;
+use crate::processes::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};
 use crate::shared::{Shared, Stopping};
-use crate::state_dir::StateDir;
+use crate::state_dir::{StateDir, StateDirError};
 use pgstead_types::Tick;
 use pgstead_types::routes::{GatewayReport, Routes};
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
-use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
-use tokio::sync::watch;
+use tokio::net::{UnixListener, UnixStream};
+use tokio::sync::{oneshot, watch};
 
 /// The daemon is back within a second or so of a restart; a failed connect to a local socket costs next to nothing.
 const RECONNECT_FIRST: Duration = Duration::from_millis(50);
@@ -22,50 +24,33 @@ const SAY_DEADLINE: Duration = Duration::from_secs(5);
 /// Distrusting clients cause at most one line to the daemon in this time.
 const DISTRUST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The first line to the daemon.
-#[derive(Serialize)]
-struct Hello {
-    v: u32,
-    pid: u32,
-    version: &'static str,
-}
-
-/// The gateway's status for the daemon. It is sent after each `Routes`, and whenever a listener's state or the report changes.
-#[derive(Serialize)]
-struct Applied {
-    applied: u64,
-    listening: Vec<String>,
-    errors: Vec<AddressError>,
-    #[serde(flatten)]
-    report: GatewayReport,
-}
-
-/// A problem to report to the operator. `address` is empty if it concerns the routes as a whole.
-#[derive(Clone, Serialize)]
-struct AddressError {
-    address: String,
-    why: String,
-}
+/// The most pools, and the most databases, that a status names for findings.
+const FINDINGS_MAX: usize = 20;
 
 pub struct RoutesFeed {
     shared: Arc<Shared>,
-    state_dir: Arc<StateDir>,
+    succession: Arc<Succession>,
     /// The last accepted line, to be written by a task of its own: a stalled disk must not delay the next routes.
     save: watch::Sender<Vec<u8>>,
-    listeners: Listeners,
     certificate_errors: Vec<AddressError>,
 }
 
 impl RoutesFeed {
-    pub fn new(shared: Arc<Shared>, state_dir: StateDir) -> Self {
-        let listeners = Listeners::new(shared.clone());
-        let save = watch::Sender::default();
-        Self { shared, state_dir: Arc::new(state_dir), save, listeners, certificate_errors: Vec::new() }
+    /// Also returns the process's socket for requests.
+    pub fn new(shared: Arc<Shared>, state_dir: StateDir) -> Result<(Self, UnixListener), StateDirError> {
+        let requests = state_dir.listen()?;
+        let succession = Arc::new(Succession::new(shared.clone(), state_dir));
+        Ok((Self { shared, succession, save: watch::Sender::default(), certificate_errors: Vec::new() }, requests))
     }
 
-    /// Serves from the routes that were saved last.
+    fn stage(&self) -> Stage {
+        *self.succession.stage.borrow()
+    }
+
+    /// Serves from the routes that were saved last, unless this process replaces a running one.
     pub async fn resume(&mut self) {
-        if let Some(routes) = self.state_dir.load() {
+        if self.stage() == Stage::Serving
+ && let Some(routes) = self.succession.state_dir.load() {
             match self.apply(&routes).await {
                 Ok(()) => tracing::info!(revision = routes.revision, "serving from saved routes"),
                 Err(why) => tracing::warn!(why = %why.why, "the saved routes cannot be used; waiting for the daemon"),
@@ -73,15 +58,19 @@ impl RoutesFeed {
         }
     }
 
-    /// Follows the daemon's routes until the gateway is told to stop.
-    pub async fn follow(mut self) {
+    /// Follows the daemon's routes and answers requests, until the gateway is told to stop. It also ends if the process has no
+    /// further use, and then tells `finished` why.
+    pub async fn follow(mut self, requests: UnixListener, finished: oneshot::Sender<Result<(), TakeOverError>>) {
         let mut stopping = self.shared.stopping.subscribe();
-        let saver = tokio::spawn(save_each(self.state_dir.clone(), self.save.subscribe()));
+        let succession = self.succession.clone();
+        let saver = tokio::spawn(save_each(succession.state_dir.clone(), self.save.subscribe()));
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => {}
             () = self.follow_for_ever() => {}
+            never = answer_all(requests, succession.clone()) => match never {},
+            outcome = succession.run() => drop(finished.send(outcome)),
         }
-        self.listeners.close().await;
+        succession.listeners.lock().await.close().await;
         drop(self);
         let _ = saver.await;
     }
@@ -90,7 +79,9 @@ impl RoutesFeed {
         let mut pause = RECONNECT_FIRST;
         let mut lost = false;
         loop {
-            match UnixStream::connect(&self.shared.options.routes_socket).await {
+            let socket = &self.shared.options.routes_socket;
+            let socket = if self.stage() == Stage::Retired { socket_for_retired(socket) } else { socket.clone() };
+            match UnixStream::connect(socket).await {
                 Ok(stream) => {
                     tracing::info!("connected to the daemon");
                     (pause, lost) = (RECONNECT_FIRST, false);
@@ -112,8 +103,20 @@ impl RoutesFeed {
     async fn converse(&mut self, stream: UnixStream) -> std::io::Error {
         let (reads, mut writes) = stream.into_split();
         let mut lines = BufReader::new(reads).split(b'\n');
-        let mut listening = self.listeners.subscribe();
-        let hello = Hello { v: 1, pid: std::process::id(), version: env!("CARGO_PKG_VERSION") };
+        let mut listening = self.succession.listeners.lock().await.subscribe();
+        let mut stage = self.succession.stage.subscribe();
+        let mut parking = self.shared.registry.parking();
+        let mut hidden_state = self.shared.pools.hidden_state();
+        let mut computed_names = self.shared.catalogs.computed_names();
+        let hello = Hello {
+            v: 1,
+            pid: std::process::id(),
+            version: env!("CARGO_PKG_VERSION").to_string(),
+            slot: Some(self.succession.state_dir.slot()),
+            stage: self.stage(),
+            hold_ms: u64::try_from(self.shared.options.hold.as_millis()).unwrap_or(u64::MAX),
+            connections_max: self.shared.options.connections_max,
+        };
         if let Err(why) = say(&mut writes, &hello).await {
             return why;
         }
@@ -137,6 +140,11 @@ impl RoutesFeed {
                     },
                 },
                 _ = distrust_changed => {}
+                Ok(()) = parking.changed() => {}
+                Ok(()) = hidden_state.changed() => {}
+                Ok(()) = computed_names.changed() => {}
+                // A process that has just taken over saves the routes that it got before.
+                Ok(()) = stage.changed() => _ = self.save.send_if_modified(|line| !line.is_empty()),
                 changed = listening.changed() => {
                     if changed.is_err() {
                         return std::io::ErrorKind::UnexpectedEof.into();
@@ -145,7 +153,8 @@ impl RoutesFeed {
             }
             let state = listening.borrow_and_update().clone();
             distrusting.mark_unchanged();
-            if let Err(why) = say(&mut writes, &self.applied(&state, refused.clone())).await {
+            parking.mark_unchanged();
+            if let Err(why) = say(&mut writes, &self.status(&state, refused.clone())).await {
                 return why;
             }
             said_at = Tick::now();
@@ -176,23 +185,34 @@ impl RoutesFeed {
         if current.clusters.keys().any(|id| !next.clusters.contains_key(id)) {
             self.shared.retain_clusters(&next);
         }
-        self.listeners.ensure(&next).await;
+        self.succession.listeners.lock().await.ensure(&next).await;
         Ok(())
     }
 
-    fn applied(&self, state: &Listening, refused: Option<AddressError>) -> Applied {
+    fn status(&self, state: &Listening, refused: Option<AddressError>) -> Status {
         let taken = state.iter().filter_map(|(address, state)| {
             state.as_ref().err().map(|why| AddressError { address: address.clone(), why: why.clone() })
         });
         let table = self.shared.routes.borrow().clone();
         let distrusting = self.shared.distrusting.borrow().clone();
-        Applied {
+        let parking = self.shared.registry.parking().borrow().clone();
+        let hidden_state = self.shared.pools.hidden_state().borrow().clone();
+        let hidden_state = hidden_state.into_iter().map(|(cluster, role, database)| HiddenState { cluster, role, database });
+        let computed_names = self.shared.catalogs.computed_names().borrow().clone();
+        let computed_names = computed_names
+            .into_iter()
+            .filter(|((id, _), _)| table.clusters.get(id).is_some_and(|one| one.route.sessions.spec.custom_settings.is_empty()))
+            .map(|((cluster, database), routines)| ComputedNames { cluster, database, routines });
+        Status {
             applied: table.revision,
+            stage: self.stage(),
+            hidden_state: hidden_state.take(FINDINGS_MAX).collect(),
+            computed_names: computed_names.take(FINDINGS_MAX).collect(),
             report: GatewayReport {
                 form: pgstead_types::record::FORM,
                 trust_serial: table.trust_serial,
                 distrusting,
-                parking: Default::default(),
+                parking,
             },
             listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),
             errors: taken.chain(self.certificate_errors.iter().cloned()).chain(refused).collect(),
