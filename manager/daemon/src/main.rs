@@ -159,6 +159,9 @@ struct GatewayArgs {
     /// Run in the background, in a new session
     #[arg(long)]
     detach: bool,
+    /// Take the listening sockets over from the gateway process in this slot, in a new session
+    #[arg(long)]
+    take_over: Option<pgstead_gateway::processes::Slot>,
 }
 
 /// The exit code of a removed node: `EX_CONFIG` from `sysexits.h`. The systemd unit lists it in `RestartPreventExitStatus`.
@@ -229,6 +232,11 @@ fn gateway(args: GatewayArgs) -> ExitCode {
     let mut options = pgstead_gateway::GatewayOptions::new(args.routes_socket, args.state_dir);
     options.hold = Duration::from_millis(args.hold_ms);
     options.connections_max = args.connections_max;
+    options.take_over = args.take_over;
+    if args.take_over.is_some() {
+        // This fails only for the leader of a process group, which the daemon's child is not.
+        let _ = rustix::process::setsid();
+    }
     pgstead_gateway::gateway_main(options)
 }
 

@@ -3,6 +3,7 @@
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
+use crate::handover::TakeOverError;
 use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::pool::RateLimits;
@@ -14,7 +15,7 @@ use crate::state_dir::{StateDir, StateDirError};
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// After the last order to stop: for saying goodbye to clients and members.
@@ -24,13 +25,16 @@ const LAST_WORDS: Duration = Duration::from_secs(2);
 pub struct Gateway {
     shared: Arc<Shared>,
     feed: JoinHandle<()>,
+    finished: Option<oneshot::Receiver<Result<(), TakeOverError>>>,
     all_gone: mpsc::Receiver<()>,
 }
 
 impl Gateway {
     /// Takes the state directory, serves from the saved routes if there are any, and follows the daemon.
+    /// With `options.take_over`, it waits for the daemon's routes and then gets the running gateway's sockets.
     pub async fn start(options: GatewayOptions) -> Result<Self, StateDirError> {
-        let state_dir = StateDir::open(&options.state_dir)?;
+        let open = if options.take_over.is_some() { StateDir::open_beside } else { StateDir::open };
+        let state_dir = open(&options.state_dir)?;
         let (alive, all_gone) = mpsc::channel(1);
         let stopping = watch::Sender::new(Stopping::No);
         let routes = watch::Sender::new(Arc::default());
@@ -51,9 +55,18 @@ impl Gateway {
             _alive: alive,
             turn: AtomicUsize::new(0),
         });
-        let mut feed = RoutesFeed::new(shared.clone(), state_dir);
+        let (mut feed, requests) = RoutesFeed::new(shared.clone(), state_dir)?;
         feed.resume().await;
-        Ok(Self { shared, feed: tokio::spawn(feed.follow()), all_gone })
+        let (finish, finished) = oneshot::channel();
+        Ok(Self { shared, feed: tokio::spawn(feed.follow(requests, finish)), finished: Some(finished), all_gone })
+    }
+
+    /// Returns when this gateway has handed over and its last client has left, or when it could not take over.
+    pub async fn finished(&mut self) -> Result<(), TakeOverError> {
+        let Some(finished) = &mut self.finished else { return Ok(()) };
+        let outcome = finished.await;
+        self.finished = None;
+        outcome.unwrap_or(Ok(()))
     }
 
     /// Client connections that are past their start-up packet.
@@ -68,7 +81,7 @@ impl Gateway {
 
     /// Stops accepting, ends idle sessions, gives busy ones `options.drain`, ends the rest.
     pub async fn shutdown(self) {
-        let Self { shared, feed, mut all_gone } = self;
+        let Self { shared, feed, mut all_gone, .. } = self;
         shared.stopping.send_replace(Stopping::WhenIdle);
         let _ = feed.await;
         let drain = shared.options.drain;

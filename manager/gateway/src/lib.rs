@@ -7,10 +7,12 @@
 mod checks;
 mod connections;
 mod gateway;
+mod handover;
 mod listener;
 mod login;
 mod options;
 mod pool;
+pub mod processes;
 mod protocol;
 mod registry;
 mod relay;
@@ -23,6 +25,7 @@ mod state_dir;
 mod tls;
 
 pub use gateway::Gateway;
+pub use handover::TakeOverError;
 pub use options::GatewayOptions;
 pub use routing_table::ROUTES_VERSION_MAX;
 pub use state_dir::StateDirError;
@@ -35,7 +38,7 @@ const WORKER_THREADS: usize = 2;
 /// Threads for DNS look-ups and for saving the routes.
 const BLOCKING_THREADS_MAX: usize = 4;
 
-/// Runs a gateway until SIGTERM or SIGINT. The caller has set up `tracing`.
+/// Runs a gateway until SIGTERM or SIGINT, or until it has handed over and has no clients. The caller has set up `tracing`.
 pub fn gateway_main(options: GatewayOptions) -> ExitCode {
     ensure_descriptors();
     let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -62,6 +65,8 @@ pub fn gateway_main(options: GatewayOptions) -> ExitCode {
 enum RunError {
     #[error(transparent)]
     StateDir(#[from] StateDirError),
+    #[error(transparent)]
+    TakeOver(#[from] TakeOverError),
     #[error("cannot start the runtime or wait for signals")]
     System(#[from] std::io::Error),
 }
@@ -69,8 +74,9 @@ enum RunError {
 async fn run(options: GatewayOptions) -> Result<(), RunError> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
-    let gateway = Gateway::start(options).await?;
+    let mut gateway = Gateway::start(options).await?;
     tokio::select! {
+        finished = gateway.finished() => finished?,
         _ = terminate.recv() => {}
         _ = interrupt.recv() => {}
     }

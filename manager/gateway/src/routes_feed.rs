@@ -50,7 +50,8 @@ impl RoutesFeed {
     /// Serves from the routes that were saved last, unless this process replaces a running one.
     pub async fn resume(&mut self) {
         if self.stage() == Stage::Serving
- && let Some(routes) = self.succession.state_dir.load() {
+            && let Some(routes) = self.succession.state_dir.load()
+        {
             match self.apply(&routes).await {
                 Ok(()) => tracing::info!(revision = routes.revision, "serving from saved routes"),
                 Err(why) => tracing::warn!(why = %why.why, "the saved routes cannot be used; waiting for the daemon"),
@@ -105,7 +106,7 @@ impl RoutesFeed {
         let mut lines = BufReader::new(reads).split(b'\n');
         let mut listening = self.succession.listeners.lock().await.subscribe();
         let mut stage = self.succession.stage.subscribe();
-        let mut parking = self.shared.registry.parking();
+        let mut parking = self.shared.registry.reports();
         let mut hidden_state = self.shared.pools.hidden_state();
         let mut computed_names = self.shared.catalogs.computed_names();
         let hello = Hello {
@@ -195,13 +196,16 @@ impl RoutesFeed {
         });
         let table = self.shared.routes.borrow().clone();
         let distrusting = self.shared.distrusting.borrow().clone();
-        let parking = self.shared.registry.parking().borrow().clone();
+        let parking = self.shared.registry.reports().borrow().clone();
         let hidden_state = self.shared.pools.hidden_state().borrow().clone();
-        let hidden_state = hidden_state.into_iter().map(|(cluster, role, database)| HiddenState { cluster, role, database });
+        let hidden_state =
+            hidden_state.into_iter().map(|(cluster, role, database)| HiddenState { cluster, role, database });
         let computed_names = self.shared.catalogs.computed_names().borrow().clone();
         let computed_names = computed_names
             .into_iter()
-            .filter(|((id, _), _)| table.clusters.get(id).is_some_and(|one| one.route.sessions.spec.custom_settings.is_empty()))
+            .filter(|((id, _), _)| {
+                table.clusters.get(id).is_some_and(|one| one.route.sessions.spec.custom_settings.is_empty())
+            })
             .map(|((cluster, database), routines)| ComputedNames { cluster, database, routines });
         Status {
             applied: table.revision,

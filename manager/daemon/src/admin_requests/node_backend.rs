@@ -8,6 +8,7 @@ use super::new_cluster::{free_ports, make_secrets};
 use crate::audit::Audit;
 use crate::backups::Backups;
 use crate::controller::ControllerHandle;
+use crate::gateway::health::GatewayHealth;
 use crate::member::settings_check::SettingsCheck;
 use crate::member_state::instances::Instances;
 use crate::network::peers::{Lane, PeerAddress, PeerError, Peers};
@@ -50,6 +51,7 @@ pub struct NodeBackend {
     pub audit: Audit,
     pub backups: Backups,
     pub drills: Drills,
+    pub gateway: GatewayHealth,
     /// Checks Postgres settings with this node's own Postgres programs.
     pub settings: SettingsCheck,
     pub reachability: Reachability,

@@ -1,5 +1,10 @@
-//! Starts this node's gateway process and sends it the routes to the clusters' members.
+//! Starts this node's gateway, replaces it after an upgrade, sends it the routes to the clusters' members, and reads its sessions.
 
+mod findings;
+pub mod health;
 mod leaves;
 pub mod process;
 pub mod routes;
+pub mod sessions;
+mod starter;
+mod table;

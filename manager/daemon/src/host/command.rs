@@ -3,6 +3,7 @@
 
 use super::config::GatewayConfig;
 use super::files::Layout;
+use pgstead_gateway::processes::Slot;
 use pgstead_replication::proc::ProcessId;
 use pgstead_replication::{PostgresPrograms, Program};
 use std::fs::OpenOptions;
@@ -23,12 +24,24 @@ pub fn own_binary() -> io::Result<PathBuf> {
 }
 
 /// Starts the node's gateway through a short-lived parent process and in a new session, so that the gateway outlives the daemon.
-#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub fn spawn_gateway(layout: &Layout, config: &GatewayConfig) -> io::Result<()> {
+    // The intermediate process exits as soon as it has started the real gateway, so this wait is short.
+    let status = gateway_command(layout, config)?.arg("--detach").status()?;
+    if status.success() { Ok(()) } else { Err(io::Error::other(format!("it ended with {status}"))) }
+}
+
+/// Starts a gateway that takes over from the process in `slot`. It is a child of the daemon, so that the daemon sees it fail and can end
+/// it. It moves to a new session, and outlives the daemon too.
+pub fn spawn_successor(layout: &Layout, config: &GatewayConfig, slot: Slot) -> io::Result<tokio::process::Child> {
+    tokio::process::Command::from(gateway_command(layout, config)?).arg("--take-over").arg(slot.to_string()).spawn()
+}
+
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+fn gateway_command(layout: &Layout, config: &GatewayConfig) -> io::Result<Command> {
     let log = OpenOptions::new().create(true).append(true).mode(0o600).open(layout.gateway().join("gateway.log"))?;
-    let mut child = Command::new(own_binary()?)
+    let mut command = Command::new(own_binary()?);
+    command
         .arg("gateway")
-        .arg("--detach")
         .arg("--routes-socket")
         .arg(layout.routes_socket())
         .arg("--state-dir")
@@ -39,11 +52,8 @@ pub fn spawn_gateway(layout: &Layout, config: &GatewayConfig) -> io::Result<()> 
         .arg(config.connections_max.to_string())
         .stdin(Stdio::null())
         .stdout(log.try_clone()?)
-        .stderr(log)
-        .spawn()?;
-    // The intermediate process exits as soon as it has started the real gateway, so this wait is short.
-    let status = child.wait()?;
-    if status.success() { Ok(()) } else { Err(io::Error::other(format!("it ended with {status}"))) }
+        .stderr(log);
+    Ok(command)
 }
 
 /// Implements `--detach`: starts this binary with `arguments` in a new session, and returns the child's pid without waiting.

@@ -5,7 +5,6 @@ mod open_raft_store;
 mod prepare_host;
 mod start_services;
 
-use crate::gateway::process::GatewayHealth;
 use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::network::reachability::Reachability;
@@ -50,13 +49,13 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);
 
-    let gateway = GatewayHealth::default();
+    let gateway = services.gateway.clone();
     let session = start_services::new_session()?;
     services.start_software_listing(&stop);
     let members = services.start_pools_and_members(session, &stop)?;
     let removed = services.peers.removed();
     let clock = services.peers.clock().clone();
-    services.start_reporter(session, &gateway, &stop);
+    services.start_reporter(session, &stop);
     start_services::start_gateway(&host, &consensus, &gateway, clock, &stop)?;
 
     announce_ready(&host);

@@ -11,7 +11,8 @@ use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;
 use crate::controller::{self, ControllerHandle, certificates, raft_leader_death, raft_membership};
-use crate::gateway::process::{GatewayFeed, GatewayHealth};
+use crate::gateway::health::GatewayHealth;
+use crate::gateway::process::GatewayFeed;
 use crate::host::command;
 use crate::internal_routes::{self, Internal};
 use crate::io_limits::Groups;
@@ -128,6 +129,7 @@ pub struct Services<'a> {
     host: &'a LocalHost,
     consensus: Consensus<TokioRuntime>,
     pub peers: Peers,
+    pub gateway: GatewayHealth,
     reachability: Reachability,
     controller: ControllerHandle,
     instances: Instances,
@@ -158,6 +160,7 @@ impl<'a> Services<'a> {
         Self {
             host,
             audit,
+            gateway: GatewayHealth::new(host.identity.node, host.layout.gateway()),
             consensus: consensus.clone(),
             peers,
             reachability,
@@ -190,6 +193,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            gateway: self.gateway.clone(),
             reachability: self.reachability.clone(),
             settings: self.settings.clone(),
         }
@@ -293,13 +297,13 @@ impl<'a> Services<'a> {
 
     /// Starts the task that sends this node's reports to the controller. It consumes `self`, so that from here on only the running tasks
     /// hold handles to the daemon's services.
-    pub fn start_reporter(self, session: u64, gateway: &GatewayHealth, stop: &Stop) {
+    pub fn start_reporter(self, session: u64, stop: &Stop) {
         let reporter = Reporter {
             consensus: self.consensus,
             controller: self.controller,
             peers: self.peers,
             reports: self.reports,
-            gateway: gateway.clone(),
+            gateway: self.gateway,
             storage: self.storage,
             timing: self.host.config.timing,
             software: self.software,

@@ -3,7 +3,7 @@
 use super::software::Software;
 use crate::backups::{Backups, status};
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
-use crate::gateway::process::GatewayHealth;
+use crate::gateway::health::GatewayHealth;
 use crate::host::command;
 use crate::lease::{HeldLease, Leases};
 use crate::member_state::instances::Instances;

@@ -1,0 +1,67 @@
+//! Asks all gateway processes of this node for their sessions and counters.
+
+use super::health::GatewayHealth;
+use futures::future::join_all;
+use pgstead_gateway::processes::{self, SessionPage, Slot};
+use pgstead_types::ClusterId;
+use pgstead_types::routes::session_list::SessionCounters;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Longer than a gateway takes to probe the sessions for a list.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
+/// A stopped gateway must not make the scrape of all other metrics fail.
+const COUNTERS_TIME: Duration = Duration::from_secs(1);
+
+/// The sessions of one cluster at one node's gateway.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NodeSessions {
+    pub page: SessionPage,
+    /// Why the list may lack sessions.
+    pub incomplete: Option<String>,
+}
+
+async fn within<T>(limit: Duration, asking: impl Future<Output = std::io::Result<T>>) -> Result<T, String> {
+    match tokio::time::timeout(limit, asking).await {
+        Ok(answer) => answer.map_err(|error| format!("a gateway process did not answer: {error}")),
+        Err(_) => Err(format!("a gateway process did not answer within {} s", limit.as_secs())),
+    }
+}
+
+impl GatewayHealth {
+    pub async fn list_sessions(&self, cluster: ClusterId, sessions_max: usize) -> NodeSessions {
+        let mut all = NodeSessions::default();
+        if self.table.borrow().serving().is_some_and(|(_, known)| known.hello.slot.is_none()) {
+            all.incomplete =
+                Some("its gateway runs an earlier version of pgstead, which ends all sessions at a switchover".into());
+        }
+        let ask = |slot| within(ANSWER_TIME, processes::list_sessions(&self.state_dir, slot, cluster, sessions_max));
+        for answer in join_all(Slot::all().map(ask)).await {
+            match answer {
+                Ok(None) => {}
+                Ok(Some(page)) => {
+                    all.page.sessions.extend(page.sessions);
+                    all.page.left_out += page.left_out;
+                }
+                Err(why) => all.incomplete = Some(why),
+            }
+        }
+        all.page.shorten(sessions_max);
+        all
+    }
+
+    /// Returns whether the session existed.
+    pub async fn end_session(&self, cluster: ClusterId, id: u32) -> Result<bool, String> {
+        within(ANSWER_TIME, processes::end_session(&self.state_dir, cluster, id)).await
+    }
+
+    /// The counters of each process that answers.
+    pub async fn count_sessions(&self) -> Vec<(Slot, BTreeMap<ClusterId, SessionCounters>)> {
+        let ask = |slot| async move {
+            Some((slot, within(COUNTERS_TIME, processes::count_sessions(&self.state_dir, slot)).await.ok()??))
+        };
+        join_all(Slot::all().map(ask)).await.into_iter().flatten().collect()
+    }
+}
