@@ -4,6 +4,7 @@
 //!
 //! Start reading at `session`. What it promises to clients: `docs/setup/gateway.md`.
 
+mod backend;
 mod checks;
 mod connections;
 mod gateway;

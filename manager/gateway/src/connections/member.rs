@@ -1,13 +1,15 @@
 //! Connections to members: TCP, SSLRequest, TLS checked by the cluster's CA and the member's name.
 
+use super::member_stream::MemberStream;
 use super::sockets;
 use crate::protocol::startup::Startup;
 use crate::protocol::wire::{SSL_REQUEST_PACKET, error_field};
 use crate::tls::distrust::is_distrust;
+use crate::tls::end_point::calc_end_point;
 use crate::tls::signer::{Signer, Subject};
 use pgstead_types::routes::Endpoint;
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,7 +22,7 @@ use tokio_rustls::client::TlsStream;
 /// gateway can give up on a dead leader and still try the next.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// Limits a member's first answer, which normally has a few hundred bytes. Together with one more read it fits the relay's buffer.
+/// Limits a member's first answer, which normally has a few hundred bytes.
 const ANSWER_BYTES_MAX: usize = 8 * 1024;
 
 /// A member's address, and the TLS configuration that verifies it.
@@ -108,11 +110,24 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, Conn
 
 /// A member that has taken a client's start-up packet and said something to it.
 pub struct Greeted {
-    pub stream: TlsStream<TcpStream>,
+    pub stream: MemberStream,
     /// The first bytes of its answer, not yet judged.
     pub answer: Vec<u8>,
     /// The type of the member's first message that accepts or rejects the client.
     pub kind: u8,
+}
+
+impl Greeted {
+    /// The member's certificate. A Unix socket has none.
+    pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        let MemberStream::Tls(stream) = &self.stream else { return None };
+        stream.get_ref().1.peer_certificates()?.first()
+    }
+
+    /// The channel binding of this connection.
+    pub fn end_point(&self) -> Option<Vec<u8>> {
+        calc_end_point(self.certificate()?)
+    }
 }
 
 /// What a rejection by the member's `pg_hba.conf` means. A member that holds all clients back sends the same error as one whose rules
@@ -126,13 +141,22 @@ pub enum Rejection {
 /// Connects and forwards the start-up packet. A member that is starting or stopping, or holds clients back, counts as not
 /// connected: nothing has been said to the client yet, so another attempt is free.
 pub async fn greet(member: &Member, startup: &Startup, rejection: Rejection) -> Result<Greeted, ConnectError> {
+    greet_over(connect(member).await?.into(), member, startup, rejection).await
+}
+
+/// The same over a connection that is open already.
+pub async fn greet_over(
+    mut stream: MemberStream,
+    member: &Member,
+    startup: &Startup,
+    rejection: Rejection,
+) -> Result<Greeted, ConnectError> {
     let Endpoint { host, port, .. } = member.endpoint.clone();
-    let mut stream = connect(member).await?;
     // If the write fails, the member's reason is still there to be read.
     if stream.write_all(&startup.packet).await.is_ok() {
         let _ = stream.flush().await;
     }
-    let mut answer = Vec::with_capacity(ANSWER_BYTES_MAX);
+    let mut answer = Vec::with_capacity(1024);
     let read = async {
         loop {
             if let Some(first) = first_word(&answer) {

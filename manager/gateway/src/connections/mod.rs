@@ -6,5 +6,7 @@ pub(crate) mod client;
 pub(crate) mod client_stream;
 pub(crate) mod leader_opening;
 pub(crate) mod member;
+pub(crate) mod member_socket;
+pub(crate) mod member_stream;
 pub(crate) mod signals;
 pub(crate) mod sockets;

@@ -1,204 +1,215 @@
-//! Relays the messages of a login that the gateway has to change. It stops as early as it can, and leaves all later bytes to the relay.
-//! Message shapes: <https://www.postgresql.org/docs/current/sasl-authentication.html>.
+//! A client's login at a member, message by message. The gateway changes the messages only if the client sees another channel than the
+//! member does: another certificate, or no TLS. From every SCRAM login it learns the client's key, if it can read the role's verifier.
 
+use super::credential::{Credential, ScramKeys};
+use super::greeting::Greeting;
 use super::lookup::Lookup;
-use super::scram::{self, Block, ClientKey, Failure, Transcript, Verifier};
-use crate::protocol::wire::{Fatal, encode_message, split_message};
+use super::scram::{self, Block, ClientFirst, EndPoint, Failure, Transcript, Verifier};
+use super::side::{Aborted, MD5, OK, SASL, SASL_CONTINUE, SASL_FINAL, Side, encode_request, violation};
+use crate::protocol::wire::{Fatal, encode_message};
 use crate::tls::provider::fill_random;
+use std::sync::Arc;
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncWrite};
 
-/// The largest message is a NegotiateProtocolVersion that repeats a whole start-up packet. With one more read, it fits the relay's buffer.
-const MESSAGE_BYTES_MAX: usize = 12 * 1024;
-const READ_BYTES: usize = 1024;
-
-/// The codes of Authentication messages.
-const OK: u32 = 0;
-const MD5: u32 = 5;
-const SASL: u32 = 10;
-const SASL_CONTINUE: u32 = 11;
-const SASL_FINAL: u32 = 12;
-
-/// Why a login cannot go on to the relay.
-#[derive(Debug)]
-pub enum Aborted {
-    /// The client is still to be told.
-    Refused(Fatal),
-    /// The client or the member has closed its connection.
-    Closed,
-}
-
-impl From<std::io::Error> for Aborted {
-    fn from(_: std::io::Error) -> Self {
-        Self::Closed
-    }
-}
-
-fn violation(text: &str) -> Aborted {
-    Aborted::Refused(Fatal::new("08P01", text))
-}
-
-/// A connection, and the bytes that were read from it but not passed on. The relay starts with these bytes.
-pub struct Side<'a, S> {
-    pub stream: &'a mut S,
-    pub unread: &'a mut Vec<u8>,
-}
-
-impl<S: AsyncRead + AsyncWrite + Unpin> Side<'_, S> {
-    /// Returns the type and body of the next message, and leaves it unread.
-    async fn peek(&mut self) -> Result<(u8, Vec<u8>), Aborted> {
-        loop {
-            if let Some((kind, body, _)) = split_message(self.unread) {
-                return Ok((kind, body.to_vec()));
-            }
-            if self.unread.len() >= MESSAGE_BYTES_MAX {
-                return Err(violation("a message of the login is too long"));
-            }
-            let mut bytes = [0; READ_BYTES];
-            match self.stream.read(&mut bytes).await? {
-                0 => return Err(Aborted::Closed),
-                length => self.unread.extend(&bytes[..length]),
-            }
-        }
-    }
-
-    /// Removes and returns the message that `peek` has found.
-    fn take(&mut self) -> Vec<u8> {
-        let rest = split_message(self.unread).map_or(0, |(_, _, rest)| rest.len());
-        let length = self.unread.len() - rest;
-        self.unread.drain(..length).collect()
-    }
-
-    /// Replaces the message that `peek` has found by an Authentication message.
-    fn replace_request(&mut self, code: u32, data: &[u8]) {
-        self.take();
-        let mut bytes = encode_message(b'R', &[&code.to_be_bytes(), data]);
-        bytes.append(self.unread);
-        *self.unread = bytes;
-    }
-
-    async fn send(&mut self, message: &[u8]) -> Result<(), Aborted> {
-        self.stream.write_all(message).await?;
-        Ok(self.stream.flush().await?)
-    }
+/// The client's connection, compared with the member's.
+pub enum Channel<'a> {
+    /// No TLS.
+    Plain,
+    /// TLS whose binding passes unchanged. It has the binding of the certificate that the client was shown.
+    Unchanged(EndPoint<'a>),
+    /// The bindings of two different certificates.
+    Rebound { client: &'a [u8], member: Vec<u8> },
 }
 
 pub struct Exchange<'a, C, M> {
     pub client: Side<'a, C>,
     pub member: Side<'a, M>,
-}
-
-/// The inputs for moving a SCRAM proof from the client's channel to the member's.
-pub struct Rebinding<'a> {
-    pub lookup: Lookup<'a>,
-    /// The channel binding of the certificate that the client was shown.
-    pub client_end_point: &'a [u8],
-    pub member_end_point: Vec<u8>,
-    /// How long failed look-ups are repeated.
+    pub channel: Channel<'a>,
+    /// `None` while the members do not let gateways read verifiers.
+    pub lookup: Option<Lookup<'a>>,
+    /// How long a rebinding repeats failed look-ups.
     pub hold: Duration,
 }
 
-/// A client's valid proof.
-struct Proven {
-    key: ClientKey,
-    verifier: Verifier,
-    /// The server's last message for this client.
-    answer: String,
+/// A login that the member has accepted. The client has not got AuthenticationOk yet.
+pub struct LoggedIn {
+    pub greeting: Greeting,
+    /// `None` unless the gateway has learned a SCRAM key.
+    pub credential: Option<Credential>,
+}
+
+/// The result of a SCRAM exchange.
+enum Learned {
+    Nothing,
+    Keys(ScramKeys),
+    /// The exchange passed unchanged. The verifier turns its last message into the key.
+    Witnessed {
+        transcript: Transcript,
+        last: Vec<u8>,
+        binds: bool,
+    },
 }
 
 impl<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin> Exchange<'_, C, M> {
-    /// Prepares the login of a client without TLS. libpq gives up if such a connection is offered channel binding.
-    pub async fn adapt_to_plain_text(&mut self) -> Result<(), Aborted> {
-        match self.peek_request().await? {
-            Some((SASL, mechanisms)) => self.member.replace_request(SASL, &scram::without_plus(&mechanisms)),
-            Some((OK | MD5, _)) | None => {}
-            Some(_) => {
-                let text = "this role's login method would send the password unencrypted; use sslmode=verify-full";
-                return Err(Aborted::Refused(Fatal::new("28000", text)));
-            }
+    /// The caller bounds the time.
+    pub async fn run(&mut self) -> Result<LoggedIn, Aborted> {
+        let mut prelude = Vec::new();
+        let first = self.member.next_request(&mut prelude).await;
+        if !prelude.is_empty() {
+            self.client.send(&prelude).await?;
         }
-        Ok(())
+        let (mut request, mut learned) = (first?, Learned::Nothing);
+        loop {
+            match (request.0, &self.channel) {
+                (OK, _) => break,
+                (SASL, _) => {
+                    let outcome = self.scram(&request.1).await?;
+                    (request, learned) = outcome;
+                    continue;
+                }
+                (SASL_FINAL, _) => self.client.send(&encode_request(SASL_FINAL, &request.1)).await?,
+                (MD5 | SASL_CONTINUE, _) | (_, Channel::Unchanged(_) | Channel::Rebound { .. }) => {
+                    let (kind, body) = self.ask_client(request.0, &request.1).await?;
+                    self.member.send(&encode_message(kind, &[&body])).await?;
+                }
+                (_, Channel::Plain) => {
+                    let text = "this role's login method would send the password unencrypted; use sslmode=verify-full";
+                    return Err(Aborted::Refused(Fatal::new("28000", text)));
+                }
+            }
+            request = self.next_request().await?;
+        }
+        let greeting = Greeting::read(&mut self.member, &prelude).await?;
+        let keys = match (learned, &self.lookup) {
+            (Learned::Keys(keys), _) => Some(keys),
+            (Learned::Witnessed { transcript, last, binds }, Some(lookup)) => {
+                recover_afterwards(lookup, &transcript, &last, self.channel.of_client().filter(|_| binds)).await
+            }
+            _ => None,
+        };
+        Ok(LoggedIn { greeting, credential: keys.map(|keys| Credential::Scram(Arc::new(keys))) })
     }
 
-    /// Relays a SCRAM login with channel binding, and changes its two last messages. Any other login is left to the relay.
-    /// That includes the flag `y`, by which a client says that it was offered no binding. Postgres refuses it as a downgrade.
-    pub async fn rebind(&mut self, rebinding: &Rebinding<'_>) -> Result<(), Aborted> {
-        let Some((SASL, _)) = self.peek_request().await? else { return Ok(()) };
-        self.pass_to_client().await?;
-        let (b'p', first) = self.client.peek().await? else { return Ok(()) };
-        let Some(client_first) = scram::parse_binding_start(&first) else { return Ok(()) };
-        let message = self.client.take();
-        self.member.send(&message).await?;
+    /// Returns the member's first request that is left to the caller. Messages that the gateway does not understand pass unchanged,
+    /// and Postgres refuses them.
+    async fn scram(&mut self, mechanisms: &[u8]) -> Result<((u32, Vec<u8>), Learned), Aborted> {
+        // libpq gives up if a connection without TLS is offered channel binding.
+        let offer =
+            if matches!(self.channel, Channel::Plain) { scram::without_plus(mechanisms) } else { mechanisms.to_vec() };
+        let (kind, first) = self.ask_client(SASL, &offer).await?;
+        self.member.send(&encode_message(kind, &[&first])).await?;
+        let request = self.next_request().await?;
+        let (Some(first), SASL_CONTINUE) = (ClientFirst::parse(&first), request.0) else {
+            return Ok((request, Learned::Nothing));
+        };
+        let Some(transcript) = Transcript::parse(first.bare, &request.1) else {
+            return Ok((request, Learned::Nothing));
+        };
+        self.client.send(&encode_request(SASL_CONTINUE, &request.1)).await?;
+        if let (true, Channel::Rebound { client, member }, Some(lookup)) = (first.binds, &self.channel, &self.lookup) {
+            let rebinding = Rebinding { lookup, transcript, client_end_point: client, member_end_point: member };
+            let (answer, keys) = rebinding.run(&mut self.client, &mut self.member, self.hold).await?;
+            return Ok(((SASL_FINAL, answer.into_bytes()), Learned::Keys(keys)));
+        }
+        let (kind, last) = self.client.next().await?;
+        self.member.send(&encode_message(kind, &[&last])).await?;
+        Ok((self.next_request().await?, Learned::Witnessed { transcript, last, binds: first.binds }))
+    }
 
-        let Some((SASL_CONTINUE, server_first)) = self.peek_request().await? else { return Ok(()) };
-        let transcript = Transcript::parse(client_first, &server_first)
-            .ok_or_else(|| violation("the member's SCRAM message is malformed"))?;
-        self.pass_to_client().await?;
+    async fn ask_client(&mut self, code: u32, data: &[u8]) -> Result<(u8, Vec<u8>), Aborted> {
+        self.client.send(&encode_request(code, data)).await?;
+        self.client.next().await
+    }
+
+    async fn next_request(&mut self) -> Result<(u32, Vec<u8>), Aborted> {
+        let mut notices = Vec::new();
+        let request = self.member.next_request(&mut notices).await;
+        if !notices.is_empty() {
+            self.client.send(&notices).await?;
+        }
+        request
+    }
+}
+
+impl Channel<'_> {
+    fn of_client(&self) -> EndPoint<'_> {
+        match self {
+            Self::Plain => None,
+            Self::Unchanged(end_point) => *end_point,
+            Self::Rebound { client, .. } => Some(client),
+        }
+    }
+}
+
+fn recover(transcript: &Transcript, last: &scram::ClientFinal<'_>, verifier: Option<Verifier>) -> Option<ScramKeys> {
+    let verifier = verifier?;
+    Some(ScramKeys { key: transcript.recover_key(last, &verifier)?, verifier })
+}
+
+/// Postgres has accepted the proof, so a cached verifier that does not fit it is outdated.
+async fn recover_afterwards(
+    lookup: &Lookup<'_>,
+    transcript: &Transcript,
+    last: &[u8],
+    end_point: EndPoint<'_>,
+) -> Option<ScramKeys> {
+    let last = transcript.parse_final(last, end_point).ok()?;
+    match recover(transcript, &last, lookup.cached(&transcript.salt)) {
+        Some(keys) => Some(keys),
+        None => recover(transcript, &last, lookup.find_afterwards(&transcript.salt).await),
+    }
+}
+
+/// Moves a SCRAM proof from the client's channel to the member's.
+struct Rebinding<'a> {
+    lookup: &'a Lookup<'a>,
+    transcript: Transcript,
+    client_end_point: &'a [u8],
+    member_end_point: &'a [u8],
+}
+
+impl Rebinding<'_> {
+    /// Returns the server's last message as the client expects it.
+    async fn run<C: AsyncRead + AsyncWrite + Unpin, M: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        client: &mut Side<'_, C>,
+        member: &mut Side<'_, M>,
+        hold: Duration,
+    ) -> Result<(String, ScramKeys), Aborted> {
+        let (transcript, end_point) = (&self.transcript, Some(self.member_end_point));
         // The client hashes its password meanwhile.
-        let verifier = rebinding.lookup.find(&transcript.salt, rebinding.hold).await;
-
-        let (b'p', last) = self.client.peek().await? else { return Ok(()) };
-        self.client.take();
-        let proven = rebinding.check(&transcript, &last, verifier.map_err(Aborted::Refused)?).await;
-        let end_point = rebinding.member_end_point.as_slice();
+        let verifier = self.lookup.find(&transcript.salt, hold).await;
+        let (b'p', last) = client.next().await? else { return Err(violation("expected a SASL response")) };
+        let proven = self.check(&last, verifier.map_err(Aborted::Refused)?).await;
         let message = match &proven {
-            Ok(proven) => transcript.prove(&proven.key, end_point),
+            Ok((_, keys)) => transcript.prove(&keys.key, end_point),
             // Postgres refuses a random proof as it refuses any wrong password, and logs it.
             Err(why) => {
-                tracing::info!(from = %rebinding.lookup.from, user = ?rebinding.lookup.key.1, %why, "a login fails");
+                tracing::info!(from = %self.lookup.from, user = ?self.lookup.key.1, %why, "a login fails");
                 let mut proof = Block::default();
                 fill_random(&mut proof);
                 transcript.with_proof(&proof, end_point)
             }
         };
-        self.member.send(&encode_message(b'p', &[message.as_bytes()])).await?;
-
-        match (self.peek_request().await?, proven) {
-            (None, _) => Ok(()),
-            (Some((SASL_FINAL, signature)), Ok(proven))
-                if transcript.is_server_proven(&signature, &proven.verifier, end_point) =>
+        member.respond(message.as_bytes()).await?;
+        match (member.next_request(&mut Vec::new()).await?, proven) {
+            ((SASL_FINAL, signature), Ok(proven))
+                if transcript.is_server_proven(&signature, &proven.1.verifier, end_point) =>
             {
-                self.member.replace_request(SASL_FINAL, proven.answer.as_bytes());
-                Ok(())
+                Ok(proven)
             }
             _ => Err(violation("the member's SCRAM signature is wrong")),
         }
     }
 
-    /// Returns the code and data of the member's next Authentication message, or `None` for an error. Both stay unread.
-    async fn peek_request(&mut self) -> Result<Option<(u32, Vec<u8>)>, Aborted> {
-        loop {
-            let (kind, body) = self.member.peek().await?;
-            match (kind, body.split_first_chunk::<4>()) {
-                (b'R', Some((code, data))) => return Ok(Some((u32::from_be_bytes(*code), data.to_vec()))),
-                (b'E', _) => return Ok(None),
-                (b'v' | b'N', _) => self.pass_to_client().await?,
-                _ => return Err(violation("the member sent an unexpected message during the login")),
-            }
-        }
-    }
-
-    async fn pass_to_client(&mut self) -> Result<(), Aborted> {
-        let message = self.member.take();
-        self.client.send(&message).await
-    }
-}
-
-impl Rebinding<'_> {
-    async fn check(
-        &self,
-        transcript: &Transcript,
-        message: &[u8],
-        verifier: Option<Verifier>,
-    ) -> Result<Proven, Failure> {
-        let last = transcript.parse_final(message, self.client_end_point)?;
-        let prove = |verifier: Verifier| {
-            let key = transcript.recover_key(&last, &verifier)?;
-            Some(Proven { key, answer: transcript.answer(&last, &verifier), verifier })
+    async fn check(&self, message: &[u8], verifier: Option<Verifier>) -> Result<(String, ScramKeys), Failure> {
+        let transcript = &self.transcript;
+        let last = transcript.parse_final(message, Some(self.client_end_point))?;
+        let keys = match recover(transcript, &last, Some(verifier.ok_or(Failure::Proof)?)) {
+            Some(keys) => keys,
+            None => recover(transcript, &last, self.lookup.recheck(&transcript.salt).await).ok_or(Failure::Proof)?,
         };
-        match prove(verifier.ok_or(Failure::Proof)?) {
-            Some(proven) => Ok(proven),
-            None => self.lookup.recheck(&transcript.salt).await.and_then(prove).ok_or(Failure::Proof),
-        }
+        Ok((transcript.answer(&last, &keys.verifier), keys))
     }
 }

@@ -18,6 +18,8 @@ use tokio::sync::OwnedMutexGuard;
 const LOOKUP_DEADLINE: Duration = Duration::from_secs(5);
 /// The timeout for a look-up before the login. A member that does not answer delays the client's next attempt by this much.
 const PREFETCH_DEADLINE: Duration = Duration::from_secs(2);
+/// The timeout for a look-up after a login that has succeeded without it.
+const AFTERWARDS_DEADLINE: Duration = Duration::from_secs(1);
 /// After a failed look-up, a member gets none before a login for this time. Otherwise every login would pay for the failure.
 const PREFETCH_PAUSE: Duration = Duration::from_secs(1);
 /// The timeout for each other member that is asked, so that a dead one leaves time for the next.
@@ -58,11 +60,12 @@ impl Verifiers {
     }
 
     fn needs_prefetch(&self, member: MemberId, key: &RoleKey, now: Tick) -> bool {
-        if self.cache().knows(key) {
-            return false;
-        }
+        !self.cache().knows(key) && !self.has_just_failed(member, now)
+    }
+
+    fn has_just_failed(&self, member: MemberId, now: Tick) -> bool {
         let failures = self.failures.lock().expect("no code panics while it holds this lock");
-        failures.get(&member).is_none_or(|at| now.since(*at) >= PREFETCH_PAUSE)
+        failures.get(&member).is_some_and(|at| now.since(*at) < PREFETCH_PAUSE)
     }
 
     /// A queue exists only while a session is in it, so the limit on connections bounds their number.
@@ -133,7 +136,19 @@ impl Lookup<'_> {
         self.cached(salt)
     }
 
-    fn cached(&self, salt: &Salt) -> Option<Verifier> {
+    /// One short look-up for a client that is logged in already. A failure only leaves its session without a key.
+    pub(super) async fn find_afterwards(&self, salt: &Salt) -> Option<Verifier> {
+        let member = self.member.endpoint.member;
+        if self.verifiers.has_just_failed(member, Tick::now()) {
+            return None;
+        }
+        if let Err(why) = self.read(Some(salt), AFTERWARDS_DEADLINE).await {
+            tracing::debug!(%member, %why, "cannot read a verifier after the login");
+        }
+        self.cached(salt)
+    }
+
+    pub(super) fn cached(&self, salt: &Salt) -> Option<Verifier> {
         self.verifiers.cache().get(&self.key, salt, Tick::now())
     }
 

@@ -1,6 +1,7 @@
 //! Reads a client's first packets by hand: no IO, no allocation beyond the packet, no panic on any input.
 //! Layout: a 4-byte length that counts itself, a 4-byte code or version, then the body.
 
+use super::session_options::{BadOption, SessionOptions};
 use super::wire::{CANCEL_REQUEST, Fatal, GSSENC_REQUEST, SSL_REQUEST};
 use pgstead_types::settings::is_on;
 
@@ -34,7 +35,7 @@ impl std::fmt::Debug for CancelKey {
     }
 }
 
-/// A StartupMessage, forwarded as it came but for [`CLIENT_PARAMETERS`].
+/// A StartupMessage, forwarded as it came but for [`CLIENT_PARAMETERS`] and the gateway's own options.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Startup {
     pub packet: Vec<u8>,
@@ -43,6 +44,45 @@ pub struct Startup {
     pub database: String,
     /// The client asks for physical replication. Logical replication does not count, because it names a database.
     pub streams_wal: bool,
+    /// The client asks for physical or logical replication.
+    pub is_replication: bool,
+    /// Empty if the client gave none.
+    pub application_name: String,
+    pub options: SessionOptions,
+}
+
+impl Startup {
+    /// The packet without `application_name`. Clients with equal ones start with equal settings.
+    pub fn pool_key(&self) -> Vec<u8> {
+        self.edit(b"application_name", None)
+    }
+
+    /// The packet with one parameter removed or set. A set one comes last, so it overrides `options`.
+    pub fn edit(&self, name: &[u8], value: Option<&[u8]>) -> Vec<u8> {
+        let (head, mut rest) = self.packet.split_at(self.packet.len().min(8));
+        let mut packet = head.to_vec();
+        while let (Ok(known), Ok(value)) = (take_text(&mut rest), take_text(&mut rest)) {
+            if known != name {
+                push_parameter(&mut packet, known, value);
+            }
+        }
+        if let Some(value) = value {
+            push_parameter(&mut packet, name, value);
+        }
+        seal(packet)
+    }
+}
+
+fn push_parameter(packet: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    packet.extend([name, b"\0", value, b"\0"].into_iter().flatten());
+}
+
+/// Adds the closing zero byte, and writes the length.
+fn seal(mut packet: Vec<u8>) -> Vec<u8> {
+    packet.push(0);
+    let length = u32::try_from(packet.len()).expect("it is hardly longer than the client's, whose length is bounded");
+    packet[..4].copy_from_slice(&length.to_be_bytes());
+    packet
 }
 
 /// Words of connection strings that mean something to libpq alone. Drivers that do not know them, such as asyncpg and pgx,
@@ -69,11 +109,17 @@ pub enum Malformed {
     Cancel,
     #[error("unexpected {0} at this point of the connection")]
     OutOfPlace(&'static str),
+    #[error(transparent)]
+    Option(#[from] BadOption),
 }
 
 impl From<Malformed> for Fatal {
     fn from(why: Malformed) -> Self {
-        let code = if matches!(why, Malformed::Version { .. }) { "0A000" } else { "08P01" };
+        let code = match why {
+            Malformed::Version { .. } => "0A000",
+            Malformed::Option(_) => "22023",
+            _ => "08P01",
+        };
         Self::new(code, why.to_string())
     }
 }
@@ -115,29 +161,43 @@ fn try_parse_cancel(body: &[u8]) -> Result<CancelKey, Malformed> {
 fn try_parse_startup(packet: &[u8], body: &[u8]) -> Result<Startup, Malformed> {
     // Postgres requires the closing zero byte. A client that omits it may be speaking another protocol.
     let mut rest = body.strip_suffix(&[0]).ok_or(Malformed::Parameters)?;
-    let (mut user, mut database, mut streams_wal) = (None, None, false);
+    let (mut user, mut database, mut application_name) = (None, None, None);
+    let (mut streams_wal, mut is_logical) = (false, false);
+    let (mut options, mut own) = (SessionOptions::default(), Vec::new());
     let mut forwarded = packet[..8].to_vec();
     while !rest.is_empty() {
-        let parameter = rest;
         let name = take_text(&mut rest)?;
         let value = take_text(&mut rest)?;
         match name {
             b"user" => user = Some(value),
             b"database" => database = Some(value),
-            b"replication" => streams_wal = std::str::from_utf8(value).is_ok_and(is_on),
+            b"application_name" => application_name = Some(value),
+            b"replication" => {
+                (streams_wal, is_logical) = (std::str::from_utf8(value).is_ok_and(is_on), value == b"database");
+            }
             _ => {}
         }
-        if !CLIENT_PARAMETERS.contains(&name) {
-            forwarded.extend(&parameter[..parameter.len() - rest.len()]);
+        if name == b"options" {
+            match options.take_from(value)? {
+                Some(others) if others.is_empty() => {}
+                others => push_parameter(&mut forwarded, name, others.as_deref().unwrap_or(value)),
+            }
+        } else if SessionOptions::owns(name) {
+            own.push((name, value));
+        } else if !CLIENT_PARAMETERS.contains(&name) {
+            push_parameter(&mut forwarded, name, value);
         }
     }
-    forwarded.push(0);
-    let length = u32::try_from(forwarded.len()).expect("it is no longer than the packet, whose length is bounded");
-    forwarded[..4].copy_from_slice(&length.to_be_bytes());
+    // As in Postgres, a parameter of its own overrides `options`.
+    for (name, value) in own {
+        options.set(name, value)?;
+    }
     let text = |bytes: &[u8]| String::from_utf8_lossy(&bytes[..bytes.len().min(NAME_BYTES_MAX)]).into_owned();
     let user = user.map(text).unwrap_or_default();
     let database = database.filter(|name| !name.is_empty()).map(text).unwrap_or_else(|| user.clone());
-    Ok(Startup { packet: forwarded, user, database, streams_wal })
+    let application_name = application_name.map(text).unwrap_or_default();
+    let is_replication = streams_wal || is_logical;
+    Ok(Startup { packet: seal(forwarded), user, database, streams_wal, is_replication, application_name, options })
 }
 
 fn take_text<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
@@ -185,6 +245,26 @@ mod tests {
     }
 
     #[test]
+    fn the_gateways_options_are_read_and_not_forwarded() {
+        let sent = startup(b"pgstead.max_lag\x002s\0user\0ann\0options\0-c pgstead.max_lag=1s -c geqo=off\0\0");
+        assert_eq!(sent.packet, packet(3 << 16, b"user\0ann\0options\0-c geqo=off\0\0"));
+        assert_eq!(sent.options.max_lag, Some(std::time::Duration::from_secs(2)));
+        let sent = startup(b"user\0ann\0options\0--pgstead.pool=transaction\0\0");
+        assert_eq!(sent.packet, packet(3 << 16, b"user\0ann\0\0"));
+        let refusal = try_parse(&packet(3 << 16, b"user\0ann\0pgstead.pol\0session\0\0")).unwrap_err();
+        assert_eq!(Fatal::from(refusal).code, "22023");
+    }
+
+    #[test]
+    fn only_the_application_name_is_left_out_of_the_pool_key() {
+        let named = startup(b"user\0ann\0application_name\0web\0geqo\0\0\0");
+        assert_eq!(named.application_name, "web");
+        assert_eq!(named.pool_key(), packet(3 << 16, b"user\0ann\0geqo\0\0\0"));
+        let edited = named.edit(b"user", Some(b"bob"));
+        assert_eq!(edited, packet(3 << 16, b"application_name\0web\0geqo\0\0user\0bob\0\0"));
+    }
+
+    #[test]
     fn names_are_read_as_postgres_reads_them() {
         let sent = startup(b"user\0bob\0user\0ann\0database\0\0\0");
         assert_eq!((sent.user.as_str(), sent.database.as_str()), ("ann", "ann"));
@@ -200,6 +280,7 @@ mod tests {
         {
             let parameters = [b"user\0ann\0replication\0", value.as_bytes(), b"\0\0"].concat();
             assert_eq!(startup(&parameters).streams_wal, streams, "{value}");
+            assert_eq!(startup(&parameters).is_replication, streams || value == "database", "{value}");
         }
     }
 

@@ -1,9 +1,9 @@
 //! Decides whether the gateway takes part in a login, and bounds that part in time.
 
-use super::visitor::Visitor;
 use crate::connections::client_stream::ClientStream;
 use crate::connections::member::{Greeted, Member};
 use crate::login::exchange::{Aborted, Exchange, Rebinding, Side};
+use crate::login::visitor::Visitor;
 use crate::protocol::wire::Fatal;
 use crate::routing_table::Cluster;
 use crate::shared::Shared;

@@ -1,8 +1,8 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
-use super::visitor::{Cleared, Visitor};
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
+use crate::login::visitor::{Cleared, Visitor};
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::Shared;

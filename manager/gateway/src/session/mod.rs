@@ -4,7 +4,6 @@ mod authentication;
 mod frames;
 mod member_search;
 mod relay;
-mod visitor;
 
 use crate::checks::commit_watch::CommitWatch;
 use crate::checks::shared_snapshots::{ExportScan, Reader};
@@ -14,6 +13,7 @@ use crate::connections::client_stream::ClientStream;
 use crate::connections::member::Greeted;
 use crate::connections::sockets;
 use crate::login::exchange::{Aborted, Side};
+use crate::login::visitor::{Cleared, Visitor};
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, Target};
 use crate::shared::{Shared, Stopping};
@@ -25,7 +25,6 @@ use std::sync::{Arc, Weak};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::OwnedSemaphorePermit;
-use visitor::{Cleared, Visitor};
 
 /// Limits how often a waiting client follows its address to another cluster, as in a rollback.
 const MOVES_MAX: usize = 3;

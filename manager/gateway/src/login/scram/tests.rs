@@ -5,8 +5,8 @@ use postgres_protocol::authentication::sasl::{ChannelBinding, ScramSha256};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-const GATEWAY: &[u8] = &[1; 32];
-const MEMBER: &[u8] = &[2; 48];
+const GATEWAY: EndPoint<'_> = Some(&[1; 32]);
+const MEMBER: EndPoint<'_> = Some(&[2; 48]);
 
 /// A verifier with one iteration, for which the salted password is a single HMAC.
 fn verifier(password: &str) -> Verifier {
@@ -22,14 +22,31 @@ fn initial_response(mechanism: &[u8], message: &[u8]) -> Vec<u8> {
 }
 
 /// Runs a client until it has its last message ready.
-fn start(password: &str, end_point: &[u8]) -> (ScramSha256, Transcript) {
-    let mut client = ScramSha256::new(password.as_bytes(), ChannelBinding::tls_server_end_point(end_point.to_vec()));
-    let response = initial_response(MECHANISM_PLUS, client.message());
-    let bare = parse_binding_start(&response).unwrap();
-    let nonce = std::str::from_utf8(bare).unwrap().strip_prefix("n=,r=").unwrap();
-    let server_first = format!("r={nonce}server,s=c2FsdA==,i=1");
+fn start(password: &str, end_point: EndPoint<'_>) -> (ScramSha256, Transcript) {
+    let (mechanism, binding) = match end_point {
+        Some(end_point) => (MECHANISM_PLUS, ChannelBinding::tls_server_end_point(end_point.to_vec())),
+        None => (MECHANISM, ChannelBinding::unsupported()),
+    };
+    let mut client = ScramSha256::new(password.as_bytes(), binding);
+    let response = initial_response(mechanism, client.message());
+    let first = ClientFirst::parse(&response).unwrap();
+    assert_eq!((first.binds, first.encode()), (end_point.is_some(), response.clone()));
+    let server_first = first.answer("server", &verifier(password).salt).unwrap();
     client.update(server_first.as_bytes()).unwrap();
-    (client, Transcript::parse(bare, server_first.as_bytes()).unwrap())
+    let transcript = Transcript::parse(first.bare, server_first.as_bytes()).unwrap();
+    assert!(transcript.extends(first.nonce().unwrap()) && !transcript.extends("another"));
+    (client, transcript)
+}
+
+#[test]
+fn a_login_without_binding_gives_the_same_key() {
+    let key = |end_point| {
+        let (client, transcript) = start("secret", end_point);
+        transcript.recover_key(&transcript.parse_final(client.message(), end_point).unwrap(), &verifier("secret"))
+    };
+    assert!(key(None).unwrap().is_same(&key(GATEWAY).unwrap()));
+    let (client, transcript) = start("secret", None);
+    assert_eq!(transcript.parse_final(client.message(), GATEWAY).err(), Some(Failure::Binding));
 }
 
 #[test]
@@ -70,13 +87,16 @@ fn only_a_client_that_binds_is_rebound() {
     for header in ["n,,", "y,,", "p=tls-unique,,", "p=tls-server-end-point,a=ann,"] {
         for mechanism in [MECHANISM_PLUS, b"SCRAM-SHA-256\0"] {
             let response = initial_response(mechanism, format!("{header}n=,r=abc").as_bytes());
-            assert_eq!(parse_binding_start(&response), None, "{header}");
+            let is_plain = header == "n,," && mechanism == MECHANISM;
+            assert_eq!(ClientFirst::parse(&response).map(|first| first.binds), is_plain.then_some(false), "{header}");
         }
     }
 }
 
 #[test]
 fn the_offer_loses_only_the_mechanism_that_binds() {
+    assert!(offers_binding(&offer(GATEWAY)) && !offers_binding(&offer(None)));
+    assert_eq!(without_plus(&offer(GATEWAY)), offer(None));
     assert_eq!(without_plus(b"SCRAM-SHA-256-PLUS\0SCRAM-SHA-256\0\0"), b"SCRAM-SHA-256\0\0");
     assert_eq!(without_plus(b"SCRAM-SHA-256\0\0"), b"SCRAM-SHA-256\0\0");
 }
@@ -105,7 +125,8 @@ proptest! {
         let transcript = Transcript::parse(b"n=,r=a", b"r=ab,s=c2FsdA==,i=1").unwrap();
         prop_assert!(transcript.parse_final(text.as_bytes(), GATEWAY).is_err());
         prop_assert!(Verifier::parse(&text).is_none());
-        prop_assert!(parse_binding_start(text.as_bytes()).is_none());
+        prop_assert!(ClientFirst::parse(text.as_bytes()).is_none());
+        let _ = ClientFirst { binds: false, bare: text.as_bytes() }.nonce();
         prop_assert!(without_plus(text.as_bytes()).len() <= text.len());
         let _ = Transcript::parse(b"", text.as_bytes());
     }

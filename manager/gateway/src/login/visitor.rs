@@ -1,16 +1,17 @@
 //! A client as its address, handshake and start-up packet describe it. This file judges it by the cluster's rules, and chooses the
 //! certificate with which the gateway introduces it to a member.
 
+use super::choices::{self, Choices};
+use super::lookup::{Lookup, Verifiers};
 use crate::connections::member::{self, ConnectError, Greeted, Member, Rejection};
-use crate::login::lookup::{Lookup, Verifiers};
 use crate::protocol::startup::Startup;
 use crate::protocol::wire::Fatal;
-use crate::routing_table::Cluster;
+use crate::routing_table::{Access, Cluster};
 use crate::tls::server::{Handshake, ServerTls};
 use crate::tls::signer::Subject;
-use pgstead_types::WallTime;
 use pgstead_types::spec::clients::{Client, Method, Verdict};
 use pgstead_types::trust::cluster::TrustStage;
+use pgstead_types::{ClusterId, WallTime};
 use std::net::IpAddr;
 use std::sync::{Arc, Weak};
 
@@ -26,7 +27,30 @@ pub struct Visitor {
 #[derive(Clone, Copy)]
 pub struct Cleared(Method, WallTime);
 
+impl Cleared {
+    pub fn method(self) -> Method {
+        self.0
+    }
+}
+
+/// Clients with equal keys may share backends. Each client is still judged by the rules, with its own address.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct PoolKey {
+    pub cluster: ClusterId,
+    /// The start-up packet without `application_name`.
+    packet: Arc<[u8]>,
+}
+
 impl Visitor {
+    /// Combines the client's options with its role's and the cluster's. Refuses options that contradict each other or the spec.
+    pub fn choose(&self, cluster: &Cluster, access: Access) -> Result<Choices, Fatal> {
+        choices::choose(&self.startup, &cluster.route.sessions, access).map_err(|why| Fatal::new("22023", why))
+    }
+
+    pub fn pool_key(&self, cluster: &Cluster) -> PoolKey {
+        PoolKey { cluster: cluster.route.cluster, packet: self.startup.pool_key().into() }
+    }
+
     /// Returns the role's login method, or why the rules refuse the client.
     pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
         let address = self.address.to_canonical();
@@ -93,8 +117,7 @@ impl Visitor {
 
     /// Reads the role's verifier in advance, if the login will probably need it.
     pub async fn prefetch(&self, cleared: Cleared, verifiers: &Verifiers, cluster: &Cluster, member: &Member) {
-        let may_bind = cleared.0 == Method::Scram && self.handshake.is_some();
-        if may_bind
+        if cleared.0 == Method::Scram
             && cluster.route.access.stage >= TrustStage::OwnLeaves
             && let Some(lookup) = self.lookup(verifiers, cluster, member)
         {
@@ -110,12 +133,24 @@ impl Visitor {
         member: &Member,
         rejection: Rejection,
     ) -> Result<Greeted, ConnectError> {
+        self.greet_with(&self.startup, cleared, cluster, member, rejection).await
+    }
+
+    /// The same with a changed packet.
+    pub async fn greet_with(
+        &self,
+        startup: &Startup,
+        cleared: Cleared,
+        cluster: &Cluster,
+        member: &Member,
+        rejection: Rejection,
+    ) -> Result<Greeted, ConnectError> {
         if let Some(signer) = cluster.signer_from(TrustStage::OwnLeaves) {
             let subject = match cleared.0 {
                 Method::Cert => Subject::Proven(self.address, self.startup.user.clone()),
                 Method::Scram | Method::Md5 | Method::Ldap => Subject::Client(self.address),
             };
-            match member::greet(&member.showing(signer, subject)?, &self.startup, rejection).await {
+            match member::greet(&member.showing(signer, subject)?, startup, rejection).await {
                 // The member has not loaded this node's root. Without rules, the certificate only tells it the client's address.
                 Err(why @ ConnectError::Distrusts { .. }) if cluster.route.access.clients.is_default() => {
                     tracing::debug!(%why, "connects without a client certificate");
@@ -123,6 +158,6 @@ impl Visitor {
                 greeted => return greeted,
             }
         }
-        member::greet(member, &self.startup, rejection).await
+        member::greet(member, startup, rejection).await
     }
 }
