@@ -126,6 +126,8 @@ async fn gateways_read_verifiers(newer: bool) {
     let has_more = "SELECT rolsuper OR rolpassword IS NOT NULL OR pg_has_role(oid, 'pg_read_all_data', 'MEMBER') \
                     OR pg_has_role('app', oid, 'MEMBER') FROM pg_authid WHERE rolname = 'pgstead_gateway'";
     assert_eq!(value(&admin, has_more).await, "f");
+    let reads_statistics = "SELECT pg_has_role('pgstead_gateway', 'pg_read_all_stats', 'USAGE')";
+    assert_eq!(value(&admin, reads_statistics).await, "t", "a standby's timeline needs this membership");
 
     // Clients wait during this check, so it leaves the details of a usable role to the upkeep.
     admin.batch_execute("ALTER ROLE pgstead_gateway CREATEDB").await.unwrap();

@@ -19,6 +19,11 @@ const LEADER_QUERY: &str = "SELECT concat_ws(' ', left(pg_walfile_name(pg_curren
 /// It returns no row on a primary. The timeline needs the role `pg_read_all_stats`.
 const STANDBY_QUERY: &str = "SELECT concat_ws(' ', pg_last_wal_replay_lsn(), \
     (SELECT received_tli FROM pg_stat_get_wal_receiver() WHERE status = 'streaming')) WHERE pg_is_in_recovery()";
+/// The connection slots that are free for roles other than superusers.
+const FREE_SLOTS_QUERY: &str = "SELECT current_setting('max_connections')::int - current_setting('superuser_reserved_connections')::int \
+    - count(*) FROM pg_stat_get_activity(NULL) WHERE backend_type = 'client backend'";
+/// `pg_rewind` needs two connections to the leader.
+const FREE_SLOTS_MIN: i64 = 2;
 
 /// An answer normally has less than 1 KiB.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
@@ -36,6 +41,8 @@ pub enum SampleError {
     Unexpected,
     #[error("the member closed the connection, or did not answer in time")]
     Lost,
+    #[error("the leader has too few free connection slots; raise max_connections")]
+    Full,
 }
 
 pub struct SampleSession {
@@ -63,6 +70,12 @@ impl SampleSession {
 
     pub async fn sample_standby(&mut self) -> Result<StandbySample, SampleError> {
         parse_standby(&self.query(STANDBY_QUERY).await?).ok_or(SampleError::Unexpected)
+    }
+
+    /// The gateway's role may use the slots that are reserved for repairs of members. This session lasts, so it must not take the last ones.
+    pub async fn check_free_slots(&mut self) -> Result<(), SampleError> {
+        let free: i64 = self.query(FREE_SLOTS_QUERY).await?.parse().map_err(|_| SampleError::Unexpected)?;
+        if free >= FREE_SLOTS_MIN { Ok(()) } else { Err(SampleError::Full) }
     }
 
     /// Returns when the member ends the idle session. It is safe to cancel.

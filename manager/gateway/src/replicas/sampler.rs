@@ -17,6 +17,8 @@ const SAMPLE_DEADLINE: Duration = Duration::from_secs(3);
 /// The pause after a failed sample doubles. The first is short, because a new leader may need a moment to finish its promotion.
 const RETRY_FIRST: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
+/// Counting the leader's connections costs more than a sample, so it is done less often.
+const SLOTS_PERIOD: Duration = Duration::from_secs(1);
 
 /// Notes a session's need, and starts the samplers that it takes. Returns false if this gateway cannot take samples in the cluster.
 pub fn ensure_running(
@@ -44,7 +46,7 @@ pub fn ensure_running(
                 routes: routes.clone(),
                 endpoint: endpoint.clone(),
                 leads,
-                session: None,
+                session: None, slots_due: Tick::default(),
             };
             tokio::spawn(task.run());
         }
@@ -58,6 +60,7 @@ struct Task {
     endpoint: Endpoint,
     leads: Option<Epoch>,
     session: Option<SampleSession>,
+    slots_due: Tick,
 }
 
 impl Task {
@@ -133,6 +136,10 @@ impl Task {
                 absent.insert(SampleSession::open(&target.member, signer).await?)
             }
         };
+        if self.leads.is_some() && Tick::now() >= self.slots_due {
+            session.check_free_slots().await?;
+            self.slots_due = Tick::now() + SLOTS_PERIOD;
+        }
         let asked_at = Tick::now();
         if self.leads.is_some() {
             let sample = session.sample_leader().await?;

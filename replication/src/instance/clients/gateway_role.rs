@@ -1,5 +1,6 @@
-//! Maintains `pgstead_gateway`, the role with which gateways read password verifiers. It logs in with a certificate, and can read two
-//! columns of `pg_authid`. The grant exists only in the database `postgres`, so dumps of the users' databases do not name the role.
+//! Maintains `pgstead_gateway`, the role with which gateways read password verifiers and WAL positions. It logs in with a certificate, and
+//! can read statistics and two columns of `pg_authid`. The grant on those columns exists only in the database `postgres`, so dumps of the
+//! users' databases do not name the role.
 
 use crate::instance::config::reserved_connections::RESERVED_CONNECTIONS_SINCE;
 use crate::instance::connection::local_sql::Sql;
@@ -21,6 +22,9 @@ const SETTINGS: [(&str, &str); 5] = [
     ("search_path", "pg_catalog"),
     ("statement_timeout", "0"),
 ];
+
+/// Only members of this role can see the timeline that a standby receives. Without it, no standby counts as fresh.
+const STATISTICS_ROLE: &str = "pg_read_all_stats";
 
 /// From this major version on, a membership can be revoked only in the name of its grantor.
 const GRANTORS_SINCE: u16 = 16;
@@ -78,8 +82,8 @@ impl Instance {
 }
 
 /// The statements that create the role in the database `postgres`.
-pub(crate) fn creation() -> [String; 2] {
-    [format!("CREATE ROLE {GATEWAY_ROLE} LOGIN"), grant()]
+pub(crate) fn creation() -> [String; 3] {
+    [format!("CREATE ROLE {GATEWAY_ROLE} LOGIN"), grant(), format!("GRANT {STATISTICS_ROLE} TO {GATEWAY_ROLE}")]
 }
 
 fn grant() -> String {
@@ -92,7 +96,8 @@ fn repair_query(major: u16) -> String {
     let settings = settings.collect::<Vec<_>>().join(", ");
     let grantor = if major >= GRANTORS_SINCE { "format(' GRANTED BY %s CASCADE', grantor::regrole)" } else { "''" };
     let reserved = "pg_use_reserved_connections";
-    let ([create, grant], role) = (creation(), GATEWAY_ROLE);
+    let ([create, grant, statistics], role) = (creation(), GATEWAY_ROLE);
+    let inherits = if major >= GRANTORS_SINCE { " WITH INHERIT TRUE" } else { "" };
     let mut parts = vec![
         "SELECT 'CREATE DATABASE postgres TEMPLATE template0' WHERE NOT EXISTS (SELECT FROM home)".to_string(),
         "SELECT 'ALTER DATABASE postgres ALLOW_CONNECTIONS true' FROM home WHERE NOT datallowconn".to_string(),
@@ -113,10 +118,11 @@ fn repair_query(major: u16) -> String {
              AND NOT (has_column_privilege(oid, 'pg_catalog.pg_authid', 'rolname', 'SELECT') \
                AND has_column_privilege(oid, 'pg_catalog.pg_authid', 'rolpassword', 'SELECT'))"
         ),
+        format!("SELECT '{statistics}{inherits}' FROM own WHERE NOT pg_has_role(oid, '{STATISTICS_ROLE}', 'USAGE')"),
         // A member of the role could read every verifier, and a membership of the role would pass to every gateway.
         format!(
             "SELECT format('REVOKE %s FROM %s', roleid::regrole, member::regrole) || {grantor} FROM own, pg_auth_members \
-             WHERE roleid = own.oid OR (member = own.oid AND roleid::regrole::text <> '{reserved}')"
+             WHERE roleid = own.oid OR (member = own.oid AND roleid::regrole::text NOT IN ('{reserved}', '{STATISTICS_ROLE}'))"
         ),
         format!(
             "SELECT format('ALTER ROLE {role} SET %I = %L', name, value) FROM own, (VALUES {settings}) AS settings (name, value) \
