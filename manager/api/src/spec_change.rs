@@ -1,6 +1,6 @@
 //! The body of a request that changes a cluster's spec.
 
-use crate::view::{ClientRulesSchema, DatabaseSchema, IoLimitsSchema, RoleSchema, TlsSchema};
+use crate::view::{ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema};
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::memory::MemoryWanted;
@@ -12,6 +12,7 @@ use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::clients::ClientRules;
+use pgstead_types::spec::gateway::GatewaySpec;
 use pgstead_types::spec::tls::TlsSpec;
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
@@ -130,6 +131,10 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<ClientRulesSchema>)]
     pub clients: Option<ClientRules>,
+    /// Replaces the whole table: an omitted key gets its default, and `{}` restores all defaults.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<GatewaySchema>)]
+    pub gateway: Option<GatewaySpec>,
     /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
     /// `none` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -181,6 +186,7 @@ impl SpecChange {
         spec.databases = self.databases.clone().unwrap_or(spec.databases);
         spec.tls = self.tls.clone().unwrap_or(spec.tls);
         spec.clients = self.clients.clone().unwrap_or(spec.clients);
+        spec.gateway = self.gateway.clone().unwrap_or(spec.gateway);
         spec.memory = self.memory.map_or(spec.memory, |MemoryWanted(memory)| memory);
         if let Some(window) = &self.maintenance_window {
             spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");

@@ -59,6 +59,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.storage_class = placement.storage_class.clone().or(spec.storage_class);
     spec.placement_weights = placement.placement_weights.unwrap_or(spec.placement_weights);
     spec.io_limits = args.io_limits.over(spec.io_limits);
+    spec.gateway = args.gateway.over(&spec.gateway).map_err(Failure::usage)?;
     spec.logical_replication |= args.logical_replication;
     spec.settings.extend(args.set.iter().cloned());
     // The API checks again; here it needs no server.

@@ -67,7 +67,8 @@ async fn create(State(app): State<App>, caller: Caller, Body(spec): Body<Cluster
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
     caller.check_admin_for(privileged::in_spec(None, &spec))?;
-    let warnings = super::client_warnings::of_table(&spec.clients);
+    let mut warnings = super::client_warnings::of_table(&spec.clients);
+    warnings.extend(super::gateway_warnings::of_change(&app.record(), None, &spec));
     Ok(super::accepted_with(app.create_cluster(spec).await?, warnings))
 }
 
@@ -187,7 +188,7 @@ async fn update(
     Body(body): Body<Map<String, Value>>,
 ) -> Result<Response, Problem> {
     for _ in 0..TRIES {
-        let (cluster, spec, change, read_at) = {
+        let (cluster, spec, change, read_at, mut warnings) = {
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
             let change = read_change(body.clone(), &cluster.spec)?;
@@ -198,10 +199,11 @@ async fn update(
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
             caller.check_admin_for(privileged::in_spec(Some(&cluster.spec), &spec))?;
-            (cluster.id, spec, change, cluster.revision)
+            let warnings = super::gateway_warnings::of_change(&record, Some(&cluster.spec), &spec);
+            (cluster.id, spec, change, cluster.revision, warnings)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
-        let warnings = change.clients.map(|rules| super::client_warnings::of_table(&rules)).unwrap_or_default();
+        warnings.extend(change.clients.iter().flat_map(super::client_warnings::of_table));
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
         match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}

@@ -2,6 +2,7 @@
 //! A spec can also declare them.
 
 use super::listed_roles::listed_roles;
+use super::role_limits::{LimitsChange, nullable};
 use crate::app::App;
 use crate::audit::context::will_answer;
 use crate::audit::sender::requester;
@@ -18,6 +19,7 @@ use pgstead_types::access::privileged;
 use pgstead_types::objects::{DatabaseSpec, ObjectsAnswer, ObjectsAsked, RoleSpec};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::CONSUMER_ROLE;
+use pgstead_types::spec::gateway::PoolMode;
 use pgstead_types::trust::lock_out::Fingerprint;
 use pgstead_types::{ClusterId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
@@ -107,6 +109,18 @@ pub struct CreateRole {
     /// Whether the role may create databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub createdb: Option<bool>,
+    /// `session` or `transaction`. Like the next two fields, it adds the role to the cluster's spec, and `null` removes the value.
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pool: Option<Option<PoolMode>>,
+    /// The most shared backends of this role per gateway and database.
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>)]
+    pub pool_size: Option<Option<u32>>,
+    /// The most transactions that the role may start per second at each gateway.
+    #[serde(default, deserialize_with = "nullable", skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<u32>)]
+    pub transactions_per_second: Option<Option<u32>>,
     /// If absent, pgstead generates the password of a new role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -127,7 +141,17 @@ async fn create_role(
     parts: Parts,
     Body(body): Body<CreateRole>,
 ) -> Result<Json<ChangedView>, Problem> {
-    let CreateRole { name, login, member_of, connection_limit, createdb, password } = body;
+    let CreateRole {
+        name,
+        login,
+        member_of,
+        connection_limit,
+        createdb,
+        pool,
+        pool_size,
+        transactions_per_second,
+        password,
+    } = body;
     crate::spec_limits::check_member_of(member_of.len()).map_err(|why| Problem::new(Code::Invalid, why))?;
     caller.check_admin_for(privileged::in_memberships(&member_of))?;
     let role = RoleSpec { login, member_of, connection_limit, createdb, ..RoleSpec::default() };
@@ -135,12 +159,25 @@ async fn create_role(
         return Err(Problem::new(Code::Invalid, "a role that cannot log in has no password; leave out one of the two"));
     }
     let password = password.map(checked_new_password).transpose()?;
+    let limits = LimitsChange { pool, pool_size, transactions_per_second };
+    if !role.logs_in()
+        && (pool.flatten().is_some() || pool_size.flatten().or(transactions_per_second.flatten()).is_some())
+    {
+        let why = "a role that cannot log in has no sessions to pool or limit; set the limits on the roles that log in";
+        return Err(Problem::new(Code::Invalid, why));
+    }
+    limits.check(&app, &asked, &name).await?;
     if let Some(known) = &password {
         mark_if_exposed(&app, requester(&parts), cluster_of(&app, &asked)?.id, &name, known).await;
     }
     let warning = role.host_access_warning(&name);
-    let mut changed = change(&app, &asked, ObjectsAsked::CreateRole { name, role, password }).await?;
+    let mut changed = change(&app, &asked, ObjectsAsked::CreateRole { name: name.clone(), role, password }).await?;
     changed.warnings.extend(warning);
+    if let Some(warnings) = limits.ensure(&app, &asked, &name).await? {
+        changed.altered |= !changed.changed;
+        changed.changed = true;
+        changed.warnings.extend(warnings);
+    }
     Ok(changed)
 }
 

@@ -1,6 +1,6 @@
 //! What a change of a cluster's spec would do, and restarts that wait for the maintenance window.
 
-use super::{accepted, client_warnings};
+use super::{accepted, client_warnings, gateway_warnings};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
@@ -84,7 +84,8 @@ async fn check_update(
         let setting = difference.name.strip_prefix("settings.");
         difference.needs_restart = setting.is_some_and(|name| at_start.contains(name));
     }
-    let (ended_sessions, warnings) = client_warnings::of_change(&app, cluster, &before, &after).await?;
+    let (ended_sessions, mut warnings) = client_warnings::of_change(&app, cluster, &before, &after).await?;
+    warnings.extend(gateway_warnings::of_change(&app.record(), Some(&before), &after));
     Ok(Json(UpdateCheckView { differences, ended_sessions, warnings }))
 }
 
@@ -95,6 +96,9 @@ fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<Differen
             fields.remove("clients");
             fields
                 .extend(spec.clients.in_words().into_iter().map(|(key, text)| (format!("clients.{key}"), text.into())));
+            fields.remove("gateway");
+            fields
+                .extend(spec.gateway.in_words().into_iter().map(|(key, text)| (format!("gateway.{key}"), text.into())));
             let settings = spec.effective_settings().into_iter();
             fields.extend(settings.map(|(name, value)| (format!("settings.{name}"), value.into())));
             Ok(fields)

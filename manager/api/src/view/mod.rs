@@ -11,6 +11,7 @@ mod connection;
 mod durability;
 mod events;
 mod finding;
+mod gateway_schema;
 mod io_limits;
 mod leaders;
 mod lock_out;
@@ -43,6 +44,7 @@ pub use connection::{
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::FindingView;
+pub use gateway_schema::GatewaySchema;
 pub use io_limits::IoLimitsSchema;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
 pub use lock_out::{ExposedView, ExposureView, LockOutCheckView, LockOutView, OutlookView};

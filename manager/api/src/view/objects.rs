@@ -1,7 +1,8 @@
 //! Roles, databases and extensions of a cluster, as its leader's Postgres has them.
 
-use pgstead_types::objects::{DatabaseSeen, ExtensionSeen, RoleSeen};
+use pgstead_types::objects::{DatabaseSeen, ExtensionSeen, RoleSeen, RoleSpec};
 use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::gateway::{PoolMode, RoleLimits};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
@@ -26,6 +27,16 @@ pub struct RoleView {
     /// Whether it may create databases.
     #[serde(default)]
     pub createdb: bool,
+    /// The role's own pool mode, `session` or `transaction`. It is absent if the spec sets none, like the next two fields.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub pool: Option<PoolMode>,
+    /// The most shared backends of this role per gateway and database.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool_size: Option<u32>,
+    /// The most transactions that the role may start per second at each gateway.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transactions_per_second: Option<u32>,
     /// Whether the cluster's spec lists it.
     pub in_spec: bool,
 }
@@ -94,7 +105,11 @@ pub struct PasswordView {
 impl RoleView {
     pub fn new(cluster: &ClusterRecord, seen: RoleSeen, other_passwords: &BTreeSet<String>) -> Self {
         let recorded = cluster.password(&seen.name).is_some() && !other_passwords.contains(&seen.name);
+        let limits = cluster.spec.roles.get(&seen.name).map(RoleSpec::limits).unwrap_or_default();
         Self {
+            pool: limits.pool,
+            pool_size: limits.pool_size,
+            transactions_per_second: limits.transactions_per_second,
             in_spec: seen.name == cluster.spec.owner || cluster.spec.roles.contains_key(&seen.name),
             password: match (seen.has_password, recorded) {
                 (false, _) => PasswordState::None,
@@ -110,6 +125,10 @@ impl RoleView {
             member_of: seen.member_of,
             connection_limit: seen.connection_limit,
         }
+    }
+
+    pub fn limits(&self) -> RoleLimits {
+        RoleLimits { pool: self.pool, pool_size: self.pool_size, transactions_per_second: self.transactions_per_second }
     }
 }
 
@@ -152,6 +171,15 @@ pub struct RoleSchema {
     /// Whether the role may create databases.
     #[schema(required = false)]
     createdb: Option<bool>,
+    /// `session` or `transaction`. It overrides `gateway.pool` for this role.
+    #[schema(required = false, value_type = Option<String>)]
+    pool: Option<PoolMode>,
+    /// The most shared backends of this role per gateway and database. It overrides `gateway.pool_size`.
+    #[schema(required = false, minimum = 1, maximum = 10000)]
+    pool_size: Option<u32>,
+    /// The most transactions that the role may start per second at each gateway. Further transactions wait.
+    #[schema(required = false, minimum = 1, maximum = 1000000)]
+    transactions_per_second: Option<u32>,
 }
 
 /// The desired state of a database. Omitted fields are unchanged. Mirrors `pgstead_types::objects::DatabaseSpec`.

@@ -1,6 +1,6 @@
 //! A cluster's spec, as the API's description shows it.
 
-use super::{ClientRulesSchema, DatabaseSchema, IoLimitsSchema, RoleSchema, TlsSchema};
+use super::{ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::replace_after::ReplaceAfter;
@@ -151,4 +151,7 @@ pub struct SpecSchema {
     /// SCRAM.
     #[schema(required = false)]
     clients: ClientRulesSchema,
+    /// How gateways keep, pool and limit the sessions of clients.
+    #[schema(required = false)]
+    gateway: GatewaySchema,
 }

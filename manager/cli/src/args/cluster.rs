@@ -4,7 +4,8 @@ use super::backups::moment;
 use super::certificates::CertificateCommands;
 use super::common::setting;
 use super::{
-    BackupPolicyArgs, ConnectionArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs, TargetArgs, WaitArgs,
+    BackupPolicyArgs, ConnectionArgs, GatewayKeyArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs,
+    TargetArgs, WaitArgs,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
@@ -275,6 +276,8 @@ pub struct CreateArgs {
     pub backup: BackupPolicyArgs,
     #[command(flatten)]
     pub io_limits: IoLimitArgs,
+    #[command(flatten)]
+    pub gateway: GatewayKeyArgs,
     /// A spec in TOML or JSON, or - for standard input; other options override it
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
@@ -424,6 +427,8 @@ pub struct UpdateArgs {
     pub backup: BackupPolicyArgs,
     #[command(flatten)]
     pub io_limits: IoLimitArgs,
+    #[command(flatten)]
+    pub gateway: GatewayKeyArgs,
     /// Change a Postgres setting; may be repeated. Postgres checks the value first
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,

@@ -30,10 +30,13 @@ pub enum Limit<T> {
 
 impl<T: Copy> Limit<T> {
     fn over(asked: Option<Self>, held: Option<T>) -> Option<T> {
-        match asked {
-            None => held,
-            Some(Self::None) => None,
-            Some(Self::To(limit)) => Some(limit),
+        asked.map_or(held, Self::value)
+    }
+
+    pub fn value(self) -> Option<T> {
+        match self {
+            Self::None => None,
+            Self::To(limit) => Some(limit),
         }
     }
 }
@@ -54,7 +57,7 @@ impl IoLimitArgs {
     }
 }
 
-fn limit<T: FromStr>(text: &str) -> Result<Limit<T>, T::Err> {
+pub(super) fn limit<T: FromStr>(text: &str) -> Result<Limit<T>, T::Err> {
     if text == "none" { Ok(Limit::None) } else { text.parse().map(Limit::To) }
 }
 

@@ -1,5 +1,6 @@
 //! `pgstead database`, `role`, `extension` and `cluster password`, as they are typed.
 
+use super::gateway::RoleLimitArgs;
 use clap::{Args, Subcommand};
 
 #[derive(Subcommand, Clone, Debug)]
@@ -78,6 +79,8 @@ pub enum RoleCommands {
         /// Allow the role to create databases
         #[arg(long)]
         createdb: bool,
+        #[command(flatten)]
+        limits: RoleLimitArgs,
         /// Read the password from the terminal or standard input, instead of generating one
         #[arg(long, conflicts_with = "no_login")]
         set_password: bool,

@@ -54,7 +54,17 @@ pub async fn databases(command: &DatabaseCommands, client: &Client, screen: &mut
 
 pub async fn roles(command: &RoleCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        RoleCommands::Create { cluster, name, member_of, no_login, connection_limit, createdb, set_password, yes } => {
+        RoleCommands::Create {
+            cluster,
+            name,
+            member_of,
+            no_login,
+            connection_limit,
+            createdb,
+            limits,
+            set_password,
+            yes,
+        } => {
             let memberships = RoleSpec { member_of: member_of.iter().cloned().collect(), ..RoleSpec::default() };
             // Without a terminal the command goes on, and its answer has the warning.
             if let Some(warning) = memberships.host_access_warning(name).filter(|_| screen.asks && !yes) {
@@ -66,6 +76,9 @@ pub async fn roles(command: &RoleCommands, client: &Client, screen: &mut Screen<
                 member_of: memberships.member_of,
                 connection_limit: *connection_limit,
                 createdb: createdb.then_some(true),
+                pool: limits.pool.map(|limit| limit.value()),
+                pool_size: limits.pool_size.map(|limit| limit.value()),
+                transactions_per_second: limits.transactions_per_second.map(|limit| limit.value()),
                 password: set_password.then(|| read_password("New", name, screen)).transpose()?,
             };
             let changed = client.create_role(cluster, &asked).await?;

@@ -81,8 +81,11 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
         return screen.show(&check, effects);
     }
-    let names_objects =
-        change.roles.is_some() || change.databases.is_some() || change.clients.is_some() || change.tls.is_some();
+    let names_objects = change.roles.is_some()
+        || change.databases.is_some()
+        || change.clients.is_some()
+        || change.tls.is_some()
+        || change.gateway.is_some();
     let changes_settings =
         !change.settings.is_empty() || change.memory.is_some() || change.maintenance_window.is_some() || names_objects;
     let mut waits = Vec::new();
@@ -99,7 +102,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
     // These changes resend values as they were read, so they apply only if the spec is still unchanged.
-    let updated = match change.io_limits.is_some() || args.file.is_some() {
+    let updated = match change.io_limits.is_some() || change.gateway.is_some() || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
     };
@@ -179,6 +182,10 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
     let io_limits = args.io_limits.is_said().then(|| args.io_limits.over(file.io_limits.unwrap_or(held.io_limits)));
     let tls =
         (args.no_server_names || !args.server_names.is_empty()).then(|| TlsSpec { names: args.server_names.clone() });
+    let gateway = match args.gateway.gateway_keys.is_empty() {
+        true => file.gateway,
+        false => Some(args.gateway.over(file.gateway.as_ref().unwrap_or(&held.gateway)).map_err(Failure::usage)?),
+    };
     let mut settings = file.settings;
     settings.extend(args.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     settings.extend(args.unset.iter().map(|name| (name.clone(), None)));
@@ -210,6 +217,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         roles: file.roles,
         databases: file.databases,
         clients: file.clients,
+        gateway,
         settings,
         memory: args.memory.or(file.memory),
         maintenance_window: args.maintenance_window.clone().or(file.maintenance_window),

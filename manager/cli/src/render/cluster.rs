@@ -1,6 +1,6 @@
 //! Clusters and members.
 
-use super::layout::{age, findings, or_dash, pairs, size, table, words};
+use super::layout::{age, findings, keys_and_values, or_dash, pairs, size, table, words};
 use super::{leaders, slots};
 use pgstead_api::view::{
     Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, LossView, MemberObserved, MemberState,
@@ -143,6 +143,9 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     }
     if !view.spec.io_limits.is_none() {
         facts.push(("io limits", format!("{}, for each member", view.spec.io_limits)));
+    }
+    if !view.spec.gateway.is_default() {
+        facts.push(("gateway", keys_and_values(&view.spec.gateway.in_words())));
     }
     if let Some(window) = &view.spec.maintenance_window {
         facts.push(("maintenance", format!("{window} UTC")));

@@ -5,6 +5,11 @@ use comfy_table::{ColumnConstraint, ContentArrangement, Table, presets};
 use pgstead_api::view::FindingView;
 use pgstead_types::{Bytes, Severity};
 
+/// The keys of a spec's table on one line.
+pub fn keys_and_values(keys: &std::collections::BTreeMap<String, String>) -> String {
+    keys.iter().map(|(key, value)| format!("{key} = {value}")).collect::<Vec<_>>().join(", ")
+}
+
 /// A table without lines: columns under upper-case heads.
 pub fn table(head: &[&str], rows: Vec<Vec<String>>, width: u16) -> String {
     let mut table = bare(width);

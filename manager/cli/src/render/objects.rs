@@ -1,6 +1,6 @@
 //! Roles, databases and extensions.
 
-use super::layout::{or_dash, size, table, words};
+use super::layout::{keys_and_values, or_dash, size, table, words};
 use pgstead_api::view::{DatabaseView, ExtensionView, RoleView};
 
 fn yes(is: bool) -> String {
@@ -8,9 +8,10 @@ fn yes(is: bool) -> String {
 }
 
 pub fn roles(all: &[RoleView], width: u16) -> String {
+    let has_limits = all.iter().any(|one| !one.limits().is_default());
     let row = |one: &RoleView| {
         let member_of: Vec<&str> = one.member_of.iter().map(String::as_str).collect();
-        vec![
+        let mut row = vec![
             one.name.clone(),
             match one {
                 RoleView { login: true, expired: true, .. } => "expired".to_string(),
@@ -22,13 +23,14 @@ pub fn roles(all: &[RoleView], width: u16) -> String {
             or_dash(Some(member_of.join(", ")).filter(|text| !text.is_empty())),
             yes(one.in_spec),
             yes(one.createdb),
-        ]
+        ];
+        let limits = Some(keys_and_values(&one.limits().in_words())).filter(|text| !text.is_empty());
+        row.extend(has_limits.then(|| or_dash(limits)));
+        row
     };
-    table(
-        &["role", "login", "password", "limit", "member of", "in spec", "createdb"],
-        all.iter().map(row).collect(),
-        width,
-    )
+    let mut head = vec!["role", "login", "password", "limit", "member of", "in spec", "createdb"];
+    head.extend(has_limits.then_some("gateway"));
+    table(&head, all.iter().map(row).collect(), width)
 }
 
 pub fn databases(all: &[DatabaseView], width: u16) -> String {

@@ -120,6 +120,24 @@ impl NodeBackend {
         }
     }
 
+    /// Refuses a feature if a connected node still runs a gateway of a build older than `form`. That gateway would ignore the feature.
+    fn check_gateways_know(&self, form: u32, what: &str) -> Result<(), Rejected> {
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        let record = self.consensus.record();
+        let older = view.observed.nodes.iter().filter(|(_, seen)| {
+            seen.connection == Connection::Open && seen.report.trust.gateway_form.is_some_and(|known| known < form)
+        });
+        let names: Vec<&str> =
+            older.filter_map(|(node, _)| record.nodes.get(node)).map(|node| node.name.as_str()).collect();
+        if names.is_empty() {
+            return Ok(());
+        }
+        let names = names.join(", ");
+        let why =
+            format!("{what} needs this version of pgstead in every gateway; restart the gateway on {names} first");
+        Err(Rejected::Conflict { why })
+    }
+
     /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
         if !spec.survive.is_host() {
@@ -129,6 +147,11 @@ impl NodeBackend {
             let what =
                 "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
             self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
+        }
+        if spec.names_gateway_keys() {
+            let what = "a spec with [gateway], or with pool, pool_size or transactions_per_second for a role,";
+            self.check_known(pgstead_types::record::SESSIONS, what)?;
+            self.check_gateways_know(pgstead_types::record::SESSIONS, what)?;
         }
         super::server_names::check(&self.consensus.record(), spec)?;
         self.consensus.record().check_repositories(spec)?;

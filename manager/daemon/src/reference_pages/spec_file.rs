@@ -69,6 +69,7 @@ fn the_spec_file_page_has_every_key() {
         rows(&[], &schemas["ClusterSpec"]),
         rows(&["io_limits"], &schemas["IoLimits"]),
         rows(&["tls"], &schemas["TlsSpec"]),
+        rows(&["gateway"], &schemas["GatewaySpec"]),
         rows(&["roles", "NAME"], &schemas["RoleSpec"]),
         rows(&["databases", "NAME"], &schemas["DatabaseSpec"]),
         rows(&["clients"], &schemas["ClientRules"]),

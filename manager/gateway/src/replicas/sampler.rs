@@ -46,7 +46,8 @@ pub fn ensure_running(
                 routes: routes.clone(),
                 endpoint: endpoint.clone(),
                 leads,
-                session: None, slots_due: Tick::default(),
+                session: None,
+                slots_due: Tick::default(),
             };
             tokio::spawn(task.run());
         }

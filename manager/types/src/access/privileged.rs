@@ -5,6 +5,7 @@
 //! for the first part that needs an admin.
 
 use crate::spec::ClusterSpec;
+use crate::spec::gateway::GatewaySpec;
 use std::collections::BTreeSet;
 
 /// Families of settings that have no file name, command or library in any supported version. `app.` is for applications' own variables.
@@ -73,7 +74,11 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
     // The hosts connect to this address, and send it the passwords of clients.
     let held_url = before.and_then(|spec| spec.clients.ldap.as_ref()).map(|ldap| &ldap.url);
     let ldap = after.clients.ldap.as_ref().filter(|ldap| Some(&ldap.url) != held_url);
-    settings.chain(roles).chain(extensions).chain(ldap.map(|_| "the address of an LDAP server".to_string())).next()
+    let ldap = ldap.map(|_| "the address of an LDAP server".to_string());
+    // All clusters share a gateway's connections.
+    let allowed = GatewaySpec::default().clients_max.max(before.map_or(0, |spec| spec.gateway.clients_max));
+    let clients = (after.gateway.clients_max > allowed).then(|| format!("a gateway.clients_max above {allowed}"));
+    settings.chain(roles).chain(extensions).chain(ldap).chain(clients).next()
 }
 
 fn in_setting(name: &str, before: Option<&str>, value: &str) -> Option<String> {
@@ -158,12 +163,14 @@ mod tests {
             "settings": { "Recovery_End_Command": "true" },
             "roles": { "etl": { "member_of": ["pg_read_server_files"] } },
             "databases": { "shop": { "extensions": ["file_fdw"] } },
+            "gateway": { "clients_max": 5000 },
             "clients": { "ldap": { "url": "ldaps://directory.example", "ca": "", "dn": "uid=%u" } },
         }));
         assert_eq!(in_spec(Some(&held), &held), None);
         assert_eq!(in_spec(Some(&held), &ClusterSpec::named("app")), None);
         for changed in [
             json!({ "settings": { "recovery_end_command": "false" } }),
+            json!({ "gateway": { "clients_max": 5001 } }),
             json!({ "roles": { "other": { "member_of": ["pg_read_server_files"] } } }),
             json!({ "roles": { "etl": { "member_of": ["pg_execute_server_program"] } } }),
             json!({ "databases": { "other": { "extensions": ["file_fdw"] } } }),

@@ -3,6 +3,8 @@
 use super::error::SpecError;
 use crate::spec_values::wait::Wait;
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Postgres allows no more connections than 262,143, and runs badly long before that.
@@ -60,6 +62,11 @@ impl GatewaySpec {
         *self == Self::default()
     }
 
+    /// The keys that differ from their defaults, with their values as text. Events use these texts, so they must not change.
+    pub fn in_words(&self) -> BTreeMap<String, String> {
+        keys_in_words(self, &Self::default())
+    }
+
     pub fn check(&self) -> Result<(), SpecError> {
         check_count("gateway.pool_size", self.pool_size, POOL_SIZE_MAX)?;
         check_count("gateway.clients_max", self.clients_max, CLIENTS_MAX)?;
@@ -87,6 +94,14 @@ impl GatewaySpec {
         }
         Ok(())
     }
+}
+
+fn keys_in_words<T: Serialize>(table: &T, default: &T) -> BTreeMap<String, String> {
+    let (Ok(Value::Object(keys)), Ok(default)) = (serde_json::to_value(table), serde_json::to_value(default)) else {
+        return BTreeMap::new();
+    };
+    let changed = keys.into_iter().filter(|(key, value)| default.get(key) != Some(value));
+    changed.map(|(key, value)| (key, value.as_str().map_or_else(|| value.to_string(), str::to_string))).collect()
 }
 
 fn check_count(key: &'static str, count: u32, most: u32) -> Result<(), SpecError> {
@@ -136,9 +151,61 @@ impl RoleLimits {
         *self == Self::default()
     }
 
+    /// The keys that are set, with their values as text.
+    pub fn in_words(&self) -> BTreeMap<String, String> {
+        keys_in_words(self, &Self::default())
+    }
+
     pub fn check(&self) -> Result<(), SpecError> {
         self.pool_size.map_or(Ok(()), |size| check_count("pool_size of a role", size, POOL_SIZE_MAX))?;
         self.transactions_per_second
             .map_or(Ok(()), |rate| check_count("transactions_per_second of a role", rate, TRANSACTIONS_PER_SECOND_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::spec::ClusterSpec;
+    use serde_json::{Value, json};
+
+    fn spec(mut keys: Value) -> ClusterSpec {
+        keys["name"] = "app".into();
+        serde_json::from_value(keys).unwrap()
+    }
+
+    #[test]
+    fn defaults_are_not_stored_and_need_no_newer_format() {
+        let plain = spec(json!({ "gateway": { "pool_size": 20 }, "roles": { "web": { "connection_limit": 5 } } }));
+        let stored = serde_json::to_string(&plain).unwrap();
+        assert!(!stored.contains("gateway") && !stored.contains("pool"), "{stored}");
+        assert!(!plain.names_gateway_keys() && plain.role_limits().is_empty());
+
+        let limited = spec(json!({ "roles": { "web": { "transactions_per_second": 50 }, "etl": {} } }));
+        assert!(limited.names_gateway_keys() && spec(json!({ "gateway": { "sessions": "cut" } })).names_gateway_keys());
+        assert_eq!(limited.role_limits().into_keys().collect::<Vec<_>>(), ["web"]);
+    }
+
+    #[test]
+    fn a_value_out_of_range_is_refused_with_its_key() {
+        let names: Vec<String> = (0..101).map(|number| format!("app.n{number}")).collect();
+        let bad_names = ["tenant", "app.", ".x", "app.1x", "app.x'y", "app.x y", &"a.b".repeat(50)];
+        let values = [
+            ("pool_size", json!(0)),
+            ("pool_size", json!(10_001)),
+            ("clients_max", json!(0)),
+            ("pool_wait", json!("0")),
+            ("switchover_patience", json!("11m")),
+            ("custom_settings", json!(names)),
+        ];
+        for (key, value) in values.into_iter().chain(bad_names.map(|name| ("custom_settings", json!([name])))) {
+            let refused = spec(json!({ "gateway": { key: value } })).check().unwrap_err().to_string();
+            assert!(refused.starts_with(&format!("gateway.{key}: ")) && refused.contains("expected"), "{refused}");
+        }
+        for key in ["pool_size", "transactions_per_second"] {
+            let refused = spec(json!({ "roles": { "web": { key: 0 } } })).check().unwrap_err().to_string();
+            assert!(refused.starts_with(key), "{refused}");
+        }
+        let good = json!({ "custom_settings": ["app.tenant_id", "A.b$.größe"], "switchover_patience": "0", "read_max_lag": "0" });
+        spec(json!({ "gateway": good })).check().unwrap();
     }
 }

@@ -2,6 +2,7 @@
 //! that the record can revert to them if a member fails to start.
 
 use super::outcome::Outcome;
+use super::update_spec::note_keys;
 use crate::ids::{MemberId, NodeId, OperationId};
 use crate::position::Bytes;
 use crate::record::refusal::conflict;
@@ -11,6 +12,7 @@ use crate::record::{MemberRecord, OperationKind, Record, Refusal};
 use crate::secret::Secret;
 use crate::settings::{RestartWhen, changed};
 use crate::spec::ClusterSpec;
+use crate::spec::objects::Roles;
 use crate::spec_values::memory::MemorySize;
 use std::collections::BTreeMap;
 
@@ -26,6 +28,17 @@ pub(crate) struct SettingsAsked<'a> {
     pub consumer_password: Option<&'a Secret>,
     pub restart: Option<RestartWhen>,
     pub passwords: &'a BTreeMap<String, Secret>,
+}
+
+/// Records an event for each role whose limits at the gateways have changed.
+fn note_role_limits(before: &Roles, after: &Roles, outcome: &mut Outcome) {
+    let names = before.keys().chain(after.keys().filter(|name| !before.contains_key(*name)));
+    let limits =
+        |name: &String| [before, after].map(|roles| roles.get(name).map(|role| role.limits()).unwrap_or_default());
+    let changed = names.map(|name| (name, limits(name))).filter(|(_, [old, new])| old != new);
+    for (name, [old, new]) in changed.take(SETTINGS_SHOWN_MAX) {
+        note_keys(&format!("roles.{name}"), &old.in_words(), &new.in_words(), outcome);
+    }
 }
 
 impl ClusterRecord {
@@ -55,6 +68,7 @@ impl ClusterRecord {
         }
         if !same_objects {
             self.note_objects(asked.passwords, outcome);
+            note_role_limits(&objects.0, &spec.roles, outcome);
         }
         let value = |value: Option<&str>| match value {
             Some(text) => text.chars().flat_map(char::escape_default).take(VALUE_SHOWN_MAX).collect(),

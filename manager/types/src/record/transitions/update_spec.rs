@@ -9,6 +9,7 @@ use crate::secret::Secret;
 use crate::spec::{Cascade, ClusterSpec};
 use crate::spec_values::size::VolumeSize;
 use crate::text::shortened;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl ClusterRecord {
     /// Stores the new spec. With `added`, the number of members may change, and `added` lists the new members.
@@ -50,13 +51,14 @@ impl ClusterRecord {
         kept.build_from.clone_from(&self.spec.build_from);
         kept.clients.clone_from(&self.spec.clients);
         kept.tls.clone_from(&self.spec.tls);
+        kept.gateway.clone_from(&self.spec.gateway);
         if kept != self.spec {
             return Err(conflict(
                 "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, \
-                 placement_weights, io_limits, clients and tls of a running cluster can change; settings are changed \
-                 separately, and everything else was fixed when it was made",
+                 placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
+                 changed separately, and everything else was fixed when it was made",
             ));
         }
         if *spec == self.spec {
@@ -109,11 +111,13 @@ impl ClusterRecord {
             let backups = if spec.names_backups() { format!(", {}", spec.backups_as_stored()) } else { String::new() };
             format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}{backups}")
         };
-        let same_access = (&spec.clients, &spec.tls) == (&self.spec.clients, &self.spec.tls);
-        if same_access || text(spec) != text(&self.spec) {
+        let held = &self.spec;
+        let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway);
+        if same_tables || text(spec) != text(&self.spec) {
             outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         }
         note_access(&self.spec, spec, outcome);
+        note_keys("gateway", &self.spec.gateway.in_words(), &spec.gateway.in_words(), outcome);
         if spec.logical_replication != self.spec.logical_replication {
             // The old consumer password is discarded and never becomes valid again.
             self.secrets.consumer_password = consumer_password.filter(|_| spec.logical_replication).cloned();
@@ -145,6 +149,25 @@ fn note_access(before: &ClusterSpec, after: &ClusterSpec, outcome: &mut Outcome)
     if before.tls != after.tls {
         let [old, new] = [before, after].map(|spec| shortened(&spec.tls.names.join(", ")));
         outcome.event("spec_changed", format!("tls.names: [{new}] (was: [{old}])"));
+    }
+}
+
+/// Records one event for the changed keys of a table. A key that is absent has its default.
+pub(super) fn note_keys(
+    table: &str,
+    before: &BTreeMap<String, String>,
+    after: &BTreeMap<String, String>,
+    outcome: &mut Outcome,
+) {
+    let keys: BTreeSet<&String> = before.keys().chain(after.keys()).collect();
+    let said = keys.into_iter().filter(|key| before.get(*key) != after.get(*key)).map(|key| {
+        let [old, new] =
+            [before, after].map(|keys| keys.get(key).map_or_else(|| "the default".to_string(), |text| shortened(text)));
+        format!("{table}.{key} = {new} (was {old})")
+    });
+    let said: Vec<String> = said.collect();
+    if !said.is_empty() {
+        outcome.event("spec_changed", said.join(", "));
     }
 }
 
