@@ -9,8 +9,7 @@
 //! hides the warning. Such commits are found in the server log.
 
 use super::transaction::Transaction;
-use std::sync::Mutex;
-use tokio::sync::Notify;
+use crate::protocol::messages::Parameters;
 
 /// The routine that Postgres names in the warning; the one field that is neither translated nor configurable.
 const ROUTINE: &[u8] = b"SyncRepWaitForLSN";
@@ -35,18 +34,11 @@ pub enum Delivery {
     Unknown,
 }
 
-/// Shared by a session's relay and by the tasks that forward its cancels.
-#[derive(Debug)]
+/// The state of one session, from its first ReadyForQuery on.
+#[derive(Debug, Default)]
 pub struct CommitWatch {
-    state: Mutex<State>,
-    /// Says that a cancel began or ended. One task waits for it, the relay.
-    cancels_changed: Notify,
-}
-
-#[derive(Debug)]
-struct State {
     transaction: Transaction,
-    /// Requests sent to the server that ReadyForQuery ends: Query, FunctionCall, Sync, and the start-up message.
+    /// Requests sent to the server that ReadyForQuery ends: Query, FunctionCall and Sync.
     sent: u64,
     /// Whether messages follow the last of these, to be ended by a Sync that is still to come.
     unfinished: bool,
@@ -65,142 +57,120 @@ struct State {
     suspect_until: u64,
 }
 
-impl State {
+impl CommitWatch {
     /// A delivered cancel request hits only running or queued statements, because Postgres ignores it on an idle backend.
     fn is_suspect(&self) -> bool {
         !self.is_standby && (self.may_hit > 0 || self.ready < self.suspect_until)
     }
 
     /// Every request has got its ReadyForQuery.
-    fn is_answered(&self) -> bool {
+    pub fn is_answered(&self) -> bool {
         self.ready >= self.sent && !self.unfinished
     }
-}
 
-impl Default for CommitWatch {
-    fn default() -> Self {
-        let state = State {
-            transaction: Transaction::default(),
-            sent: 1,
-            unfinished: false,
-            last_was_sync: false,
-            ready: 0,
-            error: false,
-            is_standby: false,
-            under_way: 0,
-            may_hit: 0,
-            suspect_until: 0,
-        };
-        Self { state: Mutex::new(state), cancels_changed: Notify::new() }
+    /// A cancel request is under way, or its outcome is unknown.
+    pub fn has_cancel(&self) -> bool {
+        self.under_way > 0 || self.may_hit > 0
     }
-}
 
-impl CommitWatch {
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
-        self.state.lock().expect("no code panics while it holds this lock")
+    /// Corrects the count when it is certain that no answer is outstanding. Postgres skips a Query after an error, for example.
+    pub fn on_all_answered(&mut self) {
+        self.sent = self.ready;
+        self.unfinished = false;
+        self.suspect_until = self.suspect_until.min(self.ready);
+    }
+
+    /// Names the backend that a cancel request will go to.
+    pub fn on_member(&mut self, parameters: &Parameters) {
+        self.is_standby = parameters.is_standby();
     }
 
     /// A message of this type is about to be sent to the server.
-    pub fn on_client_message(&self, kind: u8) {
-        let mut state = self.state();
+    pub fn on_client_message(&mut self, kind: u8) {
         match kind {
             b'Q' | b'F' | b'S' => {
-                state.sent += 1;
-                state.unfinished = false;
-                state.last_was_sync = kind == b'S';
+                self.sent += 1;
+                self.unfinished = false;
+                self.last_was_sync = kind == b'S';
             }
-            b'P' | b'B' | b'E' | b'D' | b'C' | b'H' => state.unfinished = true,
+            b'P' | b'B' | b'E' | b'D' | b'C' | b'H' => self.unfinished = true,
             _ => {}
         }
     }
 
     /// A CommandComplete with this tag came.
-    pub fn on_command_complete(&self, tag: &[u8]) -> Result<(), Withheld> {
-        let mut state = self.state();
-        let may_commit = state.transaction.on_command_complete(tag);
-        if may_commit && state.is_suspect() { Err(Withheld::CancelInFlight) } else { Ok(()) }
+    pub fn on_command_complete(&mut self, tag: &[u8]) -> Result<(), Withheld> {
+        let may_commit = self.transaction.on_command_complete(tag);
+        if may_commit && self.is_suspect() { Err(Withheld::CancelInFlight) } else { Ok(()) }
     }
 
     /// A ParameterStatus came: a name and a value, each with a zero at its end.
-    pub fn on_parameter(&self, body: &[u8]) {
+    pub fn on_parameter(&mut self, body: &[u8]) {
         if let Some(value) = body.strip_prefix(b"in_hot_standby\0") {
-            self.state().is_standby = value == b"on\0";
+            self.is_standby = value == b"on\0";
         }
     }
 
     /// Handles the other server messages, of which only the type matters.
-    pub fn on_server_message(&self, kind: u8) {
-        let mut state = self.state();
+    pub fn on_server_message(&mut self, kind: u8) {
         match kind {
             b'E' => {
-                state.transaction.on_error();
-                state.error = true;
+                self.transaction.on_error();
+                self.error = true;
             }
-            b's' | b'V' => state.transaction.on_result_without_end(),
+            b's' | b'V' => self.transaction.on_result_without_end(),
             // COPY FROM swallows the Sync that was sent along with it; another follows the data.
-            b'G' if state.last_was_sync && state.sent > state.ready => {
-                state.sent = state.ready;
-                state.unfinished = true;
+            b'G' if self.last_was_sync && self.sent > self.ready => {
+                self.sent = self.ready;
+                self.unfinished = true;
             }
             _ => {}
         }
     }
 
     /// Handles a ReadyForQuery with this status byte. In the extended protocol, this message reports the commit of an implicit transaction.
-    pub fn on_ready(&self, status: u8) -> Result<(), Withheld> {
-        let mut state = self.state();
-        if state.transaction.on_ready(status) && state.is_suspect() {
+    pub fn on_ready(&mut self, status: u8) -> Result<(), Withheld> {
+        if self.transaction.on_ready(status) && self.is_suspect() {
             return Err(Withheld::CancelInFlight);
         }
-        state.error = false;
-        state.ready += 1;
-        state.sent = state.sent.max(state.ready);
+        self.error = false;
+        self.ready += 1;
+        self.sent = self.sent.max(self.ready);
         Ok(())
     }
 
     /// Nothing is running and no transaction is open: the session loses nothing when it ends now.
     pub fn is_idle(&self) -> bool {
-        let state = self.state();
-        state.is_answered() && !state.transaction.is_in_block()
+        self.is_answered() && !self.transaction.is_in_block()
     }
 
     /// True if the client's next request must wait: all requests are answered, and a pending cancel would hit the next one.
     /// An error counts as an answer, because some clients do not wait for the ReadyForQuery that follows it.
     pub fn is_held(&self) -> bool {
-        let state = self.state();
-        let answered = state.ready + u64::from(state.error);
-        state.under_way > 0 && answered >= state.sent && !state.unfinished
-    }
-
-    /// Returns when a cancel has begun or ended since the last time.
-    pub async fn cancels_changed(&self) {
-        self.cancels_changed.notified().await;
+        let answered = self.ready + u64::from(self.error);
+        self.under_way > 0 && answered >= self.sent && !self.unfinished
     }
 
     /// Called as soon as a cancel is asked for.
-    pub fn on_cancel_begins(&self) {
-        self.state().under_way += 1;
-        self.cancels_changed.notify_one();
+    pub fn on_cancel_begins(&mut self) {
+        self.under_way += 1;
     }
 
     /// Called before the first byte of a cancel leaves. `false` when everything is answered by now: Postgres would drop the
     /// cancel, so it need not leave, and no success comes under suspicion.
-    pub fn try_cancel_leaves(&self) -> bool {
-        let mut state = self.state();
-        let needed = !state.is_answered();
-        state.may_hit += u32::from(needed);
+    pub fn try_cancel_leaves(&mut self) -> bool {
+        let needed = !self.is_answered();
+        self.may_hit += u32::from(needed);
         needed
     }
 
     /// Records the final outcome of a cancel request.
-    pub fn on_cancel_ends(&self, delivery: Delivery) {
-        let mut state = self.state();
-        state.under_way = state.under_way.saturating_sub(1);
+    pub fn on_cancel_ends(&mut self, delivery: Delivery) {
+        self.under_way = self.under_way.saturating_sub(1);
         if delivery == Delivery::Delivered {
-            state.may_hit = state.may_hit.saturating_sub(1);
-            state.suspect_until = state.suspect_until.max(state.sent + u64::from(state.unfinished));
+            self.may_hit = self.may_hit.saturating_sub(1);
+            self.suspect_until = self.suspect_until.max(self.sent + u64::from(self.unfinished));
         }
-        self.cancels_changed.notify_one();
     }
 }
 
@@ -244,26 +214,26 @@ mod tests {
 
     /// After start-up, with `Z` seen once.
     fn ready_session() -> CommitWatch {
-        let watch = CommitWatch::default();
+        let mut watch = CommitWatch::default();
         watch.on_ready(b'I').unwrap();
         watch
     }
 
-    fn cancelled(watch: &CommitWatch) {
+    fn cancelled(watch: &mut CommitWatch) {
         watch.on_cancel_begins();
         let sent = watch.try_cancel_leaves();
         watch.on_cancel_ends(if sent { Delivery::Delivered } else { Delivery::NotSent });
     }
 
     /// Simulates a cancel request whose first byte has been sent.
-    fn cancel_leaves(watch: &CommitWatch) {
+    fn cancel_leaves(watch: &mut CommitWatch) {
         watch.on_cancel_begins();
         assert!(watch.try_cancel_leaves());
     }
 
     #[test]
     fn without_a_cancel_every_success_passes() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Ok(()));
         assert_eq!(watch.on_ready(b'I'), Ok(()));
@@ -272,17 +242,17 @@ mod tests {
 
     #[test]
     fn a_write_that_was_cancelled_is_withheld() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Err(Withheld::CancelInFlight));
     }
 
     #[test]
     fn an_error_settles_the_cancel() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
-        cancelled(&watch);
+        cancelled(&mut watch);
         watch.on_server_message(b'E');
         assert_eq!(watch.on_ready(b'I'), Ok(()));
         watch.on_client_message(b'Q');
@@ -292,9 +262,9 @@ mod tests {
 
     #[test]
     fn a_cancel_on_its_way_taints_later_statements_too() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
-        cancel_leaves(&watch);
+        cancel_leaves(&mut watch);
         watch.on_server_message(b'E');
         assert_eq!(watch.on_ready(b'I'), Ok(()));
         watch.on_client_message(b'Q');
@@ -303,7 +273,7 @@ mod tests {
 
     #[test]
     fn a_success_from_before_the_cancel_left_passes_and_the_cancel_stays() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
         watch.on_cancel_begins();
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Ok(()), "the signal did not exist yet");
@@ -319,11 +289,11 @@ mod tests {
     #[test]
     fn commits_after_the_end_of_a_block_are_withheld_within_the_same_request() {
         for (status, request) in [(b'T', b"Q".as_slice()), (b'E', b"Q"), (b'T', b"PBEPBES"), (b'E', b"PBEPBES")] {
-            let watch = ready_session();
+            let mut watch = ready_session();
             watch.on_client_message(b'Q');
             watch.on_ready(status).unwrap();
             request.iter().for_each(|kind| watch.on_client_message(*kind));
-            cancelled(&watch);
+            cancelled(&mut watch);
             assert_eq!(watch.on_command_complete(b"ROLLBACK"), Ok(()));
             assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Err(Withheld::CancelInFlight));
         }
@@ -331,23 +301,23 @@ mod tests {
 
     #[test]
     fn a_commit_after_the_end_of_a_block_is_withheld_at_its_sync() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
         watch.on_ready(b'T').unwrap();
         b"PBEPBES".iter().for_each(|kind| watch.on_client_message(*kind));
         watch.on_command_complete(b"ROLLBACK").unwrap();
         watch.on_command_complete(b"INSERT 0 1").unwrap();
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_ready(b'I'), Err(Withheld::CancelInFlight));
     }
 
     #[test]
     fn a_standby_commits_nothing() {
-        let watch = CommitWatch::default();
+        let mut watch = CommitWatch::default();
         watch.on_parameter(b"in_hot_standby\0on\0");
         watch.on_ready(b'I').unwrap();
         watch.on_client_message(b'Q');
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_command_complete(b"SELECT 1"), Ok(()));
         watch.on_parameter(b"in_hot_standby\0off\0");
         assert_eq!(watch.on_command_complete(b"SELECT 1"), Err(Withheld::CancelInFlight));
@@ -355,9 +325,9 @@ mod tests {
 
     #[test]
     fn the_next_request_waits_for_the_end_of_a_cancel_but_not_for_one_that_is_lost() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
-        cancel_leaves(&watch);
+        cancel_leaves(&mut watch);
         assert!(!watch.is_held(), "it is meant for what runs");
         watch.on_server_message(b'E');
         assert!(watch.is_held(), "nothing more is needed for the ReadyForQuery");
@@ -366,7 +336,7 @@ mod tests {
         watch.on_cancel_ends(Delivery::Delivered);
         assert!(!watch.is_held());
         watch.on_client_message(b'Q');
-        cancel_leaves(&watch);
+        cancel_leaves(&mut watch);
         watch.on_server_message(b'E');
         watch.on_ready(b'I').unwrap();
         watch.on_cancel_ends(Delivery::Unknown);
@@ -377,7 +347,7 @@ mod tests {
 
     #[test]
     fn what_the_server_needs_to_go_on_is_not_held() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         for kind in *b"PBEH" {
             watch.on_client_message(kind);
         }
@@ -390,52 +360,52 @@ mod tests {
 
     #[test]
     fn a_cancel_that_found_the_session_idle_is_forgotten() {
-        let watch = ready_session();
-        cancelled(&watch);
+        let mut watch = ready_session();
+        cancelled(&mut watch);
         watch.on_client_message(b'Q');
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Ok(()));
     }
 
     #[test]
     fn an_implicit_commit_at_sync_is_withheld_at_ready_for_query() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         for kind in *b"PBES" {
             watch.on_client_message(kind);
         }
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Ok(()), "executed, not yet committed");
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_ready(b'I'), Err(Withheld::CancelInFlight));
     }
 
     #[test]
     fn messages_before_their_sync_are_suspect_as_well() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         for kind in *b"PBEH" {
             watch.on_client_message(kind);
         }
-        cancelled(&watch);
+        cancelled(&mut watch);
         watch.on_client_message(b'S');
         assert_eq!(watch.on_command_complete(b"DELETE 3"), Err(Withheld::CancelInFlight));
     }
 
     #[test]
     fn inside_a_transaction_only_the_commit_is_withheld() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         watch.on_client_message(b'Q');
         watch.on_command_complete(b"BEGIN").unwrap();
         watch.on_ready(b'T').unwrap();
         watch.on_client_message(b'Q');
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_command_complete(b"INSERT 0 1"), Ok(()));
         assert_eq!(watch.on_ready(b'T'), Ok(()));
         watch.on_client_message(b'Q');
-        cancelled(&watch);
+        cancelled(&mut watch);
         assert_eq!(watch.on_command_complete(b"COMMIT"), Err(Withheld::CancelInFlight));
     }
 
     #[test]
     fn copy_in_does_not_leave_the_session_suspect_for_ever() {
-        let watch = ready_session();
+        let mut watch = ready_session();
         for kind in *b"PBES" {
             watch.on_client_message(kind);
         }

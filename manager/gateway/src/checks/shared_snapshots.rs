@@ -2,10 +2,10 @@
 //! the others ask for it by name, and only the member that exported it knows the name. So while it is exported, read-only
 //! connections from the same host to the same database go to that member.
 
-use super::commit_watch::CommitWatch;
 use pgstead_types::ClusterId;
 use pgstead_types::routes::Endpoint;
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The only way to export a snapshot.
@@ -26,15 +26,13 @@ pub struct SharedSnapshots(Arc<Mutex<Vec<Exported>>>);
 struct Exported {
     reader: Reader,
     member: Endpoint,
-    /// Tracks the session that exported the snapshot. The snapshot ends with that session's transaction.
-    watch: Arc<CommitWatch>,
+    /// The scan of the session that exported the snapshot.
+    scan: u64,
 }
 
 impl SharedSnapshots {
     fn exported(&self) -> MutexGuard<'_, Vec<Exported>> {
-        let mut exported = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        exported.retain(|snapshot| !snapshot.watch.is_idle());
-        exported
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The member that knows the snapshot which this reader exported last.
@@ -49,45 +47,66 @@ pub struct ExportScan {
     snapshots: SharedSnapshots,
     reader: Reader,
     member: Endpoint,
-    watch: Arc<CommitWatch>,
-    /// How much of the function's name the text has matched so far.
-    matched: usize,
+    id: u64,
+    /// How much of the function's name the text has matched so far. `None` outside a statement.
+    matched: Option<usize>,
+    has_exported: bool,
 }
 
 impl ExportScan {
-    pub fn new(snapshots: &SharedSnapshots, reader: Reader, member: Endpoint, watch: Arc<CommitWatch>) -> Self {
-        Self { snapshots: snapshots.clone(), reader, member, watch, matched: 0 }
+    pub fn new(snapshots: &SharedSnapshots, reader: Reader, member: Endpoint) -> Self {
+        static SCANS: AtomicU64 = AtomicU64::new(0);
+        let id = SCANS.fetch_add(1, Ordering::Relaxed);
+        Self { snapshots: snapshots.clone(), reader, member, id, matched: None, has_exported: false }
+    }
+
+    /// The session has a backend on this member now.
+    pub fn follow(&mut self, member: Endpoint) {
+        self.member = member;
     }
 
     /// The text of a statement begins.
     pub fn begin(&mut self) {
-        self.matched = 0;
+        self.matched = Some(0);
     }
 
-    /// The next piece of that text.
+    /// A message without a statement begins.
+    pub fn end(&mut self) {
+        self.matched = None;
+    }
+
+    /// The next piece of the message.
     pub fn feed(&mut self, piece: &[u8]) {
+        let Some(mut matched) = self.matched else { return };
         for byte in piece {
             let byte = byte.to_ascii_lowercase();
-            self.matched =
-                if byte == FUNCTION[self.matched] { self.matched + 1 } else { usize::from(byte == FUNCTION[0]) };
-            if self.matched == FUNCTION.len() {
-                self.matched = 0;
+            matched = if byte == FUNCTION[matched] { matched + 1 } else { usize::from(byte == FUNCTION[0]) };
+            if matched == FUNCTION.len() {
+                matched = 0;
                 self.note();
             }
         }
+        self.matched = Some(matched);
     }
 
-    fn note(&self) {
+    fn note(&mut self) {
         let mut exported = self.snapshots.exported();
-        exported.retain(|snapshot| !Arc::ptr_eq(&snapshot.watch, &self.watch));
-        let (reader, member, watch) = (self.reader.clone(), self.member.clone(), self.watch.clone());
-        exported.push(Exported { reader, member, watch });
+        exported.retain(|snapshot| snapshot.scan != self.id);
+        exported.push(Exported { reader: self.reader.clone(), member: self.member.clone(), scan: self.id });
+        self.has_exported = true;
+    }
+
+    /// The session's transaction has ended, and its snapshot with it.
+    pub fn forget(&mut self) {
+        if std::mem::take(&mut self.has_exported) {
+            self.snapshots.exported().retain(|snapshot| snapshot.scan != self.id);
+        }
     }
 }
 
 impl Drop for ExportScan {
     fn drop(&mut self) {
-        self.snapshots.exported().retain(|snapshot| !Arc::ptr_eq(&snapshot.watch, &self.watch));
+        self.forget();
     }
 }
 
@@ -109,12 +128,11 @@ mod tests {
     }
 
     /// A session with a member that runs a statement.
-    fn busy_session(snapshots: &SharedSnapshots, host: u8, member: u128) -> (ExportScan, Arc<CommitWatch>) {
-        let watch = Arc::new(CommitWatch::default());
-        watch.on_ready(b'I').unwrap();
-        watch.on_client_message(b'Q');
+    fn busy_session(snapshots: &SharedSnapshots, host: u8, member: u128) -> ExportScan {
         let member = Endpoint { member: MemberId::from_u128(member), host: "db".into(), port: 1, local_address: None };
-        (ExportScan::new(snapshots, reader(host), member, watch.clone()), watch)
+        let mut scan = ExportScan::new(snapshots, reader(host), member);
+        scan.begin();
+        scan
     }
 
     fn member_for(snapshots: &SharedSnapshots, host: u8) -> Option<MemberId> {
@@ -125,7 +143,7 @@ mod tests {
     fn an_export_is_seen_however_the_statement_is_cut() {
         for at in 0..QUERY.len() {
             let snapshots = SharedSnapshots::default();
-            let (mut scan, _watch) = busy_session(&snapshots, 1, 7);
+            let mut scan = busy_session(&snapshots, 1, 7);
             scan.begin();
             scan.feed(&QUERY[..at]);
             scan.feed(&QUERY[at..]);
@@ -137,14 +155,11 @@ mod tests {
     #[test]
     fn a_snapshot_ends_with_its_transaction_or_its_session() {
         let snapshots = SharedSnapshots::default();
-        let (mut scan, watch) = busy_session(&snapshots, 1, 7);
+        let mut scan = busy_session(&snapshots, 1, 7);
         scan.feed(QUERY);
-        watch.on_ready(b'T').unwrap();
         assert!(member_for(&snapshots, 1).is_some(), "the transaction goes on");
-        watch.on_client_message(b'Q');
-        watch.on_ready(b'I').unwrap();
+        scan.forget();
         assert_eq!(member_for(&snapshots, 1), None);
-        watch.on_client_message(b'Q');
         scan.feed(QUERY);
         scan.feed(QUERY);
         assert_eq!(snapshots.exported().len(), 1, "one for each session");
@@ -155,8 +170,8 @@ mod tests {
     #[test]
     fn the_last_export_of_a_reader_counts() {
         let snapshots = SharedSnapshots::default();
-        let (mut first, _busy) = busy_session(&snapshots, 1, 7);
-        let (mut second, _too) = busy_session(&snapshots, 1, 8);
+        let mut first = busy_session(&snapshots, 1, 7);
+        let mut second = busy_session(&snapshots, 1, 8);
         first.feed(QUERY);
         second.feed(QUERY);
         assert_eq!(member_for(&snapshots, 1), Some(MemberId::from_u128(8)));

@@ -1,58 +1,72 @@
-//! A bounded buffer between two connections. Bytes pass through three states: read, judged (cleared for writing), and written.
-//! The relay judges whole messages, or pieces of large ones. It never buffers a whole result.
+//! Lends buffers to connections while they have bytes in flight. An idle connection has none, and a busy one allocates none.
+//! A buffer is a plain `Vec`, so code that knows nothing of lending can keep, grow or drop it.
 
-/// Per direction. Smaller costs system calls, larger costs memory per session; TLS records are 16 KiB at most.
-pub const WINDOW_BYTES: usize = 16 * 1024;
+use std::cell::RefCell;
 
-/// Read bytes of a message stream, in one fixed piece of memory.
-#[derive(Debug)]
-pub struct Window {
-    bytes: Box<[u8]>,
-    start: usize,
-    judged: usize,
-    end: usize,
+/// Holds a whole TLS record. Smaller costs system calls; larger costs memory for each slow client.
+pub const BUFFER_BYTES: usize = 32 * 1024;
+/// A buffer that grew beyond this is freed, not lent again.
+const KEPT_BYTES_MAX: usize = 4 * BUFFER_BYTES;
+/// One step of a session uses eight at most.
+const KEPT_MAX: usize = 16;
+
+thread_local! {
+    static KEPT: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-impl Window {
-    pub fn new() -> Self {
-        Self { bytes: vec![0; WINDOW_BYTES].into_boxed_slice(), start: 0, judged: 0, end: 0 }
+/// Gives memory to a buffer that has none.
+pub fn lend(buffer: &mut Vec<u8>) {
+    if buffer.capacity() == 0 {
+        *buffer = KEPT.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES));
     }
-    /// Starts with bytes that were read before the relay began. They fit, because start-up reads less than the buffer holds.
-    pub fn with(read_before: &[u8]) -> Self {
-        let mut window = Self::new();
-        let length = read_before.len().min(WINDOW_BYTES);
-        debug_assert_eq!(length, read_before.len());
-        window.bytes[..length].copy_from_slice(&read_before[..length]);
-        window.end = length;
-        window
+}
+
+/// Makes room for one read.
+pub fn make_room(buffer: &mut Vec<u8>) {
+    lend(buffer);
+    buffer.reserve(BUFFER_BYTES / 2);
+}
+
+/// Takes the memory of an empty buffer back.
+pub fn give_back(buffer: &mut Vec<u8>) {
+    if !buffer.is_empty() || buffer.capacity() == 0 {
+        return;
     }
-    /// May be written now.
-    pub fn judged(&self) -> &[u8] {
-        &self.bytes[self.start..self.judged]
+    let buffer = std::mem::take(buffer);
+    if (BUFFER_BYTES..=KEPT_BYTES_MAX).contains(&buffer.capacity()) {
+        KEPT.with_borrow_mut(|kept| {
+            if kept.len() < KEPT_MAX {
+                kept.push(buffer);
+            }
+        });
     }
-    pub fn unjudged(&self) -> &[u8] {
-        &self.bytes[self.judged..self.end]
+}
+
+/// Moves a few bytes that may wait for long into memory of their own size.
+pub fn shrink(buffer: &mut Vec<u8>) {
+    if buffer.capacity() >= BUFFER_BYTES && buffer.len() < BUFFER_BYTES / 4 {
+        let mut large = std::mem::take(buffer);
+        buffer.extend_from_slice(&large);
+        large.clear();
+        give_back(&mut large);
     }
-    pub fn unjudged_mut(&mut self) -> &mut [u8] {
-        &mut self.bytes[self.judged..self.end]
-    }
-    pub fn pass(&mut self, bytes: usize) {
-        self.judged = self.judged.saturating_add(bytes).min(self.end);
-    }
-    pub fn written(&mut self, bytes: usize) {
-        self.start = self.start.saturating_add(bytes).min(self.judged);
-    }
-    /// Room to read into; never empty while the judge holds back less than a window.
-    pub fn room(&mut self) -> &mut [u8] {
-        if self.start > 0 {
-            self.bytes.copy_within(self.start..self.end, 0);
-            self.judged -= self.start;
-            self.end -= self.start;
-            self.start = 0;
-        }
-        &mut self.bytes[self.end..]
-    }
-    pub fn filled(&mut self, bytes: usize) {
-        self.end = self.end.saturating_add(bytes).min(self.bytes.len());
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_connection_gets_the_same_memory_and_none_of_the_bytes() {
+        let (mut first, mut second) = (Vec::new(), Vec::new());
+        lend(&mut first);
+        first.extend(b"secret");
+        let memory = first.as_ptr();
+        give_back(&mut first);
+        assert_eq!(first, b"secret", "a buffer in use stays");
+        shrink(&mut first);
+        assert!(first == b"secret" && first.capacity() < 100);
+        lend(&mut second);
+        assert!(second.is_empty() && second.as_ptr() == memory);
     }
 }
