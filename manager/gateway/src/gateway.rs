@@ -51,6 +51,8 @@ impl Gateway {
             cancels: CancelKeys::default(),
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
+            trusted_logins: Default::default(),
+            wrong_passwords: Default::default(),
             distrusting: watch::Sender::default(),
             _alive: alive,
             turn: AtomicUsize::new(0),

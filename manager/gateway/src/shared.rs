@@ -4,6 +4,8 @@ use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
 use crate::login::lookup::Verifiers;
+use crate::login::trusted::TrustedLogins;
+use crate::login::wrong_passwords::WrongPasswords;
 use crate::options::GatewayOptions;
 use crate::pool::RateLimits;
 use crate::registry::Registry;
@@ -36,6 +38,8 @@ pub struct Shared {
     pub registry: Registry,
     pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
+    pub trusted_logins: TrustedLogins,
+    pub wrong_passwords: WrongPasswords,
     pub replicas: Replicas,
     /// The clients that have refused the gateway's certificate.
     pub distrusting: watch::Sender<BTreeMap<ClusterId, Vec<Distrusting>>>,
@@ -63,6 +67,7 @@ impl Shared {
     pub fn retain_clusters(&self, table: &RouteTable) {
         self.replicas.retain_clusters(table);
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
+        self.trusted_logins.retain_clusters(|id| table.clusters.contains_key(&id));
         self.distrusting.send_modify(|lists| lists.retain(|id, _| table.clusters.contains_key(id)));
     }
     /// The next value of the round-robin counter for read-only connections.

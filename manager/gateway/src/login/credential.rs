@@ -1,6 +1,7 @@
 //! The means by which the gateway repeats a client's login. It exists only in memory, and has no `Debug`.
 
 use super::scram::{ClientKey, Verifier};
+use pgstead_types::spec::clients::Method;
 use std::sync::Arc;
 
 #[derive(Clone)]
@@ -18,6 +19,19 @@ pub struct ScramKeys {
 }
 
 impl Credential {
+    /// Differs for each password that a role has had, so also for a new role with an old name. It logs no client in.
+    pub fn fingerprint(&self) -> [u8; 32] {
+        match self {
+            Self::Scram(keys) => keys.verifier.fingerprint(),
+            Self::Certificate => [0; 32],
+        }
+    }
+
+    /// Whether a role with this method still logs in this way.
+    pub fn fits(&self, method: Method) -> bool {
+        matches!((self, method), (Self::Scram(_), Method::Scram | Method::Md5) | (Self::Certificate, Method::Cert))
+    }
+
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Scram(ours), Self::Scram(theirs)) => ours.key.is_same(&theirs.key),

@@ -35,7 +35,7 @@ pub async fn check_password<C: AsyncRead + AsyncWrite + Unpin>(
 }
 
 /// The error of Postgres.
-pub fn wrong_password(visitor: &Visitor) -> Aborted {
+fn wrong_password(visitor: &Visitor) -> Aborted {
     let text = format!("password authentication failed for user \"{}\"", visitor.startup.user);
     Aborted::Refused(Fatal::new("28P01", text))
 }

@@ -42,6 +42,10 @@ pub struct Verifier {
 }
 
 impl Verifier {
+    pub fn fingerprint(&self) -> Block {
+        sha256(&self.stored_key[..])
+    }
+
     /// Parses `SCRAM-SHA-256$<iterations>:<salt>$<StoredKey>:<ServerKey>`. Returns `None` for anything else, such as an MD5 hash.
     pub fn parse(text: &str) -> Option<Self> {
         let (salt, keys) = text.strip_prefix("SCRAM-SHA-256$")?.split_once('$')?;

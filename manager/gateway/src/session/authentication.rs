@@ -1,60 +1,308 @@
-//! Decides whether the gateway takes part in a login, and bounds that part in time.
+//! A new client's login, from the wait for a member to the member's first ReadyForQuery. Every wait in it is bounded.
+//! A pooled client needs no backend for it while a login of its kind is trusted.
 
+use super::member_search::{self, Found, NoMember};
+use crate::backend::{Backend, leader_is_standby};
+use crate::checks::shared_snapshots::Reader;
+use crate::connections::client;
 use crate::connections::client_stream::ClientStream;
-use crate::connections::member::{Greeted, Member};
-use crate::login::exchange::{Aborted, Exchange, Rebinding, Side};
-use crate::login::visitor::Visitor;
+use crate::connections::member::Greeted;
+use crate::login::choices::Choices;
+use crate::login::credential::Credential;
+use crate::login::exchange::{Channel, Exchange, LoggedIn};
+use crate::login::side::{Aborted, Side};
+use crate::login::trusted::{LoginGate, Trusted};
+use crate::login::visitor::{Cleared, Visitor};
+use crate::login::wrong_passwords::Guesser;
+use crate::login::{by_credential, own_answer};
+use crate::protocol::messages::{AUTHENTICATION_OK, Parameters};
 use crate::protocol::wire::Fatal;
-use crate::routing_table::Cluster;
-use crate::shared::Shared;
-use crate::tls::end_point::calc_end_point;
+use crate::routing_table::{Access, Cluster, Target};
+use crate::shared::{Shared, Stopping};
+use pgstead_types::spec::clients::Method;
+use pgstead_types::spec::gateway::PoolMode;
+use pgstead_types::{ClusterId, Tick};
+use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::MutexGuard;
 
 /// Postgres' default for `authentication_timeout`.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(60);
+const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
+/// The most bytes that a client may send before the server's first answer. Real clients send none.
+const EARLY_BYTES_MAX: usize = 1024;
+/// Pooled clients wait this long for the one that logs in at Postgres, before the next one starts too. It may never send its password.
+const TURN_MAX: Duration = Duration::from_millis(250);
+/// Pooled clients wait for their turn as long as for a leader, and at least this long.
+const TURN_WAIT_MIN: Duration = Duration::from_secs(5);
+/// If a pooled client takes longer for its proof, Postgres is asked again.
+const PROOF_MAX: Duration = Duration::from_secs(1);
 
-/// Returns when the rest of the login can pass through the relay unchanged.
-pub async fn mediate(
-    shared: &Shared,
-    cluster: &Cluster,
-    visitor: &Visitor,
-    client: Side<'_, ClientStream>,
-    member: &Member,
-    greeted: &mut Greeted,
-) -> Result<(), Aborted> {
-    let rebinding = rebinding(shared, cluster, visitor, member, greeted);
-    let member = Side { stream: &mut greeted.stream, unread: &mut greeted.answer };
-    let mut exchange = Exchange { client, member };
-    let work = async {
-        match (&visitor.handshake, &rebinding) {
-            (None, _) => exchange.adapt_to_plain_text().await,
-            (Some(_), Some(rebinding)) => exchange.rebind(rebinding).await,
-            (Some(_), None) => Ok(()),
-        }
-    };
-    tokio::time::timeout(LOGIN_DEADLINE, work).await.unwrap_or_else(|_| {
-        let text = format!("the login did not finish within {} s", LOGIN_DEADLINE.as_secs());
-        Err(Aborted::Refused(Fatal::new("08P01", text)))
-    })
+/// A client whose start-up packet has passed the rules and the limits.
+pub struct Entry<'a> {
+    pub shared: &'a Shared,
+    pub stream: &'a mut ClientStream,
+    /// Bytes of the client that were read and not used. The relay starts with them.
+    pub early: &'a mut Vec<u8>,
+    pub visitor: &'a Visitor,
+    /// The address that the client has connected to.
+    pub address: &'a str,
+    pub cluster: ClusterId,
+    pub access: Access,
+    pub reader: Option<Reader>,
+    pub choices: Choices,
 }
 
-/// Returns `None` if the client saw the member's certificate, or if the gateway cannot rebind.
-fn rebinding<'a>(
-    shared: &'a Shared,
-    cluster: &'a Cluster,
-    visitor: &'a Visitor,
-    member: &'a Member,
-    greeted: &Greeted,
-) -> Option<Rebinding<'a>> {
-    let shown = &visitor.handshake.as_ref()?.shown;
-    let of_member = greeted.stream.get_ref().1.peer_certificates()?.first()?;
-    if *of_member == shown.certificate {
-        return None;
+/// A client that is logged in, and has not been told yet.
+pub struct Admitted {
+    pub cleared: Cleared,
+    /// `None` if the gateway cannot repeat this login.
+    pub credential: Option<Credential>,
+    /// `None` only for a pooled client with a credential. A backend was opened with the client's own start-up packet, over TLS.
+    pub backend: Option<Backend>,
+    /// The settings that `greeting` reports.
+    pub parameters: Parameters,
+    /// The messages for the client that come before BackendKeyData and ReadyForQuery.
+    pub greeting: Vec<u8>,
+    /// The length of the secret in the client's cancel key.
+    pub secret_bytes: usize,
+}
+
+/// If the member refuses the client, the client gets the member's own error here, and the result is [`NoMember::ClientLeft`].
+pub async fn admit(mut entry: Entry<'_>) -> Result<Admitted, NoMember> {
+    let (shared, guesser) = (entry.shared, entry.guesser());
+    let _turn = entry.hold(shared.wrong_passwords.turn(&guesser)).await?.map_err(NoMember::Refused)?;
+    // Boxed, so that a client that the gateway answers does not pay for the memory of a connection to a member.
+    let Some((gate, cleared)) = entry.gate() else { return Box::pin(entry.pass_through(None, None)).await };
+    match entry.find_trusted(&gate, cleared, Tick::now()).await? {
+        Ok(login) => entry.answer(&gate, cleared, login).await,
+        Err(turn) => Box::pin(entry.pass_through(Some(&gate), Some(turn))).await,
     }
-    Some(Rebinding {
-        lookup: visitor.lookup(&shared.verifiers, cluster, member)?,
-        client_end_point: shown.end_point.as_deref()?,
-        member_end_point: calc_end_point(of_member)?,
-        hold: shared.options.hold,
-    })
+}
+
+impl Entry<'_> {
+    fn guesser(&self) -> Guesser {
+        (self.cluster, self.visitor.address, self.visitor.startup.user.clone())
+    }
+
+    /// Returns `None` unless the gateway may answer this client itself. The search for a member explains any refusal.
+    fn gate(&self) -> Option<(Arc<LoginGate>, Cleared)> {
+        let cluster = self.shared.cluster(self.cluster).filter(|_| self.choices.pool == PoolMode::Transaction)?;
+        let is_served = cluster.route.closed.is_none() && cluster.address(self.access) == self.address;
+        let cleared = self.visitor.try_clear(&cluster).ok().filter(|_| is_served)?;
+        let gate = || self.shared.trusted_logins.gate(self.visitor.pool_key(&cluster), self.access, Tick::now());
+        matches!(cleared.method(), Method::Scram | Method::Cert).then(|| (gate(), cleared))
+    }
+
+    /// Waits for `work`. A client that disconnects meanwhile frees its connection slot at once.
+    async fn hold<T>(&mut self, work: impl Future<Output = T>) -> Result<T, NoMember> {
+        tokio::pin!(work);
+        let mut stopping = self.shared.stopping.subscribe();
+        loop {
+            let mut bytes = [0; 256];
+            let listen = self.early.len() + bytes.len() <= EARLY_BYTES_MAX;
+            tokio::select! {
+                biased;
+                result = &mut work => return Ok(result),
+                _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return Err(NoMember::Told(member_search::stopped())),
+                read = self.stream.read(&mut bytes), if listen => match read {
+                    Ok(0) | Err(_) => return Err(NoMember::ClientLeft),
+                    Ok(length) => self.early.extend(&bytes[..length]),
+                },
+            }
+        }
+    }
+
+    async fn search(&mut self) -> Result<Found, NoMember> {
+        let Self { shared, visitor, address, cluster, access, .. } = *self;
+        let reader = self.reader.clone();
+        self.hold(Box::pin(member_search::search(shared, visitor, address, cluster, access, reader))).await?
+    }
+
+    /// Returns a login that is trusted for a client of this time. Without one, it returns the turn to log in at Postgres.
+    async fn find_trusted<'g>(
+        &mut self,
+        gate: &'g LoginGate,
+        cleared: Cleared,
+        at: Tick,
+    ) -> Result<Result<Arc<Trusted>, MutexGuard<'g, ()>>, NoMember> {
+        let fits = |login: &Arc<Trusted>| login.credential.fits(cleared.method());
+        if let Some(login) = gate.fresh(at).filter(fits) {
+            return Ok(Ok(login));
+        }
+        let patience = self.shared.options.hold.max(TURN_WAIT_MIN);
+        let turn = self.hold(tokio::time::timeout(patience, gate.turn.lock())).await?.map_err(|_| {
+            let text = format!("no member has checked this role's login (waited {} s); try again", patience.as_secs());
+            NoMember::Told(Fatal::new("57P03", text))
+        })?;
+        if let Some(login) = gate.fresh(at).filter(fits) {
+            return Ok(Ok(login));
+        }
+        let Some(last) = gate.last().filter(fits) else { return Ok(Err(turn)) };
+        Ok(Box::pin(self.renew(gate, &last.credential)).await?.ok_or(turn))
+    }
+
+    /// Lets Postgres check the last login's credential again. If it fails, the client's own login shows why.
+    async fn renew(&mut self, gate: &LoginGate, credential: &Credential) -> Result<Option<Arc<Trusted>>, NoMember> {
+        let began_at = Tick::now();
+        let Found { cluster, target, mut greeted, .. } = self.search().await?;
+        let login = bounded(self.shared, &cluster, &target, by_credential::log_in(&mut greeted, credential)).await;
+        let Ok(greeting) = login else {
+            gate.forget();
+            return Ok(None);
+        };
+        let is_misrouted = self.access == Access::ReadWrite && greeting.parameters.is_standby();
+        let login = (!is_misrouted).then(|| gate.store(Trusted::new(credential.clone(), &greeting, began_at)));
+        // The client's first request may need this connection slot.
+        Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting).close().await;
+        Ok(login)
+    }
+
+    /// Logs a pooled client in without a backend.
+    async fn answer(&mut self, gate: &LoginGate, cleared: Cleared, login: Arc<Trusted>) -> Result<Admitted, NoMember> {
+        let mut greeting = login.negotiation.clone();
+        if let Credential::Scram(keys) = &login.credential {
+            let (asked_at, mut client) = (Tick::now(), Side { stream: &mut *self.stream, unread: &mut *self.early });
+            let check = own_answer::check_password(&mut client, self.visitor, keys, &login.negotiation);
+            greeting = match in_time(self.shared, check).await {
+                Ok(last_step) => last_step,
+                Err(why) => {
+                    if why.is_wrong_password() {
+                        gate.doubt();
+                    }
+                    return Err(self.fail(why).await);
+                }
+            };
+            let now = Tick::now();
+            if now.since(asked_at) > PROOF_MAX {
+                let later = self.find_trusted(gate, cleared, now).await?;
+                if !later.is_ok_and(|later| later.credential.is_same(&login.credential)) {
+                    let text = "Postgres stopped accepting this role's login while the client logged in; try again";
+                    return Err(NoMember::Refused(Fatal::new("28000", text)));
+                }
+            }
+        }
+        let mut parameters = login.parameters.clone();
+        parameters.set(b"application_name", self.visitor.startup.application_name.as_bytes());
+        greeting.extend([AUTHENTICATION_OK, parameters.messages()].concat());
+        let (credential, secret_bytes) = (Some(login.credential.clone()), login.secret_bytes);
+        Ok(Admitted { cleared, credential, backend: None, parameters, greeting, secret_bytes })
+    }
+
+    /// Lets a member check the client.
+    async fn pass_through(
+        &mut self,
+        gate: Option<&LoginGate>,
+        mut turn: Option<MutexGuard<'_, ()>>,
+    ) -> Result<Admitted, NoMember> {
+        let began_at = Tick::now();
+        let Found { cleared, cluster, target, mut greeted } = self.search().await?;
+        let login = {
+            let mut exchange = Exchange {
+                channel: channel(self.visitor, &greeted),
+                client: Side { stream: &mut *self.stream, unread: &mut *self.early },
+                member: Side { stream: &mut greeted.stream, unread: &mut greeted.answer },
+                lookup: self.visitor.lookup(&self.shared.verifiers, &cluster, &target.member),
+                hold: self.shared.options.hold,
+            };
+            let login = bounded(self.shared, &cluster, &target, exchange.run());
+            tokio::pin!(login);
+            loop {
+                tokio::select! {
+                    login = &mut login => break login,
+                    () = tokio::time::sleep(TURN_MAX), if turn.is_some() => drop(turn.take()),
+                }
+            }
+        };
+        let LoggedIn { greeting, credential } = match login {
+            Ok(login) => login,
+            Err(why) => {
+                let why = self.fail(why).await;
+                // Without a TLS farewell, Postgres would log an error for each client that leaves to ask for its password.
+                let _ = tokio::time::timeout(CLOSE_DEADLINE, greeted.stream.shutdown()).await;
+                return Err(why);
+            }
+        };
+        let backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
+        // libpq goes on to its next host only if it is refused before AuthenticationOk.
+        if self.access == Access::ReadWrite && backend.parameters.is_standby() {
+            let (name, member) = (&cluster.route.name, backend.target.member.endpoint.member);
+            tracing::warn!(cluster = %name, %member, "the leader in the routes is a standby");
+            backend.close().await;
+            return Err(NoMember::Told(leader_is_standby(&cluster)));
+        }
+        let credential = credential.or((cleared.method() == Method::Cert).then_some(Credential::Certificate));
+        if let (Some(gate), Some(credential)) = (gate, &credential) {
+            gate.store(Trusted::new(credential.clone(), &greeting, began_at));
+        }
+        Ok(Admitted {
+            cleared,
+            credential,
+            backend: Some(backend),
+            greeting: [AUTHENTICATION_OK, &greeting.notices, greeting.parameters.messages()].concat(),
+            secret_bytes: greeting.key.secret.len(),
+            parameters: greeting.parameters,
+        })
+    }
+
+    /// Counts a wrong password, and passes a member's error on unchanged.
+    async fn fail(&mut self, why: Aborted) -> NoMember {
+        if why.is_wrong_password() {
+            self.shared.wrong_passwords.note(self.guesser(), Tick::now());
+        }
+        let last_words = match why {
+            Aborted::Refused(why) => return NoMember::Refused(why),
+            Aborted::Denied { before, error } => [before, error.encode()].concat(),
+            Aborted::Closed => Vec::new(),
+        };
+        let _ = tokio::time::timeout(CLOSE_DEADLINE, self.stream.write_all(&last_words)).await;
+        client::close(self.stream).await;
+        NoMember::ClientLeft
+    }
+}
+
+fn channel<'a>(visitor: &'a Visitor, greeted: &Greeted) -> Channel<'a> {
+    let Some(handshake) = &visitor.handshake else { return Channel::Plain };
+    let client = handshake.shown.end_point.as_deref();
+    if greeted.certificate() == Some(&handshake.shown.certificate) {
+        return Channel::Unchanged(client);
+    }
+    match (client, greeted.end_point()) {
+        (Some(client), Some(member)) => Channel::Rebound { client, member },
+        _ => Channel::Unchanged(client),
+    }
+}
+
+/// Runs a login at a member, until the routes drop that member.
+async fn bounded<T>(
+    shared: &Shared,
+    cluster: &Cluster,
+    target: &Target,
+    login: impl Future<Output = Result<T, Aborted>>,
+) -> Result<T, Aborted> {
+    let name = &cluster.route.name;
+    tokio::select! {
+        biased;
+        result = in_time(shared, login) => result,
+        () = member_search::until_not(shared, cluster.route.cluster, |cluster| cluster.still_serves(target)) => {
+            Err(Aborted::Refused(Fatal::new("57P01", match target.leads {
+                Some(_) => format!("the leader of cluster {name} changed; reconnect"),
+                None => format!("this standby of cluster {name} left; reconnect"),
+            })))
+        }
+    }
+}
+
+/// Runs a login until its deadline, or until the gateway has to stop.
+async fn in_time<T>(shared: &Shared, login: impl Future<Output = Result<T, Aborted>>) -> Result<T, Aborted> {
+    let mut stopping = shared.stopping.subscribe();
+    tokio::select! {
+        biased;
+        result = tokio::time::timeout(LOGIN_DEADLINE, login) => result.unwrap_or_else(|_| {
+            let text = format!("the login did not finish within {} s", LOGIN_DEADLINE.as_secs());
+            Err(Aborted::Refused(Fatal::new("08P01", text)))
+        }),
+        _ = stopping.wait_for(|stopping| *stopping == Stopping::Now) => Err(Aborted::Refused(member_search::stopped())),
+    }
 }
