@@ -80,6 +80,8 @@ pub trait Backend: Send + Sync + 'static {
         when: RestartWhen,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
+    /// Makes a switchover or a restart that has just begun go on without waiting for open transactions.
+    async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected>;
     /// Cancels a restart that is waiting for the maintenance window.
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn switchover(

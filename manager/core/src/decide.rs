@@ -14,6 +14,7 @@ use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 /// Makes one decision about a cluster. The same input gives the same plan. If the cluster matches its spec, the plan has no change.
 pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     memory.phase_began(cluster, observed.now);
+    memory.sessions.note_step(cluster, observed.now);
     if let Lifecycle::Deleted(deleted) = &cluster.lifecycle {
         return soft_delete::plan(cluster, deleted, observed, policy, memory);
     }

@@ -2,7 +2,8 @@
 
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, SetChange};
+use pgstead_types::record::{ClusterRecord, SetChange, Switchover};
+use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::{Epoch, Incarnation, Lsn, MemberId, OperationId, Tick};
 use std::collections::BTreeMap;
 
@@ -117,6 +118,7 @@ pub struct Memory {
     pub(crate) commits: Option<WaitingCommits>,
     /// The operation that will remove a deleted cluster, and since when this controller has seen it deleted.
     pub(crate) deleted: Option<(OperationId, Tick)>,
+    pub(crate) sessions: SessionsMemory,
 }
 
 impl Memory {
@@ -174,6 +176,52 @@ impl SetMemory {
         let short = &mut self.of(epoch).short;
         let since = short.unwrap_or(observed.now).max(observed.since);
         *short = Some(since);
+        since
+    }
+}
+
+/// One step of a planned change, and when this controller first saw it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct StepSeen {
+    pub(crate) number: u64,
+    pub(crate) leader: Option<LeaderPhase>,
+    pub(crate) since: Tick,
+}
+
+/// The controller's timers for moving sessions. A new controller starts them again.
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub(crate) struct SessionsMemory {
+    /// `None` while the cluster has no planned change.
+    pub(crate) step: Option<StepSeen>,
+    /// The step before that one, in the same planned change.
+    pub(crate) previous: Option<StepSeen>,
+    /// The time since which the new leader has been open for listeners.
+    pub(crate) opened: Option<Tick>,
+    /// A switchover with its epoch, and the time since which it has waited only for sessions.
+    ready: Option<(OperationId, Epoch, Tick)>,
+}
+
+impl SessionsMemory {
+    pub(crate) fn note_step(&mut self, cluster: &ClusterRecord, now: Tick) {
+        let Some(change) = cluster.planned_change() else {
+            *self = Self::default();
+            return;
+        };
+        if self.step.is_none_or(|step| (step.number, step.leader) != (change.step, change.leader)) {
+            self.previous = self.step.replace(StepSeen { number: change.step, leader: change.leader, since: now });
+            self.opened = None;
+        }
+    }
+
+    /// The time since which this switchover has waited for sessions. `None` if it has not come that far.
+    pub(crate) fn waits_since(&self, switchover: &Switchover) -> Option<Tick> {
+        let (operation, epoch, since) = self.ready?;
+        ((operation, epoch) == (switchover.operation, switchover.epoch)).then_some(since)
+    }
+
+    pub(crate) fn ready_since(&mut self, switchover: &Switchover, now: Tick) -> Tick {
+        let since = self.waits_since(switchover).unwrap_or(now);
+        self.ready = Some((switchover.operation, switchover.epoch, since));
         since
     }
 }

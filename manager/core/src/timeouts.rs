@@ -35,6 +35,12 @@ pub struct Policy {
     pub drain_deadline: Duration,
     /// How long a switchover waits for the new leader to admit clients before it is recorded as finished.
     pub open_patience: Duration,
+    /// How long a planned change waits for a running gateway's first answer. No client waits meanwhile.
+    pub gateway_patience: Duration,
+    /// How long gateways hold sessions for open transactions, for a late gateway, or for listeners.
+    pub parking_patience: Duration,
+    /// How long sessions run freely after a hold that did not end in the leader's stop.
+    pub parking_pause: Duration,
     /// How long the restart of one standby may take.
     pub restart_deadline: Duration,
     /// How long an election waits for a candidate to fetch missing WAL. The cluster has no leader meanwhile, and the amount is only a
@@ -91,6 +97,9 @@ impl Default for Policy {
             checkpoint_deadline: Duration::from_secs(120),
             drain_deadline: Duration::from_secs(10),
             open_patience: Duration::from_secs(10),
+            gateway_patience: Duration::from_secs(1),
+            parking_patience: Duration::from_millis(250),
+            parking_pause: Duration::from_secs(1),
             restart_deadline: Duration::from_secs(120),
             fetch_deadline: Duration::from_secs(60),
             fetch_again: Duration::from_secs(120),
@@ -120,6 +129,9 @@ impl Policy {
             first_report: self.first_report + 2 * round_trip,
             promise_patience: self.promise_patience + round_trip,
             preferred_patience: self.preferred_patience + 2 * round_trip,
+            // A node learns of the step, its gateway probes sessions on the leader, and the node reports.
+            gateway_patience: self.gateway_patience + 3 * round_trip,
+            parking_patience: self.parking_patience + 3 * round_trip,
             witness_silence: self.witness_silence + round_trip,
             // A WAL receiver needs seven round trips to connect, and may try once before it is admitted.
             cut_patience: self.cut_patience + 14 * round_trip,

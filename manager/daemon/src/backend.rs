@@ -97,6 +97,7 @@ impl Backend for NodeBackend {
             });
             observations.findings.extend(finding);
         }
+        observations.findings.extend(pgstead_core::sessions_not_kept(&record, &view.observed, &self.policy));
         observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));
         observations
             .findings
@@ -243,6 +244,15 @@ impl Backend for NodeBackend {
         };
         self.change(cluster, revision, change).await?;
         Ok(Accepted { operation, cluster })
+    }
+
+    async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected> {
+        let Accepted { operation, cluster } = *accepted;
+        // A cluster that does not keep sessions yet waits for no transaction anyway.
+        if self.cluster(cluster)?.sessions.is_none() {
+            return Ok(());
+        }
+        self.change(cluster, None, ClusterChange::SkipPatience { operation }).await
     }
 
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {

@@ -321,6 +321,7 @@ impl World {
             version: None,
             software: None,
             record_form: pgstead_types::record::FORM,
+parking: Default::default(),
             trust: Default::default(),
         };
         let news = daemon.last_sent.as_ref() != Some(&report);

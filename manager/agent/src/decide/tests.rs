@@ -109,6 +109,7 @@ pub(crate) fn record() -> ClusterRecord {
         aside: None,
         unproven: None,
         overrides: Default::default(),
+        sessions: None,
         restored: None,
     }
 }

@@ -151,6 +151,7 @@ fn operation_of(command: &Command) -> Option<(OperationId, ClusterId)> {
             | ClusterChange::ChangeSettings { operation, .. }
             | ClusterChange::PlanRestart { operation }
             | ClusterChange::RequestRestart { operation }
+            | ClusterChange::SkipPatience { operation }
             | ClusterChange::MoveMember { operation, .. }
             | ClusterChange::AlsoMoveMember { operation, .. }
             | ClusterChange::ReplaceMember { operation, .. }

@@ -147,6 +147,11 @@ impl Client {
         let path = format!("/v1/clusters/{}/restart", encode(cluster));
         parse(self.answer(Ask { method: Method::POST, revision, ..Ask::get(&path) }).await?)
     }
+    /// Restarts every member without waiting for open transactions.
+    pub async fn restart_cluster_now(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
+        let path = format!("/v1/clusters/{}/restart?now=true", encode(cluster));
+        parse(self.answer(Ask { method: Method::POST, ..Ask::get(&path) }).await?)
+    }
     /// Shows what a change of the spec would do, without applying it.
     pub async fn check_update(&self, cluster: &str, change: &SpecChange) -> Result<UpdateCheckView, ClientError> {
         self.post_slow(&format!("/v1/clusters/{}/check-update", encode(cluster)), change).await

@@ -402,6 +402,10 @@ impl Backend for Fake {
             RestartWhen::InWindow => ClusterChange::PlanRestart { operation },
         })
     }
+    async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected> {
+        self.state().without_patience = Some(accepted.operation);
+        Ok(())
+    }
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         self.operation(cluster, None, |_| ClusterChange::CancelPlannedRestart)
     }

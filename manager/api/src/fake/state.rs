@@ -3,7 +3,7 @@
 use crate::backend::{Observations, RaftSeen};
 use axum::Router;
 use pgstead_types::record::{ClusterChange, EventRecord};
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, NodeId, OperationId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ pub struct State {
     pub not_ready: Option<String>,
     /// The findings that block a change of leader.
     pub in_the_way: Vec<Finding>,
+    /// The last operation that was told not to wait for open transactions.
+    pub without_patience: Option<OperationId>,
     /// A concurrent change that is applied between the reading of the record and the next change of a spec.
     pub meanwhile: Option<ClusterChange>,
     /// Delays for the next snapshot and fork requests. After each, the answer says that the outcome is unknown.

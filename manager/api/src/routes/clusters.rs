@@ -22,7 +22,7 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -312,20 +312,34 @@ async fn fork(
     Ok(accepted(app.fork_cluster(source.id, asked).await?))
 }
 
+#[derive(Clone, Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct RestartParams {
+    /// Do not wait for open transactions. Their sessions end, and all others are kept as usual.
+    #[serde(default)]
+    now: bool,
+}
+
 /// Restarts every member, one at a time: standbys first, then the leader with a switchover.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/restart", tag = "clusters", operation_id = "restartCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
+        RestartParams,
     ), responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn restart(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch) -> Result<Response, Problem> {
+async fn restart(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch, Params(params): Params<RestartParams>) -> Result<Response, Problem> {
     let cluster = {
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id
     };
-    Ok(accepted(app.restart_cluster(cluster, RestartWhen::Now, revision).await?))
+    let begun = app.restart_cluster(cluster, RestartWhen::Now, revision).await?;
+    if params.now {
+        app.skip_patience(&begun).await?;
+    }
+    Ok(accepted(begun))
 }

@@ -50,6 +50,9 @@ pub struct SwitchoverBody {
     /// Proceed despite warnings, such as long transactions that would be aborted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overrule: bool,
+    /// Do not wait for open transactions. Their sessions end, and all others are kept as usual.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub now: bool,
 }
 
 /// What to check.
@@ -105,6 +108,9 @@ fn when(
 ) -> Result<Option<(WallTime, WallTime)>, Problem> {
     let invalid = |why: String| Problem::new(Code::Invalid, why);
     match (&body.at, body.in_window) {
+        (Some(_), _) | (_, true) if body.now => {
+            Err(invalid("`now` cannot be scheduled; omit it, or set gateway.switchover_patience in the spec".into()))
+        }
         (Some(_), true) => Err(invalid("`at` and `in_window` name two times; expected one of them".into())),
         (Some(at), false) => {
             let at = WallTime::parse(at).map_err(|error| invalid(format!("`at`: {error}")))?;
@@ -151,7 +157,11 @@ async fn switchover(
         let when = when(cluster, &body, WallTime::now())?;
         (cluster.id, SwitchoverAsked { to, when, overrule: body.overrule })
     };
-    Ok(accepted(app.switchover(cluster, asked, revision).await?))
+    let begun = app.switchover(cluster, asked, revision).await?;
+    if body.now {
+        app.skip_patience(&begun).await?;
+    }
+    Ok(accepted(begun))
 }
 
 /// Cancels a scheduled switchover.

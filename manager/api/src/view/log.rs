@@ -148,7 +148,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
             let (from, to) = (member_name(cluster, switchover.from), member_name(cluster, switchover.to));
             match (&cluster.leadership, switchover.draining) {
                 (Leadership::Confirmed { leader }, false) if *leader == switchover.from => {
-                    format!("{from} writes a checkpoint before it hands over to {to}")
+                    format!("{from} writes a checkpoint and waits for open transactions before it hands over to {to}")
                 }
                 (Leadership::Confirmed { leader }, true) if *leader == switchover.from => {
                     format!("{from} is disconnecting its clients and stopping cleanly to hand over to {to}")

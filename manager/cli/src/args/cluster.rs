@@ -101,6 +101,9 @@ pub enum ClusterCommands {
         /// Restart in the cluster's next maintenance window
         #[arg(long, conflicts_with_all = ["no_wait", "timeout"])]
         in_window: bool,
+        /// Do not wait for open transactions; their sessions end
+        #[arg(long, conflicts_with_all = ["in_window", "cancel"])]
+        now: bool,
         /// Cancel a restart that is waiting for the maintenance window
         #[arg(long, conflicts_with_all = ["in_window", "no_wait", "timeout"])]
         cancel: bool,
@@ -167,6 +170,9 @@ pub struct SwitchoverArgs {
     /// Proceed despite warnings, such as long transactions that would be aborted
     #[arg(long)]
     pub overrule: bool,
+    /// Do not wait for open transactions; their sessions end
+    #[arg(long, conflicts_with_all = ["at", "in_window", "cancel"])]
+    pub now: bool,
     #[command(flatten)]
     pub wait: WaitArgs,
 }

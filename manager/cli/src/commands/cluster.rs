@@ -52,7 +52,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         }
         ClusterCommands::Undelete { name, wait } => deletion::undelete(name, *wait, client, screen).await,
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
-        ClusterCommands::Restart { name, in_window, cancel, wait } => {
+        ClusterCommands::Restart { name, in_window, now, cancel, wait } => {
             if *cancel {
                 let cancelled = client.cancel_restart(name).await?;
                 return screen
@@ -68,7 +68,10 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
                 });
             }
             leaders::say_what_is_emptied(name, client, screen).await?;
-            let accepted = client.restart_cluster(name, None).await?;
+            let accepted = match now {
+                true => client.restart_cluster_now(name).await?,
+                false => client.restart_cluster(name, None).await?,
+            };
             finish(client, &accepted, *wait, screen, &format!("every member of {name} was restarted")).await
         }
         ClusterCommands::Switchover(args) => leaders::switchover(args, client, screen).await,

@@ -29,6 +29,7 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
         in_window: args.in_window,
         undo: args.undo,
         overrule: args.overrule,
+        now: args.now,
     };
     say_what_is_emptied(name, client, screen).await?;
     let accepted = client.switchover(name, &body, None).await?;

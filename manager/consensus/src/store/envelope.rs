@@ -50,8 +50,11 @@ const WITH_SAFEGUARDS: u32 = 9;
 
 /// The version of a snapshot with access tokens, the audit or node keys.
 const WITH_ACCESS: u32 = 10;
+
+/// The version of a snapshot with the state that gateways need to keep sessions, or with a spec that sets their options.
+const WITH_SESSIONS: u32 = 11;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_ACCESS;
+const SNAPSHOT_NEWEST: u32 = WITH_SESSIONS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -266,6 +269,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.has_sessions_state() => WITH_SESSIONS,
                     () if record.knows_access() => WITH_ACCESS,
                     () if record.has_safeguards() => WITH_SAFEGUARDS,
                     () if !record.survives().is_host() => WITH_SURVIVAL,

@@ -312,6 +312,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Access { .. } => "access",
         Command::Audit { .. } => "audit",
         Command::Trust { .. } => "trust",
+        Command::KeepSessions { .. } => "keep_sessions",
         Command::Requested { .. } => "requested",
     }
 }
@@ -491,4 +492,37 @@ fn an_audited_entry_keeps_its_stored_form_and_raises_the_snapshot_to_version_10(
     let text = serde_json::to_string(&snapshot).unwrap();
     assert!(text.contains(r#""version":10,"kind":"record""#) && text.contains("10.1.2.3"), "{text}");
     assert_eq!(serde_json::from_str::<SnapshotEnvelope>(&text).unwrap(), snapshot);
+}
+
+#[test]
+fn the_entries_for_kept_sessions_keep_their_stored_form_and_migrate_a_snapshot_to_version_11() {
+    use serde_json::json;
+    let id = "00000000-0000-0000-0000-000000000007";
+    let checkpoint = json!(Position { timeline: Timeline(2), lsn: Lsn(40) });
+    for stored in [
+        json!({ "change": "park_sessions" }),
+        json!({ "change": "resume_sessions" }),
+        json!({ "change": "drain_leader_with_listeners" }),
+        json!({ "change": "vacate_standbys", "members": [id] }),
+        json!({ "change": "skip_patience", "operation": id }),
+        json!({ "change": "begin_epoch", "epoch": 2, "reason": "restart", "preferred": id, "shutdown_checkpoint": checkpoint }),
+        json!({ "change": "begin_epoch", "epoch": 2, "reason": "restart", "preferred": id }),
+    ] {
+        let change: ClusterChange = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&change).unwrap(), stored);
+    }
+    let begin: Command = serde_json::from_value(json!({ "kind": "keep_sessions", "body": { "at": 5 } })).unwrap();
+
+    let released = include_str!("../../golden/snapshots-0.2.0.jsonl").lines().last().unwrap();
+    let snapshot = serde_json::from_str::<StoredSnapshot>(released).unwrap().into_raft().unwrap();
+    let mut record = (*snapshot.snapshot).clone();
+    record.apply(&begin).unwrap();
+    let cluster = record.clusters.values().next().unwrap().clone();
+    let migrated = SnapshotEnvelope::Known(Arc::new(record));
+    let stored = serde_json::to_value(&migrated).unwrap();
+    assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(11), &json!(6)));
+    let continuity = json!({ "acknowledged_since": cluster.epoch, "complete_since": cluster.epoch });
+    let sessions = &stored["body"]["clusters"][cluster.id.to_string()]["sessions"];
+    assert_eq!(sessions, &json!({ "continuity": continuity, "step": 0 }));
+    assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
 }

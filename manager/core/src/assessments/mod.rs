@@ -3,6 +3,7 @@
 
 pub mod candidate_ranking;
 pub mod evacuation;
+pub mod gateways;
 pub mod health;
 pub mod healthy_since;
 pub mod leader_isolation;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 mod election;
 mod planned_operations;
+mod sessions;
 mod zone_survival;
 
 fn three() -> World {

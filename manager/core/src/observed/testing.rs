@@ -98,6 +98,7 @@ pub(crate) fn world() -> World {
         unproven: None,
         overrides: Default::default(),
         restored: None,
+        sessions: None,
     };
     let now = Tick::from_millis(100_000);
     let observed = Observed { now, revision: 1, ..Observed::default() };
@@ -164,6 +165,7 @@ impl World {
             software: None,
             record_form: 0,
             findings: vec![],
+parking: Default::default(),
             trust: Default::default(),
         };
         let now = self.observed.now;

@@ -11,6 +11,7 @@ pub mod hanging_commits;
 pub mod isolated_leader;
 pub mod lock_out;
 pub mod move_member;
+pub mod move_sessions;
 pub mod new_epoch;
 pub mod overridden_settings;
 pub mod promotion;

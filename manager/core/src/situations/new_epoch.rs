@@ -24,7 +24,10 @@ pub(crate) fn begin(
         return Plan::wait(finding);
     }
     match lease::could_elect(cluster, &reachable) {
-        Ok(()) => Plan::change(ClusterChange::BeginEpoch { epoch: cluster.epoch.next(), reason, preferred }),
+        Ok(()) => {
+            let epoch = cluster.epoch.next();
+            Plan::change(ClusterChange::BeginEpoch { epoch, reason, preferred, shutdown_checkpoint: None })
+        }
         Err(missing) => hold(cluster, observed, policy, missing),
     }
 }

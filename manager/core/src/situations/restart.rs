@@ -74,6 +74,10 @@ pub(crate) fn plan(
     if !restart.remaining.contains(&leader) || restarted_alone(cluster) {
         return Plan::change(ClusterChange::EndRestart { failure: None });
     }
+    if cluster.members.len() == 1 && cluster.sessions.is_some() {
+        // A switchover from the leader to itself parks the sessions before the leader stops.
+        return Plan::change(ClusterChange::RestartLeader { to: leader });
+    }
     if cluster.members.len() == 1 {
         // A cluster of one has no standby to switch over to, so a new epoch restarts its leader.
         return new_epoch::begin(cluster, observed, policy, EpochReason::Restart, Some(leader));

@@ -3,7 +3,7 @@
 
 use super::new_epoch::leave_set;
 use super::{
-    cascade, change_leader, deletion, hanging_commits, move_member, new_epoch, remove_members, restart,
+    cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, remove_members, restart,
     roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
 };
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
@@ -52,6 +52,18 @@ pub(crate) fn plan(
             return change_leader::after_loss(cluster, observed, policy, memory, leader, reason, finding);
         }
     };
+    let plan = under_running_leader(cluster, observed, policy, memory, primary, leader);
+    move_sessions::vacate_first(cluster, observed, policy, memory, primary, plan)
+}
+
+fn under_running_leader(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    primary: &PrimarySeen,
+    leader: MemberId,
+) -> Plan {
     memory.failed.clear();
     healthy_since::note_healthy(cluster, observed, policy, memory);
     if let Some(plan) = change_leader::replace_unhealthy(cluster, observed, policy, memory, leader) {

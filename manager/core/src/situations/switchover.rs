@@ -1,7 +1,7 @@
-//! Plans a switchover: the leader checkpoints, disconnects its clients and stops cleanly, which sends all its WAL. An ordinary election
-//! then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
+//! Plans a switchover: the leader checkpoints, the gateways park its sessions, and it stops cleanly, which sends all its WAL. An ordinary
+//! election then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
 
-use super::new_epoch;
+use super::{move_sessions, new_epoch};
 use crate::assessments::streaming::streams;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
@@ -9,7 +9,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchover};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen};
-use pgstead_types::{Bytes, Finding, MemberId};
+use pgstead_types::{Bytes, Finding, MemberId, Position};
 
 /// The largest lag at which a switchover proceeds. A target that is further behind must catch up first, or clients would wait for it.
 pub(crate) const LAG_MAX: Bytes = Bytes(16 << 20);
@@ -39,12 +39,17 @@ pub(crate) fn plan(
             let text = format!("{} leads and lets clients in", name(leader));
             return Plan::wait(Finding::info("switchover_opens", text).on_cluster(cluster.id)).until(until);
         }
+        if !opens && let Some(plan) = move_sessions::await_listeners(cluster, observed, policy, memory) {
+            return plan;
+        }
         return Plan::change(ClusterChange::EndSwitchover { failure });
     }
     if switchover.draining {
         return drain(cluster, observed, policy, switchover, began + policy.drain_deadline);
     }
-    let deadline = began + policy.checkpoint_deadline;
+    // A long wait for open transactions does not use up the time that the target has to get ready.
+    let patient_until = memory.sessions.waits_since(switchover).map(|since| since + move_sessions::patience(cluster));
+    let deadline = patient_until.unwrap_or_default().max(began + policy.checkpoint_deadline);
     let Some(primary) = primary else { return Plan::default() };
     let Some(target) = cluster.members.get(&switchover.to) else {
         let failure = Some("its target is no member any more".to_string());
@@ -67,7 +72,10 @@ pub(crate) fn plan(
     let checkpointed =
         observed.last(cluster, leader).is_some_and(|report| report.checkpointed == Some(switchover.operation));
     match blocked {
-        None if checkpointed => Plan::change(ClusterChange::DrainLeader),
+        None if checkpointed => move_sessions::park_and_drain(cluster, observed, policy, memory, switchover),
+        _ if cluster.sessions.as_ref().is_some_and(|sessions| sessions.parking) => {
+            Plan::change(ClusterChange::ResumeSessions)
+        }
         _ if observed.now >= deadline => {
             let why = blocked.unwrap_or_else(|| "the leader's checkpoint took too long".to_string());
             let failure = Some(format!("{} was not ready: {why}", target.name));
@@ -115,7 +123,14 @@ fn drain(
     };
     if ready || observed.now >= deadline {
         let reason = if switchover.for_restart { EpochReason::Restart } else { EpochReason::Switchover };
-        return new_epoch::begin(cluster, observed, policy, reason, Some(switchover.to));
+        let mut plan = new_epoch::begin(cluster, observed, policy, reason, Some(switchover.to));
+        if let Some(ClusterChange::BeginEpoch { shutdown_checkpoint, .. }) = &mut plan.change
+            && let Some(PostgresSeen::Down { clean: Some(clean) }) = stopped
+            && cluster.sessions.is_some()
+        {
+            *shutdown_checkpoint = Some(Position { timeline: clean.timeline, lsn: clean.checkpoint });
+        }
+        return plan;
     }
     let text = "the leader stops cleanly and sends the rest of its log";
     let plan = Plan::wait(Finding::info("switchover_drains", text).on_cluster(cluster.id)).until(deadline);

@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod clocks;
 mod handle;
+pub mod kept_sessions;
 pub mod lease_grants;
 pub mod lock_outs;
 pub mod node_keys;

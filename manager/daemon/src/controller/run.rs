@@ -201,6 +201,10 @@ impl Controller {
         let held = |member| before.as_ref()?.report.members.iter().find(|other| other.member == member);
         let changed = now.report.members.iter().filter(|member| held(member.member) != Some(member));
         self.dirty.extend(changed.map(|member| member.cluster));
+        let parking = before.as_ref().map(|before| &before.report.parking);
+        if parking != Some(&now.report.parking) {
+            self.dirty.extend(now.report.parking.keys().chain(parking.into_iter().flat_map(BTreeMap::keys)));
+        }
         if before.is_none_or(|before| before.connection != Connection::Open) {
             let record = self.consensus.record();
             self.dirty.extend(record.clusters_on(node).map(|(cluster, _)| cluster.id));

@@ -4,6 +4,7 @@ use super::leaves::Leaves;
 use crate::host::config::dialled_locally;
 use pgstead_api::servers::authority;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
+use pgstead_types::routes::sessions::RouteSessions;
 use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
 use std::net::IpAddr;
 
@@ -43,21 +44,9 @@ fn route(
         Some(Endpoint { member: member.id, host, port: cluster.ports.postgres, local_address })
     };
     let leader = published(cluster).and_then(endpoint);
-    // Read-only clients go to the sync set, which follows the leader closely. Other standbys may be catching up or being rebuilt.
-    let config = cluster.config();
-    let replicas = cluster
-        .members
-        .values()
-        .filter(|_| takes_clients(cluster))
-        .filter(|member| {
-            // Read-only clients normally go to the sync set. An asynchronous cluster has none, so all of its standbys serve them.
-            config.is_some_and(|config| match config.asynchronous {
-                true => config.leader.member != member.id,
-                false => config.sync_set.members.contains(&member.current()),
-            })
-        })
-        .filter_map(endpoint)
-        .collect();
+    let readable = cluster.readable_standbys();
+    let readable = cluster.members.values().filter(|member| takes_clients(cluster) && readable.contains(&member.id));
+    let replicas = readable.filter_map(endpoint).collect();
     let secrets = &cluster.secrets;
     let shared = (&secrets.server_cert_pem, &secrets.server_key_pem);
     let (certificate_pem, key_pem) = leaves.of(cluster.id).map_or(shared, |leaf| (&leaf.cert_pem, &leaf.key_pem));
@@ -84,7 +73,20 @@ fn route(
             names,
             denied: record.trust.lock_outs.denied_addresses(),
         },
-        sessions: Default::default(),
+        sessions: sessions(record, cluster, here),
+    }
+}
+
+fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> RouteSessions {
+    let is_near = |member: &&MemberRecord| record.nodes.get(&member.node).is_some_and(|node| node.region == here.region);
+    RouteSessions {
+        spec: cluster.spec.gateway.clone(),
+        roles: cluster.spec.role_limits(),
+        continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
+        change: cluster.planned_change().filter(|_| takes_clients(cluster)),
+        timeline: cluster.config().map(|config| config.timeline),
+        near: cluster.members.values().filter(is_near).map(|member| member.id).collect(),
+        local_socket: None,
     }
 }
 

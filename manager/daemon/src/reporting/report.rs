@@ -78,11 +78,13 @@ pub struct Reporter {
 impl Reporter {
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut leadership = self.consensus.watch_leadership();
+        let mut parking = self.gateway.parking();
         let mut sequence = 0;
         let mut told = StorageSent::default();
         loop {
             sequence += 1;
             let begun = Tick::now();
+            parking.mark_unchanged();
             let delivered = self.send(sequence, &mut told).await;
             // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
             // sooner.
@@ -91,6 +93,7 @@ impl Reporter {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 () = self.reports.changed.notified() => {}
                 () = self.storage.news().notified() => {}
+                Ok(()) = parking.changed() => {}
                 changed = leadership.changed() => if changed.is_err() { return },
                 () = tokio::time::sleep(wait) => {}
             }
@@ -150,6 +153,7 @@ impl Reporter {
             backups,
             record_form: pgstead_types::record::FORM,
             trust: crate::network::own_trust::seen(&self.peers, &record),
+            parking: self.gateway.parking().borrow().clone(),
         };
         self.gateway.add_to(&mut report.trust);
         let sent = Tick::now();

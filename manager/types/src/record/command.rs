@@ -161,6 +161,10 @@ pub enum Command {
         at: WallTime,
         change: TrustChange,
     },
+    /// Begins the format version [`super::SESSIONS`]: from now on, all clusters record what gateways need to keep sessions.
+    KeepSessions {
+        at: WallTime,
+    },
     /// Another command, with the sender of the request that caused it.
     Requested {
         by: Requester,
@@ -192,6 +196,10 @@ pub enum ClusterChange {
         epoch: Epoch,
         reason: EpochReason,
         preferred: Option<MemberId>,
+        /// The start of the old leader's shutdown checkpoint, if a switchover has stopped it cleanly. Needs the format version
+        /// [`super::SESSIONS`].
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        shutdown_checkpoint: Option<Position>,
     },
     /// Names the leader of the open election, once per epoch. The members in `rebuild` get a new incarnation with this change.
     Choose {
@@ -417,6 +425,21 @@ pub enum ClusterChange {
     },
     /// In a switchover, the leader has finished its checkpoint. It now disconnects its clients and stops cleanly.
     DrainLeader,
+    /// Like `DrainLeader`, while gateways have sessions with `LISTEN`. This kind and the next four need the format version
+    /// [`super::SESSIONS`].
+    DrainLeaderWithListeners,
+    /// In a switchover, makes the gateways hold each session's next transaction.
+    ParkSessions,
+    /// Ends the hold without stopping the leader, because a transaction is still open.
+    ResumeSessions,
+    /// Makes the gateways move sessions away from exactly these standbys.
+    VacateStandbys {
+        members: BTreeSet<MemberId>,
+    },
+    /// Makes a running switchover or restart go on without waiting for open transactions.
+    SkipPatience {
+        operation: OperationId,
+    },
     /// Ends a switchover, with success or with a failure.
     EndSwitchover {
         failure: Option<String>,

@@ -26,6 +26,7 @@ pub use state::pending_requests::{
 };
 pub use state::repository::{Drilled, Proven, RepositoryRecord, Restored};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
+pub use state::sessions::KeptSessions;
 pub use transitions::apply::Applied;
 pub use transitions::members::DEPARTED_MAX;
 pub use transitions::operator_requests::ASKED_BY_MAX;

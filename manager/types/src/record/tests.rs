@@ -12,6 +12,7 @@ mod exposure;
 mod lock_out;
 mod node_keys;
 mod recovered;
+mod sessions;
 mod upstreams;
 
 pub(super) const APP: ClusterId = ClusterId::from_u128(100);
@@ -180,7 +181,7 @@ pub(super) fn confirmed() -> Record {
     record
 }
 pub(super) fn begin(epoch: u64) -> ClusterChange {
-    ClusterChange::BeginEpoch { epoch: Epoch(epoch), reason: EpochReason::PostgresEnded, preferred: None }
+    ClusterChange::BeginEpoch { epoch: Epoch(epoch), reason: EpochReason::PostgresEnded, preferred: None, shutdown_checkpoint: None }
 }
 
 #[test]
@@ -350,7 +351,7 @@ fn a_forced_epoch_is_kept_with_who_asked_and_what_was_declared_lost() {
 fn a_leader_without_standbys_is_chosen_only_by_a_forced_failover() {
     let mut record = confirmed();
     let reason = EpochReason::NodeLost;
-    change(&mut record, ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None }).unwrap();
+    change(&mut record, ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None }).unwrap();
     let alone = ClusterChange::Choose {
         epoch: Epoch(2),
         leader: first_incarnation(2),

@@ -11,6 +11,7 @@ use crate::finding::Finding;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId};
 use crate::position::{Bytes, Epoch, Lsn, Position, Timeline};
 use crate::record::{ClusterRecord, SyncSet};
+use crate::routes::sessions::ParkReport;
 use crate::settings::{OverridesSeen, SettingsSeen};
 use crate::slots::SlotsSeen;
 use crate::spec::objects::ObjectsSeen;
@@ -19,7 +20,7 @@ use crate::trust::seen::TrustSeen;
 use member_trouble::Trouble;
 use serde::{Deserialize, Serialize};
 use software::SoftwareSeen;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::StorageSeen;
 
@@ -57,6 +58,9 @@ pub struct NodeReport {
     pub backups: BackupsSeen,
     #[serde(default)]
     pub trust: TrustSeen,
+    /// The sessions at the node's gateway, for each cluster that has a planned change.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parking: BTreeMap<ClusterId, ParkReport>,
 }
 
 /// One member as its own node sees it.

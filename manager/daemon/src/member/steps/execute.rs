@@ -29,6 +29,9 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 /// How long one step waits for a checkpoint, which can take long with many dirty pages. The task then observes the member and waits again.
 const CHECKPOINT_WAIT: Duration = Duration::from_millis(500);
 
+/// How long the old leader of a switchover waits for listeners to fetch their last notifications. Ending a backend drops those.
+const LISTENERS_WAIT: Duration = Duration::from_millis(100);
+
 #[derive(Debug, thiserror::Error)]
 pub enum ExecuteError {
     #[error(transparent)]
@@ -179,6 +182,9 @@ impl Executor<'_> {
             Action::Relay { epoch, admitted } => Ok(self.instance.relay(*epoch, admitted).await?),
             Action::HoldClients { by } => {
                 self.note(|noted| noted.set_by = noted.set_by.max(*by))?;
+                if self.cluster.drains_listeners() {
+                    self.instance.await_clients_gone(LISTENERS_WAIT).await;
+                }
                 Ok(self.instance.hold_clients().await?)
             }
             Action::LimitWrites { read_only } => {

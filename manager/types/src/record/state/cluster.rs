@@ -5,6 +5,7 @@ use super::member::{Departed, MemberRecord, Moving, is_false};
 use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, TakesPlace, Unproven};
 use super::repository::Restored;
 use super::secrets::ClusterSecrets;
+use super::sessions::KeptSessions;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, SnapshotId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
@@ -87,6 +88,9 @@ pub struct ClusterRecord {
     pub unproven: Option<Unproven>,
     #[serde(default, skip_serializing_if = "OverridesNoted::is_empty")]
     pub overrides: OverridesNoted,
+    /// `None` before the format version [`crate::record::SESSIONS`]. Every change of leader then ends all sessions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sessions: Option<KeptSessions>,
 }
 
 /// The record's bookkeeping of Postgres settings that nodes found changed outside the spec, usually by `ALTER SYSTEM`.

@@ -8,3 +8,4 @@ pub(super) mod operations;
 pub(super) mod pending_requests;
 pub(super) mod repository;
 pub(super) mod secrets;
+pub(super) mod sessions;

@@ -63,7 +63,7 @@ impl Record {
                 if !self.admit_node(*at, *token, node, Some(root_pem))? {
                     return Ok(Applied { revision: self.revision });
                 }
-                self.form = ACCESS;
+                self.form = self.form.max(ACCESS);
             }
             Command::SetNodeService { at, node, service } => {
                 self.check_not_locked_out(*node)?;
@@ -141,15 +141,16 @@ impl Record {
             Command::Access { at, change } => self.change_access(*at, change)?,
             Command::Audit { at, change } => self.change_audit(*at, change)?,
             Command::Trust { at, change } => self.change_trust(*at, change)?,
+            Command::KeepSessions { .. } => self.keep_sessions(),
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;
                 self.extend_scope_to_copy(by.token, command);
-                self.form = ACCESS;
+                self.form = self.form.max(ACCESS);
                 return Ok(applied);
             }
         }
         if matches!(command, Command::Access { .. } | Command::Audit { .. } | Command::Trust { .. }) {
-            self.form = ACCESS;
+            self.form = self.form.max(ACCESS);
         }
         self.revision += 1;
         Ok(Applied { revision: self.revision })
@@ -202,6 +203,7 @@ impl Record {
         cluster.drop_invalid_upstreams();
         cluster.revision += 1;
         cluster.note_returned(&before);
+        cluster.note_change_for_sessions(&before, change);
         let name = cluster.spec.name.clone();
         if cluster.is_gone() {
             self.clusters.remove(&id);

@@ -13,8 +13,10 @@ use crate::record::state::pending_requests::{Deleted, Switchover};
 impl ClusterRecord {
     pub(crate) fn change(&mut self, change: &ClusterChange, outcome: &mut Outcome) -> Result<(), Refusal> {
         match change {
-            ClusterChange::BeginEpoch { epoch, reason, preferred } => {
-                self.begin_epoch(*epoch, *reason, *preferred, outcome)
+            ClusterChange::BeginEpoch { epoch, reason, preferred, shutdown_checkpoint } => {
+                self.begin_epoch(*epoch, *reason, *preferred, outcome)?;
+                self.note_shutdown_checkpoint(*shutdown_checkpoint);
+                Ok(())
             }
             ClusterChange::Choose { epoch, leader, timeline, start, sync_set, rebuild, possible_loss } => {
                 let config = EpochConfig {
@@ -121,13 +123,12 @@ impl ClusterRecord {
             ClusterChange::ForceEpoch { at, epoch, operation, to, by, loss } => {
                 self.force_epoch(*at, *epoch, *operation, *to, by, loss, outcome)
             }
-            ClusterChange::DrainLeader => match &mut self.switchover {
-                Some(switchover) => {
-                    switchover.draining = true;
-                    Ok(())
-                }
-                None => Err(conflict("no switchover is under way")),
-            },
+            ClusterChange::DrainLeader => self.drain_leader(false),
+            ClusterChange::DrainLeaderWithListeners => self.drain_leader(true),
+            ClusterChange::ParkSessions => self.set_parking(true),
+            ClusterChange::ResumeSessions => self.set_parking(false),
+            ClusterChange::VacateStandbys { members } => self.vacate(members),
+            ClusterChange::SkipPatience { operation } => self.skip_patience(*operation),
             ClusterChange::EndSwitchover { failure } => {
                 let ended = self.switchover.take().ok_or_else(|| conflict("no switchover is under way"))?;
                 if failure.is_none() && !ended.for_restart {

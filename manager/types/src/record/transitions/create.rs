@@ -114,7 +114,11 @@ impl Record {
             aside: None,
             unproven: None,
             overrides: Default::default(),
+            sessions: None,
         };
+        if self.knows_sessions() {
+            record.keep_sessions();
+        }
         let neighbours = self.neighbours(&record);
         record.configs[0].sync_set.members.retain(|incarnation| !neighbours.contains(&incarnation.member));
         let message = match origin {

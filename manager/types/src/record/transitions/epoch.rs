@@ -27,6 +27,7 @@ impl ClusterRecord {
         self.leadership = Leadership::Electing { reason, preferred };
         self.fetch = None;
         self.withdraw_releases();
+        self.note_epoch_for_sessions(reason);
         if let (EpochReason::Restart, Some(restart)) = (reason, &mut self.restart) {
             restart.leader_restarted_in = Some(epoch);
         }
@@ -103,6 +104,7 @@ impl ClusterRecord {
             let name = self.member_name(leader.member);
             outcome.event("may_have_lost", format!("{name} was chosen without {loss}"));
         }
+        self.note_choice_for_sessions(&config);
         self.configs.push(config);
         outcome.event("leader_chosen", message);
         if forced {

@@ -21,6 +21,7 @@ pub(super) mod passwords;
 pub(super) mod quorum_recovery;
 mod recreated_objects;
 mod rollback;
+mod sessions;
 mod setting_overrides;
 mod settings;
 pub(super) mod soft_delete;

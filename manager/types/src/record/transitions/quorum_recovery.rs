@@ -94,6 +94,7 @@ impl ClusterRecord {
             self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);
             self.leadership = Leadership::Electing { reason: EpochReason::RecordBehind, preferred };
             recovered.epoch = self.epoch;
+            self.note_epoch_for_sessions(EpochReason::RecordBehind);
             let message =
                 format!("epoch {} began: the record was recovered, and who leads is elected anew", self.epoch);
             outcome.event("epoch_began", message);

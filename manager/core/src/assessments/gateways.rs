@@ -1,0 +1,77 @@
+//! Reads the gateways' reports about a planned change, and finds the hosts whose build cannot keep sessions.
+
+use crate::observed::{NodeSeen, Observed, Presence};
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, NodeRecord, Record, SESSIONS};
+use pgstead_types::routes::sessions::ParkReport;
+use pgstead_types::{Finding, NodeId};
+
+/// The gateways' answers to one step of a planned change.
+#[derive(Default)]
+pub(crate) struct Answers {
+    /// The sum over the gateways that have answered.
+    pub sessions: ParkReport,
+    /// The gateways that run and have not answered, each with the last step that it did answer.
+    pub missing: Vec<Option<u64>>,
+    /// Whether any gateway has reported sessions with `LISTEN`, for this step or an earlier one.
+    pub has_listeners: bool,
+}
+
+/// Leaves out the gateways that cannot answer: those that are down, of an older build, or on an unreachable node.
+pub(crate) fn answers(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, step: u64) -> Answers {
+    let mut answers = Answers::default();
+    // A new controller has no report from some nodes yet.
+    let unknown = observed.places.keys().filter(|node| !observed.nodes.contains_key(node));
+    let awaited = |node: &&NodeId| matches!(observed.presence(**node, policy), Presence::Doubtful { .. });
+    answers.missing.extend(unknown.filter(awaited).map(|_| None));
+    for (node, seen) in &observed.nodes {
+        let can_answer = seen.report.trust.gateway_form.is_some_and(|form| form >= SESSIONS);
+        if !can_answer || observed.presence(*node, policy) != Presence::Fresh {
+            continue;
+        }
+        let report = seen.report.parking.get(&cluster.id);
+        answers.has_listeners |= report.is_some_and(|report| report.listeners > 0);
+        match report.filter(|report| report.step == step) {
+            Some(report) => {
+                let sum = &mut answers.sessions;
+                sum.long_transactions = sum.long_transactions.saturating_add(report.long_transactions);
+                sum.unparked = sum.unparked.saturating_add(report.unparked);
+                sum.listeners = sum.listeners.saturating_add(report.listeners);
+                sum.on_leaving = sum.on_leaving.saturating_add(report.on_leaving);
+            }
+            None => answers.missing.push(report.map(|report| report.step)),
+        }
+    }
+    answers
+}
+
+/// What an operator must do before this node can keep sessions.
+fn upgrade_needed(seen: Option<&NodeSeen>) -> Option<&'static str> {
+    match seen.map(|seen| &seen.report) {
+        // A host that is off counts too. With an older build, its daemon would stop at the first new entry.
+        None => Some("has not reported; start it, or remove it"),
+        Some(report) if report.record_form < SESSIONS => Some("runs an older version of pgstead; upgrade it"),
+        Some(report) if report.trust.gateway_form.is_some_and(|form| form < SESSIONS) => {
+            Some("runs the gateway of an older version; restart that gateway")
+        }
+        Some(_) => None,
+    }
+}
+
+/// Whether the record may begin to keep sessions now: every daemon and every running gateway knows how.
+pub fn may_keep_sessions(record: &Record, observed: &Observed) -> bool {
+    record.knows_access()
+        && !record.knows_sessions()
+        && record.accepted_nodes().all(|node| upgrade_needed(observed.nodes.get(&node.id)).is_none())
+}
+
+/// Names each host because of which planned changes still end all sessions.
+pub fn sessions_not_kept(record: &Record, observed: &Observed, policy: &Policy) -> Vec<Finding> {
+    let finding = |node: &NodeRecord| {
+        let seen = observed.nodes.get(&node.id);
+        let needed = upgrade_needed(seen).filter(|_| seen.is_some() || !observed.may_report_soon(node.id, policy))?;
+        let text = format!("switchovers and restarts still end all sessions, because {} {needed}", node.name);
+        Some(Finding::info("sessions_not_kept", text).on_node(node.id))
+    };
+    record.accepted_nodes().filter(|_| !record.knows_sessions()).filter_map(finding).collect()
+}
