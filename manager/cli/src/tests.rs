@@ -273,7 +273,9 @@ async fn a_copy_that_takes_longer_than_an_answer_is_waited_for_and_shown() {
 async fn an_election_shows_its_reason() {
     let all = deployment().await;
     let reason = EpochReason::NodeLost;
-    all.fake.change(ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None }).unwrap();
+    all.fake
+        .change(ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None })
+        .unwrap();
     let said = all.run("cluster show app").await;
     assert!(said.out.contains("none: election open because of node lost, epoch 2"), "{}", said.out);
 }
@@ -527,7 +529,12 @@ async fn an_update_from_a_file_is_refused_only_if_the_spec_has_changed_meanwhile
         all.fake.state().meanwhile = Some(change(all.fake.record().clusters[&APP].spec.clone()));
         all.type_in("cluster update app --file - --no-wait", Some("durability = 'available'")).await
     };
-    let electing = |_| ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::NodeLost, preferred: None, shutdown_checkpoint: None };
+    let electing = |_| ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     meeting(electing).await.result.unwrap();
     let changed = meeting(|spec| ClusterChange::UpdateSpec {
         operation: OperationId::from_u128(77),

@@ -408,7 +408,7 @@ impl State {
                     software: None,
                     record_form: 0,
                     findings: Vec::new(),
-parking: Default::default(),
+                    parking: Default::default(),
                     trust: Default::default(),
                 };
                 let node =
@@ -438,7 +438,12 @@ parking: Default::default(),
         let leader = self.record.leadership.leader();
         for preferred in [None, leader] {
             let reason = if preferred.is_some() { EpochReason::SyncSetChange } else { EpochReason::NodeLost };
-            let change = ClusterChange::BeginEpoch { epoch: self.record.epoch.next(), reason, preferred, shutdown_checkpoint: None };
+            let change = ClusterChange::BeginEpoch {
+                epoch: self.record.epoch.next(),
+                reason,
+                preferred,
+                shutdown_checkpoint: None,
+            };
             if let (Some(after), true) = (self.changed(&change), preferred.is_none() || leader.is_some()) {
                 let preferred = preferred.and_then(|member| self.index(member));
                 next.push((Transition::BeginEpoch { preferred }, Ok(after)));

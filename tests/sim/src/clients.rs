@@ -123,6 +123,8 @@ impl World {
         };
         let end = data.wal.write(timeline, WalContent::Row(row));
         run.waits.push_back(Wait { client, row, end });
+        let serving = run.serving.filter(|_| !self.gateways.is_empty());
+        self.checks.rows.written.extend(serving.map(|epoch| (epoch, row)));
         self.flush(to);
     }
 
@@ -164,6 +166,8 @@ impl World {
             if !crate::invariants::acknowledging_unnoticed(self, serving, wait.row) {
                 crate::invariants::acknowledging_outside(self, n, wait.row);
                 self.checks.acknowledging(n, serving, wait.row, held, &self.record);
+                let serving = serving.filter(|_| !self.gateways.is_empty());
+                self.checks.rows.acknowledged.extend(serving.map(|epoch| (epoch, wait.row)));
             }
             self.answer(n, wait.client, wait.row, Answer::Committed);
         }

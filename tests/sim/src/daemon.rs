@@ -8,6 +8,7 @@ use pgstead_agent::Action;
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{LeaseSeen, MemberReport, NodeReport, Working};
+use pgstead_types::trust::seen::TrustSeen;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -301,6 +302,7 @@ impl World {
     fn report(&mut self, n: usize, revision: u64, members: Vec<MemberReport>) {
         let leader = self.raft.leader_known_to(n);
         let id = self.machines[n].id;
+        let (gateway_form, parking) = self.gateway_seen(n);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         let before = daemon.reports_to;
         if before != leader {
@@ -321,8 +323,8 @@ impl World {
             version: None,
             software: None,
             record_form: pgstead_types::record::FORM,
-parking: Default::default(),
-            trust: Default::default(),
+            parking,
+            trust: TrustSeen { gateway_form, ..TrustSeen::default() },
         };
         let news = daemon.last_sent.as_ref() != Some(&report);
         if news && leader.is_some() {

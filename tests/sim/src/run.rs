@@ -155,7 +155,7 @@ fn stay(world: &mut World) -> Result<(), String> {
     Err("what was to take the cluster's place is not deleted in a sound world".into())
 }
 
-fn course(world: &mut World) -> Result<(), String> {
+pub(crate) fn course(world: &mut World) -> Result<(), String> {
     for home in [None, Some(0), Some(world.members - 1)] {
         world.add_client(home, u64::MAX);
     }
@@ -194,7 +194,7 @@ fn course(world: &mut World) -> Result<(), String> {
     Ok(())
 }
 
-fn moving_course(world: &mut World) -> Result<(), String> {
+pub(crate) fn moving_course(world: &mut World) -> Result<(), String> {
     for home in [None, Some(0)] {
         world.add_client(home, u64::MAX);
     }

@@ -405,7 +405,12 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         // The script command `begin epoch` starts an election although the leader is healthy.
         ["begin", "epoch"] => {
             let epoch = world.cluster().map(|cluster| cluster.epoch.next()).ok_or("there is no cluster")?;
-            let change = ClusterChange::BeginEpoch { epoch, reason: EpochReason::SyncSetChange, preferred: None, shutdown_checkpoint: None };
+            let change = ClusterChange::BeginEpoch {
+                epoch,
+                reason: EpochReason::SyncSetChange,
+                preferred: None,
+                shutdown_checkpoint: None,
+            };
             request(world, change)
         }
         ["force", member] => {

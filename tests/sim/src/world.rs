@@ -94,6 +94,12 @@ pub enum Event {
         answer: crate::clients::Answer,
     },
     Fault(crate::faults::Fault),
+    /// A node's gateway reads its routes and reports.
+    Gateway {
+        node: usize,
+    },
+    /// The controller proposes to keep sessions, unless the record already does.
+    KeepSessions,
 }
 
 /// An event inside one simulated Postgres.
@@ -125,13 +131,18 @@ impl Event {
             | Event::Heartbeat { node, .. }
             | Event::Act { node, .. }
             | Event::Decide { node, .. }
+            | Event::Gateway { node }
             | Event::Postgres { node, .. } => Some(*node),
             Event::Report { to, .. }
             | Event::ConnectionClosed { to, .. }
             | Event::Lease { to, .. }
             | Event::Wire { to, .. }
             | Event::ToPostgres { to, .. } => Some(*to),
-            Event::Client { .. } | Event::ToClient { .. } | Event::Confirmed { .. } | Event::Fault(_) => None,
+            Event::Client { .. }
+            | Event::ToClient { .. }
+            | Event::Confirmed { .. }
+            | Event::Fault(_)
+            | Event::KeepSessions => None,
         }
     }
 }
@@ -151,6 +162,8 @@ pub struct World {
     /// The number of simulated machines, counted from the first, that can have a member of the cluster.
     pub members: usize,
     pub clients: Vec<Client>,
+    /// One per machine, or none.
+    pub gateways: Vec<crate::gateways::Gateway>,
     pub policy: Policy,
     /// The pairs of machines (from, to) between which the network is cut.
     pub cut: BTreeSet<(usize, usize)>,
@@ -232,6 +245,7 @@ impl World {
             machines: (0..nodes).map(Machine::new).collect(),
             members,
             clients: Vec::new(),
+            gateways: Vec::new(),
             policy: Policy::default(),
             cut: BTreeSet::new(),
             cut_postgres: BTreeSet::new(),
@@ -379,6 +393,8 @@ impl World {
             Event::ToPostgres { client, to, row } => self.on_write(client, to, row),
             Event::ToClient { client, from, row, answer } => self.on_answer(client, from, row, answer),
             Event::Fault(fault) => self.inflict(fault),
+            Event::Gateway { node } => self.on_gateway(node),
+            Event::KeepSessions => self.on_keep_sessions(),
         }
     }
 

@@ -7,6 +7,7 @@ use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::pending_operations::run_pending_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
+use pgstead_sim::sessions::run_sessions_seed;
 
 fn hold(kind: &str, run: fn(u64) -> RunResult, seeds: impl Iterator<Item = u64>) {
     let failed: Vec<String> =
@@ -100,6 +101,21 @@ fn clusters_whose_members_change_hold() {
         40060, 70355, // Only the operator replaces the corrupt leader of an asynchronous cluster.
     ];
     hold("--moving", run_moving_seed, (1..=40).chain(kept));
+}
+
+/// Gateways park sessions, lag, hang and die, while processes are killed in every phase of a planned change.
+#[test]
+fn planned_changes_end_and_the_record_claims_no_commit_that_a_leader_lacks() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=48).map(run_sessions_seed) {
+        assert_eq!(run.failure, None, "seed {} of --sessions", run.seed);
+        tally.add(&run);
+    }
+    let phases = tally.counts.keys().filter(|what| what.starts_with("killed in the phase"));
+    assert_eq!(phases.count(), 5, "{:?}", tally.counts);
+    for what in ["sessions moved", "sessions moved past a missed leader", "sessions ended", "gateways killed"] {
+        assert!(tally.counts.contains_key(what), "never happened: {what}");
+    }
 }
 
 /// Checks that an invariant fails if an emptied sync set is recorded as harmless. The mutant `override_only_undone` has the same effect,

@@ -332,7 +332,12 @@ struct RestartParams {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn restart(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch, Params(params): Params<RestartParams>) -> Result<Response, Problem> {
+async fn restart(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    IfMatch(revision): IfMatch,
+    Params(params): Params<RestartParams>,
+) -> Result<Response, Problem> {
     let cluster = {
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id

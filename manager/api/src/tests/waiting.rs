@@ -68,7 +68,8 @@ async fn events_are_resumed_after_the_last_one_seen() {
     });
     tokio::task::yield_now().await;
     let reason = pgstead_types::record::EpochReason::PostgresEnded;
-    fake.change(ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None }).unwrap();
+    fake.change(ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None })
+        .unwrap();
     let news = waiting.await.unwrap().json();
     assert_eq!((&news["events"][0]["kind"], &news["missed"]), (&json!("epoch_began"), &json!(0)));
 }

@@ -119,7 +119,12 @@ fn what_a_node_says_of_a_member_that_has_left_is_shown() {
 #[test]
 fn an_open_election_shows_why_it_is_open_and_whose_promises_count() {
     let mut record = record();
-    let change = ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::PostgresEnded, preferred: None, shutdown_checkpoint: None };
+    let change = ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::PostgresEnded,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     record.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision: 3, change }).unwrap();
     let mut observed = observations(&record);
     observed.members.get_mut(&member(1)).unwrap().report.postgres = down();
@@ -138,7 +143,12 @@ fn an_open_election_shows_why_it_is_open_and_whose_promises_count() {
 #[test]
 fn the_old_leader_that_still_runs_is_a_stray_primary() {
     let mut record = record();
-    let change = ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::NodeSilent, preferred: None, shutdown_checkpoint: None };
+    let change = ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::NodeSilent,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     record.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision: 3, change }).unwrap();
     let view = cluster(&record, Some(&observations(&record)));
     assert_eq!(view.members[0].observed.as_ref().unwrap().state, MemberState::StrayPrimary);

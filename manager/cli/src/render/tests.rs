@@ -79,7 +79,12 @@ fn a_cluster_with_a_member_being_copied() {
 #[test]
 fn a_cluster_in_an_election() {
     let mut record = record();
-    let change = ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::PostgresEnded, preferred: None, shutdown_checkpoint: None };
+    let change = ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::PostgresEnded,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     record.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision: 3, change }).unwrap();
     let mut observed = observations(&record);
     observed.members.get_mut(&member(1)).unwrap().report.postgres = PostgresSeen::Down { clean: None };

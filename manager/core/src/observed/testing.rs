@@ -165,7 +165,7 @@ impl World {
             software: None,
             record_form: 0,
             findings: vec![],
-parking: Default::default(),
+            parking: Default::default(),
             trust: Default::default(),
         };
         let now = self.observed.now;

@@ -66,7 +66,9 @@ pub(crate) fn park_and_drain(
             (format!("{} on {target}", count(sessions.on_leaving, "session")), gives_up)
         }
         () if has_failed => ("a moment without open transactions".to_string(), step.since + policy.parking_pause),
-        () if !answers.missing.is_empty() => ("the gateways' answers".to_string(), step.since + policy.gateway_patience),
+        () if !answers.missing.is_empty() => {
+            ("the gateways' answers".to_string(), step.since + policy.gateway_patience)
+        }
         () => return Plan::change(ClusterChange::ParkSessions),
     };
     match now < until.min(gives_up) {

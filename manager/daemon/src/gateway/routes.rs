@@ -78,7 +78,8 @@ fn route(
 }
 
 fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> RouteSessions {
-    let is_near = |member: &&MemberRecord| record.nodes.get(&member.node).is_some_and(|node| node.region == here.region);
+    let is_near =
+        |member: &&MemberRecord| record.nodes.get(&member.node).is_some_and(|node| node.region == here.region);
     RouteSessions {
         spec: cluster.spec.gateway.clone(),
         roles: cluster.spec.role_limits(),

@@ -181,7 +181,12 @@ pub(super) fn confirmed() -> Record {
     record
 }
 pub(super) fn begin(epoch: u64) -> ClusterChange {
-    ClusterChange::BeginEpoch { epoch: Epoch(epoch), reason: EpochReason::PostgresEnded, preferred: None, shutdown_checkpoint: None }
+    ClusterChange::BeginEpoch {
+        epoch: Epoch(epoch),
+        reason: EpochReason::PostgresEnded,
+        preferred: None,
+        shutdown_checkpoint: None,
+    }
 }
 
 #[test]
@@ -351,7 +356,11 @@ fn a_forced_epoch_is_kept_with_who_asked_and_what_was_declared_lost() {
 fn a_leader_without_standbys_is_chosen_only_by_a_forced_failover() {
     let mut record = confirmed();
     let reason = EpochReason::NodeLost;
-    change(&mut record, ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None }).unwrap();
+    change(
+        &mut record,
+        ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None },
+    )
+    .unwrap();
     let alone = ClusterChange::Choose {
         epoch: Epoch(2),
         leader: first_incarnation(2),

@@ -41,7 +41,8 @@ impl Instance {
     /// Waits until all clients have disconnected, for at most `time`. A failed query ends the wait, because it is only a courtesy.
     pub async fn await_clients_gone(&self, time: Duration) {
         let until = Tick::now() + time;
-        let count = format!("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND {CLIENTS}");
+        let count =
+            format!("SELECT count(*) FROM pg_stat_activity WHERE backend_type = 'client backend' AND {CLIENTS}");
         while Tick::now() < until {
             match self.query_kept("count the clients", &count).await {
                 Ok(values) if values.first().and_then(Option::as_deref) != Some("0") => {}

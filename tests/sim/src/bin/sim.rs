@@ -8,6 +8,7 @@ use pgstead_sim::overrides::run_overrides_seed;
 use pgstead_sim::pending_operations::run_pending_seed;
 use pgstead_sim::regions::run_region_seed;
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
+use pgstead_sim::sessions::run_sessions_seed;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -29,6 +30,7 @@ struct Wanted {
     /// Simulate an operator who starts operations while hosts are lost.
     pending: bool,
     /// Simulate changes of `max_connections`, a setting that must be at least as high on a standby as on its primary.
+    sessions: bool,
     settings: bool,
     /// Simulate the loss of whole zones and regions.
     regions: bool,
@@ -49,6 +51,7 @@ fn wanted() -> Result<Wanted, String> {
         lost: false,
         lock_out: false,
         pending: false,
+        sessions: false,
         settings: false,
         regions: false,
         overrides: false,
@@ -69,11 +72,12 @@ fn wanted() -> Result<Wanted, String> {
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
             "--pending" => wanted.pending = true,
+            "--sessions" => wanted.sessions = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --settings, --overrides, --regions"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --sessions, --settings, --overrides, --regions"
                 ));
             }
         }
@@ -95,6 +99,7 @@ fn main() -> ExitCode {
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
         () if wanted.pending => run_pending_seed,
+        () if wanted.sessions => run_sessions_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
         () => run_seed,
@@ -140,6 +145,7 @@ fn main() -> ExitCode {
         || wanted.lost
         || wanted.lock_out
         || wanted.pending
+        || wanted.sessions
         || wanted.settings
         || wanted.regions
         || wanted.overrides);

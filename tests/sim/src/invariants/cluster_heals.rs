@@ -15,6 +15,9 @@ pub fn unsettled(world: &World) -> Option<String> {
     if cluster.switchover.is_some() || cluster.restart.is_some() || cluster.creating.is_some() {
         return Some("an operation is under way".into());
     }
+    if let Some(change) = cluster.planned_change() {
+        return Some(format!("the gateways still prepare for {change:?}"));
+    }
     if cluster.moving.is_some() {
         return Some("a member is being replaced".into());
     }

@@ -4,6 +4,7 @@ mod a_complete_copy_exists;
 mod acknowledged_once_confirmed;
 mod cluster_heals;
 mod commit_survives_zone_loss;
+mod continuity_is_true;
 mod enough_copies;
 mod history_is_whole;
 mod lease_before_replacement;
@@ -23,6 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use cluster_heals::{final_state, unsettled};
 pub use commit_survives_zone_loss::acknowledging_outside;
+pub use continuity_is_true::Rows;
 pub use no_row_lost::lost_rows;
 pub use rpo_zero_is_true::{Window, acknowledging_unnoticed};
 
@@ -45,6 +47,7 @@ pub struct Checks {
     pub forgiven: BTreeSet<u64>,
     /// The epochs in which `ALTER SYSTEM` has emptied the leader's sync set, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,
+    pub rows: Rows,
     revision: u64,
     events: u64,
     /// The last epoch whose reason was counted in the statistics.
@@ -66,6 +69,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         world.checks.revision = world.record.revision;
         one_leader_per_epoch::check(world)?;
         no_row_lost::check(world)?;
+        continuity_is_true::check(world)?;
         lease_before_replacement::check(world)?;
         leaves_set_before_rebuild::check(world)?;
         history_is_whole::check(world)?;

@@ -91,7 +91,12 @@ fn wal_is_fetched_from_a_member_with_corrupt_pages() {
     assert_eq!(world.findings(), ["data_corruption", "log_not_fetched"], "without it nobody is elected, as before");
     let again = world.policy.fetch_again;
     let change = world.later(again).decide().change;
-    let begins = ClusterChange::BeginEpoch { epoch: Epoch(3), reason: EpochReason::NodeLost, preferred: None, shutdown_checkpoint: None };
+    let begins = ClusterChange::BeginEpoch {
+        epoch: Epoch(3),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     assert_eq!(change, Some(begins), "it is tried again in another one");
 }
 

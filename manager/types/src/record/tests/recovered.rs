@@ -64,8 +64,12 @@ fn wal_is_fetched_once_in_an_open_election_between_two_current_members() {
         change(&mut record, order(1, first_incarnation(2), first_incarnation(3))).is_err(),
         "nobody is being elected"
     );
-    let begin =
-        |epoch| ClusterChange::BeginEpoch { epoch: Epoch(epoch), reason: EpochReason::NodeLost, preferred: None, shutdown_checkpoint: None };
+    let begin = |epoch| ClusterChange::BeginEpoch {
+        epoch: Epoch(epoch),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     change(&mut record, begin(2)).unwrap();
     assert!(change(&mut record, order(1, first_incarnation(2), first_incarnation(3))).is_err(), "an older election");
     assert!(change(&mut record, order(2, first_incarnation(2), first_incarnation(2))).is_err(), "itself");

@@ -76,7 +76,9 @@ fn a_forced_failover_and_a_recovered_record_vouch_for_nothing() {
 
     let mut record = keeping();
     let (recovery, node, by) = (RecoveryId::from_u128(1), NodeId::from_u128(1), "ann".to_string());
-    record.apply(&Command::RecoverQuorum { at, recovery, node, by, lost: BTreeSet::new(), skips_events: true }).unwrap();
+    record
+        .apply(&Command::RecoverQuorum { at, recovery, node, by, lost: BTreeSet::new(), skips_events: true })
+        .unwrap();
     let epoch = record.clusters[&APP].epoch.0;
     assert!(epoch > 1 && since(&record) == (epoch, epoch));
     assert_eq!(record.clusters[&APP].readable_standbys(), BTreeSet::new());

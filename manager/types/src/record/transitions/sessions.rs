@@ -48,7 +48,10 @@ impl ClusterRecord {
     pub fn readable_standbys(&self) -> BTreeSet<MemberId> {
         let is_doubtful = matches!(
             self.leadership,
-            Leadership::Electing { reason: EpochReason::Forced | EpochReason::RecordBehind | EpochReason::Undeleted, .. }
+            Leadership::Electing {
+                reason: EpochReason::Forced | EpochReason::RecordBehind | EpochReason::Undeleted,
+                ..
+            }
         );
         let Some(config) = self.configs.last().filter(|_| !is_doubtful) else { return BTreeSet::new() };
         // The sync set follows the leader closely, while other standbys may be catching up. An asynchronous cluster has no sync set.
@@ -100,9 +103,9 @@ impl ClusterRecord {
 
     /// Whether the old leader of a switchover gives listeners a moment to fetch their last notifications.
     pub fn drains_listeners(&self) -> bool {
-        self.sessions.as_ref().is_some_and(|sessions| {
-            sessions.listeners && self.leader_phase(sessions) == Some(LeaderPhase::Draining)
-        })
+        self.sessions
+            .as_ref()
+            .is_some_and(|sessions| sessions.listeners && self.leader_phase(sessions) == Some(LeaderPhase::Draining))
     }
 
     fn sessions_mut(&mut self) -> Result<&mut KeptSessions, Refusal> {
@@ -192,7 +195,8 @@ impl ClusterRecord {
         }
         let Some(sessions) = &mut self.sessions else { return };
         use ClusterChange::{RemoveMember, RestartMember, SetSyncSet};
-        if self.switchover.is_some() || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. }) {
+        if self.switchover.is_some() || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. })
+        {
             sessions.vacating.clear();
         }
         if self.switchover.is_none() || before.switchover.is_none() {

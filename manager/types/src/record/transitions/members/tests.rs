@@ -141,7 +141,12 @@ fn a_member_leaves_marked_uncounted_and_never_as_the_leader() {
     assert_eq!(record.clusters[&APP].departed[&member(3)].released, Some(6));
     // A new epoch withdraws the permission to delete the volume, because the next leader may have less data.
     let mut later = record.clone();
-    let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason: EpochReason::NodeLost, preferred: None, shutdown_checkpoint: None };
+    let begin = ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     change(&mut later, begin).unwrap();
     assert_eq!(later.clusters[&APP].departed[&member(3)].released, None);
     change(&mut record, ClusterChange::NoteRemoved { member: member(3) }).unwrap();

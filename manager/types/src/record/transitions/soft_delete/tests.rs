@@ -46,7 +46,12 @@ fn an_undeleted_cluster_returns_by_an_election() {
 fn a_deleted_cluster_changes_in_no_other_way() {
     let mut record = deleted();
     let epoch = record.clusters[&APP].epoch.next();
-    let begin = ClusterChange::BeginEpoch { epoch, reason: EpochReason::PostgresEnded, preferred: None, shutdown_checkpoint: None };
+    let begin = ClusterChange::BeginEpoch {
+        epoch,
+        reason: EpochReason::PostgresEnded,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
     for refused in [begin, delete(1000), ClusterChange::NoteRemoved { member: member(1) }] {
         let before = record.clone();
         assert!(change(&mut record, refused.clone()).is_err(), "{refused:?}");
