@@ -6,5 +6,5 @@ mod opening;
 
 pub use crate::connections::member_stream::MemberStream;
 pub use answer::{Answer, CallError};
-pub use connection::Backend;
-pub use opening::{LoginError, Way, leader_is_standby, log_in};
+pub use connection::{Backend, Way};
+pub use opening::{LoginError, leader_is_standby, log_in};

@@ -1,31 +1,23 @@
 //! Opens a backend without the client's help, and tells a refusal from a member that may accept a later attempt.
 
-use super::connection::Backend;
+use super::connection::{Backend, Way};
 use crate::connections::member::{self, ConnectError, Greeted, Member, Rejection};
 use crate::connections::member_socket;
 use crate::connections::member_stream::MemberStream;
 use crate::login::by_credential;
 use crate::login::credential::Credential;
 use crate::login::side::Aborted;
-use crate::login::visitor::{Cleared, Visitor};
+use crate::login::visitor::{Visitor, greet_as};
 use crate::protocol::messages::ServerError;
 use crate::protocol::startup::Startup;
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Cluster, Target};
-use pgstead_types::spec::clients::Method;
+use crate::tls::signer::Subject;
+use pgstead_types::spec::clients::{Method, is_own_role};
 use std::time::Duration;
 
 /// Bounds the login after the member's first answer. A login trigger or a lock on the database can delay it.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
-
-/// How a backend is opened. The default repeats the client's own login.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Way {
-    /// The backend is for a pool. It gets no `application_name`, and uses the member's Unix socket where the routes allow it.
-    pub socket: bool,
-    /// Adds `default_transaction_read_only=on`, for a session of the read-only port on the leader.
-    pub read_only: bool,
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoginError {
@@ -40,7 +32,7 @@ pub enum LoginError {
 }
 
 impl LoginError {
-    pub fn of_connect(why: ConnectError) -> Self {
+    fn of_connect(why: ConnectError) -> Self {
         match why {
             ConnectError::NotNow { .. } | ConnectError::Rejects { .. } => {
                 Self::NotNow(Fatal::new("57P03", why.to_string()).into())
@@ -49,7 +41,7 @@ impl LoginError {
         }
     }
 
-    pub fn of_login(why: Aborted, member: &Member) -> Self {
+    fn of_login(why: Aborted, member: &Member) -> Self {
         match why {
             Aborted::Denied { error, .. } if matches!(error.code(), "53300" | "57P01" | "57P02" | "57P03") => {
                 Self::NotNow(error)
@@ -73,19 +65,22 @@ pub async fn log_in(
     way: Way,
 ) -> Result<Backend, LoginError> {
     let cleared = visitor.try_clear(cluster).map_err(|why| LoginError::Refused(why.into()))?;
-    let mut startup = visitor.startup.clone();
+    let (mut startup, mut subject) = (visitor.startup.clone(), visitor.subject(cleared));
     if way.socket {
+        subject = Subject::Pool((cleared.method() == Method::Cert).then(|| startup.user.clone()));
         startup.packet = startup.pool_key();
     }
     if way.read_only {
         startup.packet = startup.edit(b"default_transaction_read_only", Some(b"on"));
     }
     let member = &target.member;
-    let local = if way.socket { greet_locally(&startup, cleared, cluster, member).await } else { None };
+    // The socket would let the gateway's OS user in as a superuser, without a password.
+    let may_be_local = way.socket && cleared.method() == Method::Scram && !is_own_role(&startup.user);
+    let local = if may_be_local { greet_locally(&startup, cluster, member).await } else { None };
     let mut greeted = match local {
         Some(greeted) => greeted,
         // Boxed, or the caller's future would have room for a TLS handshake.
-        None => Box::pin(visitor.greet_with(&startup, cleared, cluster, member, Rejection::IsHold))
+        None => Box::pin(greet_as(subject, &startup, cluster, member, Rejection::IsHold))
             .await
             .map_err(LoginError::of_connect)?,
     };
@@ -94,7 +89,8 @@ pub async fn log_in(
         .map_err(|_| LoginError::Unreachable(member::silent(member)))?
         .map_err(|why| LoginError::of_login(why, member))?;
     let expects_primary = target.leads.is_some();
-    let backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
+    let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
+    backend.way = way;
     if expects_primary && backend.parameters.is_standby() {
         backend.close().await;
         return Err(LoginError::NotNow(leader_is_standby(cluster).into()));
@@ -109,9 +105,9 @@ pub fn leader_is_standby(cluster: &Cluster) -> Fatal {
 }
 
 /// Returns `None` unless the member asks for a password on its socket. TLS then decides, and gives the client's usual errors.
-async fn greet_locally(startup: &Startup, cleared: Cleared, cluster: &Cluster, member: &Member) -> Option<Greeted> {
+async fn greet_locally(startup: &Startup, cluster: &Cluster, member: &Member) -> Option<Greeted> {
     let (local, path) = cluster.route.sessions.local_socket.as_ref()?;
-    if *local != member.endpoint.member || cleared.method() != Method::Scram {
+    if *local != member.endpoint.member {
         return None;
     }
     let stream = member_socket::connect(path).await;

@@ -133,31 +133,34 @@ impl Visitor {
         member: &Member,
         rejection: Rejection,
     ) -> Result<Greeted, ConnectError> {
-        self.greet_with(&self.startup, cleared, cluster, member, rejection).await
+        greet_as(self.subject(cleared), &self.startup, cluster, member, rejection).await
     }
 
-    /// The same with a changed packet.
-    pub async fn greet_with(
-        &self,
-        startup: &Startup,
-        cleared: Cleared,
-        cluster: &Cluster,
-        member: &Member,
-        rejection: Rejection,
-    ) -> Result<Greeted, ConnectError> {
-        if let Some(signer) = cluster.signer_from(TrustStage::OwnLeaves) {
-            let subject = match cleared.0 {
-                Method::Cert => Subject::Proven(self.address, self.startup.user.clone()),
-                Method::Scram | Method::Md5 | Method::Ldap => Subject::Client(self.address),
-            };
-            match member::greet(&member.showing(signer, subject)?, startup, rejection).await {
-                // The member has not loaded this node's root. Without rules, the certificate only tells it the client's address.
-                Err(why @ ConnectError::Distrusts { .. }) if cluster.route.access.clients.is_default() => {
-                    tracing::debug!(%why, "connects without a client certificate");
-                }
-                greeted => return greeted,
-            }
+    /// The name of this client in the gateway's certificate.
+    pub fn subject(&self, cleared: Cleared) -> Subject {
+        match cleared.0 {
+            Method::Cert => Subject::Proven(self.address, self.startup.user.clone()),
+            Method::Scram | Method::Md5 | Method::Ldap => Subject::Client(self.address),
         }
-        member::greet(member, startup, rejection).await
     }
+}
+
+/// Sends a start-up packet to a member, over a connection with a certificate for `subject`.
+pub async fn greet_as(
+    subject: Subject,
+    startup: &Startup,
+    cluster: &Cluster,
+    member: &Member,
+    rejection: Rejection,
+) -> Result<Greeted, ConnectError> {
+    if let Some(signer) = cluster.signer_from(TrustStage::OwnLeaves) {
+        match member::greet(&member.showing(signer, subject)?, startup, rejection).await {
+            // The member has not loaded this node's root. Without rules, the certificate only tells it the client's address.
+            Err(why @ ConnectError::Distrusts { .. }) if cluster.route.access.clients.is_default() => {
+                tracing::debug!(%why, "connects without a client certificate");
+            }
+            greeted => return greeted,
+        }
+    }
+    member::greet(member, startup, rejection).await
 }

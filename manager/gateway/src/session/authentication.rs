@@ -59,7 +59,7 @@ pub struct Admitted {
     pub cleared: Cleared,
     /// `None` if the gateway cannot repeat this login.
     pub credential: Option<Credential>,
-    /// `None` only for a pooled client with a credential. A backend was opened with the client's own start-up packet, over TLS.
+    /// `None` for a pooled client with a credential. The backend of a login names the client's address, so it cannot be shared.
     pub backend: Option<Backend>,
     /// The settings that `greeting` reports.
     pub parameters: Parameters,
@@ -236,10 +236,17 @@ impl Entry<'_> {
         if let (Some(gate), Some(credential)) = (gate, &credential) {
             gate.store(Trusted::new(credential.clone(), &greeting, began_at));
         }
+        drop(turn);
+        let backend = if self.choices.pool == PoolMode::Transaction && credential.is_some() {
+            backend.close().await;
+            None
+        } else {
+            Some(backend)
+        };
         Ok(Admitted {
             cleared,
             credential,
-            backend: Some(backend),
+            backend,
             greeting: [AUTHENTICATION_OK, &greeting.notices, greeting.parameters.messages()].concat(),
             secret_bytes: greeting.key.secret.len(),
             parameters: greeting.parameters,

@@ -1,5 +1,5 @@
 //! Signs the certificates that the gateway presents to members. They carry the client's address to `pg_stat_ssl.client_dn`.
-//! A common name logs in as that role without a password, so only two kinds of certificate have one.
+//! A common name logs in as that role without a password, so only the gateway and roles with a checked certificate get one.
 
 use super::pem::{Unusable, read_certified_key};
 use super::provider::{PROVIDER, fill_random};
@@ -21,6 +21,8 @@ pub enum Subject {
     Client(IpAddr),
     /// `O=gateway, L=<address>, CN=<role>`: a client whose own certificate the gateway has checked.
     Proven(IpAddr, String),
+    /// `O=gateway, OU=pool`: a backend that many clients share. It has `CN=<role>` if the gateway checks their certificates.
+    Pool(Option<String>),
     /// `O=gateway, CN=pgstead_gateway`: the gateway itself, which reads a verifier.
     Gateway,
 }
@@ -77,6 +79,12 @@ impl Signer {
                 name.push(DnType::LocalityName, address.to_string());
                 name.push(DnType::CommonName, role.as_str());
             }
+            Subject::Pool(role) => {
+                name.push(DnType::OrganizationalUnitName, "pool");
+                if let Some(role) = role {
+                    name.push(DnType::CommonName, role.as_str());
+                }
+            }
             Subject::Gateway => name.push(DnType::CommonName, GATEWAY_ROLE),
         }
         let mut serial = [0; 16];
@@ -110,6 +118,8 @@ mod tests {
         for (subject, expected) in [
             (Subject::Client(address), "O=gateway, L=fd00::7"),
             (Subject::Proven(address, "etl".into()), "O=gateway, L=fd00::7, CN=etl"),
+            (Subject::Pool(None), "O=gateway, OU=pool"),
+            (Subject::Pool(Some("etl".into())), "O=gateway, OU=pool, CN=etl"),
             (Subject::Gateway, "O=gateway, CN=pgstead_gateway"),
         ] {
             let certificate = signer.certificate(subject.clone()).unwrap();

@@ -4,7 +4,7 @@ use super::untrusted_sessions::EarlierLogins;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
-use pgstead_types::spec::clients::{SessionSeen, address_in_subject, is_own_role};
+use pgstead_types::spec::clients::{SessionSeen, address_in_subject, is_own_role, is_pool_subject};
 use serde::Deserialize;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -32,14 +32,14 @@ struct Row {
     subject: Option<String>,
 }
 
-/// The sessions of clients, on a primary or a standby.
+/// The sessions of clients, on a primary or a standby. The shared backends of pools are left out.
 pub(super) async fn list(sql: &Sql) -> Result<Vec<SessionSeen>, InstanceError> {
     let doing = "list the sessions";
     let mut sessions = Vec::new();
     for text in sql.values(doing, SESSIONS).await?.into_iter().flatten() {
         let Row { pid, role, database, application, peer, subject } = serde_json::from_str(&text)
             .map_err(|error| InstanceError::SqlAnswer { doing, answer: error.to_string() })?;
-        if !is_own_role(&role) {
+        if !is_own_role(&role) && !subject.as_deref().is_some_and(is_pool_subject) {
             let behind = subject.as_deref().and_then(address_in_subject);
             let (address, gateway) = (behind.unwrap_or(peer), behind.map(|_| peer));
             sessions.push(SessionSeen { pid, role, database, application, address, gateway });

@@ -21,6 +21,8 @@ pub struct Rules {
     gateways: bool,
     /// The lines that admit clients, unless they are held back.
     clients: String,
+    /// If true, clients' roles may log in by password on the Unix socket, unless they are held back. Gateways' pools do that.
+    socket: bool,
     /// The addresses of locked-out hosts.
     denied: BTreeSet<IpAddr>,
 }
@@ -41,6 +43,7 @@ impl Rules {
             consumers: applied.logical && config.logical_replication && !applied.consumers_wait,
             gateways: config.tls.admits_gateways(),
             clients: client_lines::render(&applied.clients.written, &applied.clients.refused, ldap),
+            socket: applied.clients.written.allows_socket(),
             denied: applied.clients.denied.clone(),
         }
     }
@@ -75,6 +78,13 @@ pub fn render_hba(rules: &Rules) -> String {
     if !rules.consumers {
         text.push_str(&format!("host     all          {CONSUMER_ROLE}    all  reject\n"));
     }
+    if rules.socket && rules.access == ClientAccess::Open {
+        text.push_str(&format!(
+            "# The pools of this host's gateway. Only root and Postgres' OS user can open the socket.\n\
+             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},{CONSUMER_ROLE}  reject\n\
+             local    all          all  scram-sha-256\n"
+        ));
+    }
     match rules.access {
         ClientAccess::Open => text.push_str(&rules.clients),
         ClientAccess::Holding => text.push_str("# Holding: no client is let in before the epoch is confirmed.\n"),
@@ -105,10 +115,37 @@ pub fn render_ident(local_users: &[String], admitted: Option<&Admitted>) -> Stri
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pgstead_types::spec::clients::ClientRules;
     use pgstead_types::{Epoch, Incarnation, MemberId};
 
     fn scram() -> String {
         client_lines::render(&Default::default(), &Default::default(), LdapLines::Written)
+    }
+
+    fn open() -> Rules {
+        let (access, denied) = (ClientAccess::Open, BTreeSet::new());
+        Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), socket: true, denied }
+    }
+
+    #[test]
+    fn the_socket_takes_no_password_of_an_internal_role_and_none_that_rules_restrict() {
+        let local = |rules: &Rules| -> Vec<String> {
+            render_hba(rules).lines().filter(|line| line.starts_with("local")).map(str::to_string).collect()
+        };
+        let lines = local(&open());
+        assert!(lines[0].contains("peer") && lines[1].ends_with("reject") && lines[2].ends_with("scram-sha-256"));
+        for role in [SUPERUSER, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, GATEWAY_ROLE, CONSUMER_ROLE] {
+            assert!(lines[..2].concat().split([' ', ',']).any(|word| word == role), "{role}");
+        }
+        for (table, is_open) in [
+            (serde_json::json!({ "methods": { "erp": "md5" } }), true),
+            (serde_json::json!({ "methods": { "etl": "cert" } }), false),
+            (serde_json::json!({ "methods": { "ann": "ldap" } }), false),
+            (serde_json::json!({ "allow": [{ "from": ["10.0.0.0/8"] }] }), false),
+        ] {
+            let socket = serde_json::from_value::<ClientRules>(table).unwrap().allows_socket();
+            assert_eq!(local(&Rules { socket, ..open() }).len(), if is_open { 3 } else { 1 });
+        }
     }
 
     #[test]
@@ -119,6 +156,7 @@ mod tests {
             consumers: true,
             gateways: true,
             clients: scram(),
+            socket: true,
             denied: BTreeSet::new(),
         };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
@@ -136,6 +174,7 @@ mod tests {
             consumers: false,
             gateways: false,
             clients: scram(),
+            socket: true,
             denied: BTreeSet::new(),
         };
         let text = render_hba(&rules);
@@ -149,9 +188,7 @@ mod tests {
     #[test]
     fn a_denied_address_is_rejected_before_any_line_admits() {
         let denied = ["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()].into();
-        let access = ClientAccess::Open;
-        let text =
-            render_hba(&Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), denied });
+        let text = render_hba(&Rules { denied, ..open() });
         let first: Vec<&str> = text.lines().filter(|line| line.starts_with("host")).take(2).collect();
         assert_eq!(first[0], "host     all,replication  all  10.0.0.2/32  reject");
         assert_eq!(first[1], "host     all,replication  all  fd00::2/128  reject");

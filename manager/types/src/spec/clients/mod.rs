@@ -17,4 +17,4 @@ pub use judge::{Client, Verdict, is_own_role};
 pub use ldap::{Ldap, LdapServer};
 pub use network::{BadNetwork, Network};
 pub use rules::{Allow, ClientRules, Method, TlsNeed};
-pub use sessions::address_in_subject;
+pub use sessions::{address_in_subject, is_pool_subject};

@@ -108,4 +108,10 @@ impl ClientRules {
     pub fn allows_plain_text(&self) -> bool {
         self.allow.iter().flatten().any(|rule| rule.tls == TlsNeed::Optional)
     }
+
+    /// Whether members accept passwords on their Unix socket, for gateways' pools. A session can reach that socket too, by `dblink`.
+    /// So it is open only if the rules admit every role's password from every address.
+    pub fn allows_socket(&self) -> bool {
+        self.allow.is_none() && self.methods.values().all(|method| matches!(method, Method::Scram | Method::Md5))
+    }
 }

@@ -10,6 +10,11 @@ pub fn address_in_subject(subject: &str) -> Option<IpAddr> {
     subject.strip_prefix("/O=gateway/")?.split('/').find_map(|part| part.strip_prefix("L="))?.parse().ok()
 }
 
+/// Whether the subject is that of a backend in a gateway's pool. Only the gateway knows and judges the clients of such a backend.
+pub fn is_pool_subject(subject: &str) -> bool {
+    subject.starts_with("/O=gateway/OU=pool")
+}
+
 impl ClientRules {
     /// Whether the rules would refuse the session's login. A member cannot see whether a gateway's client uses TLS; this assumes so.
     pub fn refuses(&self, session: &SessionSeen) -> bool {
