@@ -1,5 +1,6 @@
-"""Inserts numbered rows through one Python driver until the file $STOP_FILE exists, and prints their number. Any error ends the program.
+"""Inserts numbered rows through one Python driver until the file $STOP_FILE exists, and prints their number.
 
+Any error ends the program.
 Usage: writers.py DRIVER FILE
 """
 
