@@ -34,16 +34,14 @@ pub use state_dir::StateDirError;
 use std::process::ExitCode;
 use tokio::signal::unix::{SignalKind, signal};
 
-/// A session moves data in one task; two threads keep a second one going beside it, and cost no memory when idle.
-const WORKER_THREADS: usize = 2;
 /// Threads for DNS look-ups and for saving the routes.
 const BLOCKING_THREADS_MAX: usize = 4;
 
 /// Runs a gateway until SIGTERM or SIGINT, or until it has handed over and has no clients. The caller has set up `tracing`.
 pub fn gateway_main(options: GatewayOptions) -> ExitCode {
     ensure_descriptors();
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(WORKER_THREADS)
+    // One thread relays all sessions: waking a second one costs more than a small query does. TLS handshakes have their own thread.
+    let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(BLOCKING_THREADS_MAX)
         .enable_all()
         .build();

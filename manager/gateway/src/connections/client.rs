@@ -95,9 +95,8 @@ async fn receive_encrypted(
         Ok(Err(HandshakeError::Failed(why))) => return Err(Refused::Lost(why)),
         Err(_) => return Err(Refused::SlowHandshake),
     };
-    stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
     // Without the ALPN name, this may be a redirected client of another protocol (the ALPACA attack).
-    if direct == Direct::Yes && stream.get_ref().1.alpn_protocol() != Some(ALPN) {
+    if direct == Direct::Yes && stream.state().alpn_protocol() != Some(ALPN) {
         let why = Fatal::new("08P01", "direct TLS connections must name the protocol \"postgresql\" by ALPN");
         return Err(tell(&mut stream, why).await);
     }

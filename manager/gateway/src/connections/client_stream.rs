@@ -5,11 +5,11 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use tokio_rustls::server::TlsStream;
+use crate::tls::stream::TlsStream;
 
 pub enum ClientStream {
     Plain(TcpStream),
-    Encrypted(TlsStream<TcpStream>),
+    Encrypted(TlsStream),
 }
 
 impl AsyncRead for ClientStream {

@@ -15,8 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_rustls::TlsConnector;
-use tokio_rustls::client::TlsStream;
+use crate::tls::stream::TlsStream;
 
 /// The timeout for TCP and TLS to a member. It outlasts a few lost packets (1 + 2 s), and is shorter than a client's wait, so that the
 /// gateway can give up on a dead leader and still try the next.
@@ -67,7 +66,7 @@ pub enum ConnectError {
 }
 
 /// A TLS connection on which nothing of the Postgres protocol has been said yet.
-pub async fn connect(member: &Member) -> Result<TlsStream<TcpStream>, ConnectError> {
+pub async fn connect(member: &Member) -> Result<TlsStream, ConnectError> {
     match tokio::time::timeout(CONNECT_DEADLINE, connect_unbounded(member)).await {
         Ok(result) => result,
         Err(_) => Err(silent(member)),
@@ -85,7 +84,7 @@ pub fn lost(member: &Member, source: std::io::Error) -> ConnectError {
     if is_distrust(&source) { ConnectError::Distrusts { host, port } } else { ConnectError::Tcp { host, port, source } }
 }
 
-async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, ConnectError> {
+async fn connect_unbounded(member: &Member) -> Result<TlsStream, ConnectError> {
     let Endpoint { host, port, .. } = member.endpoint.clone();
     let name = ServerName::try_from(host.clone()).map_err(|_| ConnectError::Name { host: host.clone() })?;
     let tcp = |source| ConnectError::Tcp { host: host.clone(), port, source };
@@ -99,13 +98,11 @@ async fn connect_unbounded(member: &Member) -> Result<TlsStream<TcpStream>, Conn
     if answer != *b"S" {
         return Err(ConnectError::NoTls { host, port });
     }
-    let mut stream = match TlsConnector::from(member.tls.clone()).connect(name, stream).await {
-        Ok(stream) => stream,
-        Err(source) if is_distrust(&source) => return Err(ConnectError::Distrusts { host, port }),
-        Err(source) => return Err(ConnectError::Tls { host, port, source }),
-    };
-    stream.get_mut().1.set_buffer_limit(Some(crate::protocol::buffer::WINDOW_BYTES));
-    Ok(stream)
+    match TlsStream::connect(stream, member.tls.clone(), name).await {
+        Ok(stream) => Ok(stream),
+        Err(source) if is_distrust(&source) => Err(ConnectError::Distrusts { host, port }),
+        Err(source) => Err(ConnectError::Tls { host, port, source }),
+    }
 }
 
 /// A member that has taken a client's start-up packet and said something to it.
@@ -121,7 +118,7 @@ impl Greeted {
     /// The member's certificate. A Unix socket has none.
     pub fn certificate(&self) -> Option<&CertificateDer<'static>> {
         let MemberStream::Tls(stream) = &self.stream else { return None };
-        stream.get_ref().1.peer_certificates()?.first()
+        stream.state().peer_certificates()?.first()
     }
 
     /// The channel binding of this connection.

@@ -5,12 +5,11 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::{TcpStream, UnixStream};
-use tokio_rustls::client::TlsStream;
+use tokio::net::UnixStream;
+use crate::tls::stream::TlsStream;
 
 pub enum MemberStream {
-    /// Boxed, so that a backend is cheap to move and takes no room in a session without one.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(TlsStream),
     Unix(UnixStream),
 }
 
@@ -18,14 +17,14 @@ impl MemberStream {
     /// Closes so that the member's next write fails.
     pub fn reset(self) {
         if let Self::Tls(stream) = self {
-            sockets::reset((*stream).into_inner().0);
+            sockets::reset(stream.into_socket());
         }
     }
 }
 
-impl From<TlsStream<TcpStream>> for MemberStream {
-    fn from(stream: TlsStream<TcpStream>) -> Self {
-        Self::Tls(Box::new(stream))
+impl From<TlsStream> for MemberStream {
+    fn from(stream: TlsStream) -> Self {
+        Self::Tls(stream)
     }
 }
 

@@ -9,8 +9,7 @@ use pgstead_types::spec::GATEWAY_ROLE;
 use pgstead_types::{Lsn, Timeline};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio_rustls::client::TlsStream;
+use crate::tls::stream::TlsStream;
 
 /// It fails on a member that is in recovery. The statement's snapshot is taken before the WAL positions are read.
 const LEADER_QUERY: &str = "SELECT concat_ws(' ', left(pg_walfile_name(pg_current_wal_lsn()), 8), pg_current_wal_insert_lsn(), \
@@ -46,7 +45,7 @@ pub enum SampleError {
 }
 
 pub struct SampleSession {
-    stream: TlsStream<TcpStream>,
+    stream: TlsStream,
     member: Member,
     unread: Vec<u8>,
 }

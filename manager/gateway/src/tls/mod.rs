@@ -9,3 +9,6 @@ pub(crate) mod pem;
 pub(crate) mod provider;
 pub(crate) mod server;
 pub(crate) mod signer;
+mod handshake_thread;
+mod records;
+pub(crate) mod stream;

@@ -5,17 +5,16 @@ use super::distrust::is_distrust;
 use super::end_point::calc_end_point;
 use super::pem::{Unusable, read_certified_key};
 use super::provider::PROVIDER;
+use super::stream::{Hello, TlsStream};
 use crate::protocol::wire::ALPN;
 use pgstead_types::Secret;
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::danger::ClientCertVerifier;
-use rustls::server::{Acceptor, NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
+use rustls::server::{NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio_rustls::LazyConfigAcceptor;
-use tokio_rustls::server::TlsStream;
 
 /// A certificate that the gateway presents to clients, with its key.
 pub struct Identity {
@@ -95,9 +94,15 @@ pub enum HandshakeError {
 }
 
 impl ServerTls {
-    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream<TcpStream>, Handshake), HandshakeError> {
-        let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await.map_err(HandshakeError::Failed)?;
-        let own = self.own.as_ref().filter(|own| own.serves(start.client_hello().server_name()));
+    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream, Handshake), HandshakeError> {
+        let mut hello = Hello::new(stream);
+        let own = match &self.own {
+            Some(own) => {
+                let name = hello.read_server_name().await.map_err(HandshakeError::Failed)?;
+                own.serves(name.as_deref()).then_some(own)
+            }
+            None => None,
+        };
         let shown = own.map_or(&self.leaf, |own| &own.identity).clone();
         let collector = self.client_ca.as_ref().map(ClientCa::collector);
         let config = match &collector {
@@ -105,12 +110,12 @@ impl ServerTls {
                 .map_err(|why| HandshakeError::Failed(std::io::Error::other(why)))?,
             None => shown.config.clone(),
         };
-        let stream = match start.into_stream(config).await {
+        let stream = match hello.accept(config).await {
             Ok(stream) => stream,
             Err(why) if own.is_none() && is_distrust(&why) => return Err(HandshakeError::Distrusted),
             Err(why) => return Err(HandshakeError::Failed(why)),
         };
-        let chain = stream.get_ref().1.peer_certificates();
+        let chain = stream.state().peer_certificates();
         let presented = collector.map_or(Presented::Nothing, |collector| collector.presented(chain));
         Ok((stream, Handshake { shown, presented }))
     }
