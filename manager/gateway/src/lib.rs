@@ -41,10 +41,8 @@ const BLOCKING_THREADS_MAX: usize = 4;
 pub fn gateway_main(options: GatewayOptions) -> ExitCode {
     ensure_descriptors();
     // One thread relays all sessions: waking a second one costs more than a small query does. TLS handshakes have their own thread.
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .enable_all()
-        .build();
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(BLOCKING_THREADS_MAX).enable_all().build();
     let result = match runtime {
         Ok(runtime) => runtime.block_on(run(options)),
         Err(why) => Err(why.into()),

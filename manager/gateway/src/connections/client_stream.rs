@@ -1,11 +1,11 @@
 //! A client's connection, with or without TLS.
 
+use crate::tls::stream::TlsStream;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
-use crate::tls::stream::TlsStream;
 
 pub enum ClientStream {
     Plain(TcpStream),

@@ -7,6 +7,7 @@ use crate::protocol::wire::{SSL_REQUEST_PACKET, error_field};
 use crate::tls::distrust::is_distrust;
 use crate::tls::end_point::calc_end_point;
 use crate::tls::signer::{Signer, Subject};
+use crate::tls::stream::TlsStream;
 use pgstead_types::routes::Endpoint;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -15,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use crate::tls::stream::TlsStream;
 
 /// The timeout for TCP and TLS to a member. It outlasts a few lost packets (1 + 2 s), and is shorter than a client's wait, so that the
 /// gateway can give up on a dead leader and still try the next.

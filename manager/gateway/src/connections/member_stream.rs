@@ -1,12 +1,12 @@
 //! A connection to a member: TLS over TCP, or the member's Unix socket.
 
 use super::sockets;
+use crate::tls::stream::TlsStream;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
-use crate::tls::stream::TlsStream;
 
 pub enum MemberStream {
     Tls(TlsStream),

@@ -23,8 +23,8 @@ pub enum Signal {
     End,
     /// An operator lists the sessions.
     List,
-    /// The session should probe its backend.
-    Probe,
+    /// A time that the session asked for has come.
+    Alarm,
 }
 
 /// A set of signals.

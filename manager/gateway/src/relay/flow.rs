@@ -96,6 +96,10 @@ impl Flow {
             && (self.request.bytes == 0 || self.request.fate == Fate::Dropped)
     }
 
+    pub fn lacks_only_sync(&self) -> bool {
+        self.ledger.lacks_only_sync() && self.request.bytes == 0
+    }
+
     /// The client has been given whole messages only, and no part of another.
     pub fn is_between_messages(&self) -> bool {
         self.to_client.is_empty()
@@ -197,7 +201,7 @@ impl Flow {
         if self.is_taking_back() {
             return self.try_rewind();
         }
-        if self.is_admitted || until == Until::Signal || !self.is_safe() {
+        if self.is_admitted || matches!(until, Until::Signal | Until::Hold) || !self.is_safe() {
             return None;
         }
         match until {

@@ -12,6 +12,8 @@ pub enum Until {
     Drained,
     /// A safe point at which the client has sent its next request.
     NextRequest,
+    /// A signal too, but no new transaction starts. The member's notifications still reach the client.
+    Hold,
 }
 
 /// Why a run returned.

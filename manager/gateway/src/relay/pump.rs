@@ -80,6 +80,11 @@ impl Relay {
         self.flow.is_safe() && !self.is_member_unflushed && self.ended.is_none()
     }
 
+    /// The client has only prepared statements, and sent no Sync. A run until a safe point sends one.
+    pub fn lacks_only_sync(&self) -> bool {
+        self.flow.lacks_only_sync()
+    }
+
     /// Nothing runs and no transaction is open. Unlike a safe point, this ignores cancel requests.
     pub fn is_idle(&self) -> bool {
         self.flow.watch.is_idle()

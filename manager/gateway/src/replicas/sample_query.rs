@@ -5,11 +5,11 @@ use super::freshness::{LeaderSample, StandbySample};
 use crate::connections::member::{self, ConnectError, Member};
 use crate::protocol::wire::{encode_message, error_field, split_message};
 use crate::tls::signer::{Signer, Subject};
+use crate::tls::stream::TlsStream;
 use pgstead_types::spec::GATEWAY_ROLE;
 use pgstead_types::{Lsn, Timeline};
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use crate::tls::stream::TlsStream;
 
 /// It fails on a member that is in recovery. The statement's snapshot is taken before the WAL positions are read.
 const LEADER_QUERY: &str = "SELECT concat_ws(' ', left(pg_walfile_name(pg_current_wal_lsn()), 8), pg_current_wal_insert_lsn(), \

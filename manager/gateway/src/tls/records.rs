@@ -111,7 +111,11 @@ impl Connection {
 
 impl Outputs<'_, '_> {
     /// Returns how many incoming bytes are used up.
-    fn take<Side>(&mut self, status: UnbufferedStatus<'_, '_, Side>, then: Then<'_>) -> (usize, Result<Step, rustls::Error>) {
+    fn take<Side>(
+        &mut self,
+        status: UnbufferedStatus<'_, '_, Side>,
+        then: Then<'_>,
+    ) -> (usize, Result<Step, rustls::Error>) {
         let mut discard = status.discard;
         let step = status.state.and_then(|state| match state {
             ConnectionState::ReadTraffic(mut traffic) => {
@@ -165,7 +169,9 @@ impl Outputs<'_, '_> {
                 buffer::lend(self.outgoing);
                 append(self.outgoing, bytes.len() + OVERHEAD_BYTES, |room| traffic.encrypt(bytes, room).map_err(needed))
             }
-            Then::Close => append(self.outgoing, OVERHEAD_BYTES, |room| traffic.queue_close_notify(room).map_err(needed)),
+            Then::Close => {
+                append(self.outgoing, OVERHEAD_BYTES, |room| traffic.queue_close_notify(room).map_err(needed))
+            }
         }
     }
 }

@@ -103,7 +103,11 @@ impl<Socket: AsyncRead + AsyncWrite + Unpin> TlsStream<Socket> {
 }
 
 /// Reads more bytes. The end of the connection is an error, because a proper end is a TLS record.
-fn poll_fill(context: &mut Context<'_>, socket: &mut (impl AsyncRead + Unpin), incoming: &mut Vec<u8>) -> Poll<io::Result<()>> {
+fn poll_fill(
+    context: &mut Context<'_>,
+    socket: &mut (impl AsyncRead + Unpin),
+    incoming: &mut Vec<u8>,
+) -> Poll<io::Result<()>> {
     if incoming.len() > INCOMING_BYTES_MAX {
         return Poll::Ready(Err(io::Error::new(io::ErrorKind::InvalidData, "a TLS message is too long")));
     }
@@ -113,7 +117,11 @@ fn poll_fill(context: &mut Context<'_>, socket: &mut (impl AsyncRead + Unpin), i
     Poll::Ready(if ready!(read)? == 0 { Err(io::ErrorKind::UnexpectedEof.into()) } else { Ok(()) })
 }
 
-fn poll_drain(context: &mut Context<'_>, socket: &mut (impl AsyncWrite + Unpin), outgoing: &mut Vec<u8>) -> Poll<io::Result<()>> {
+fn poll_drain(
+    context: &mut Context<'_>,
+    socket: &mut (impl AsyncWrite + Unpin),
+    outgoing: &mut Vec<u8>,
+) -> Poll<io::Result<()>> {
     while !outgoing.is_empty() {
         match ready!(Pin::new(&mut *socket).poll_write(context, outgoing))? {
             0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),

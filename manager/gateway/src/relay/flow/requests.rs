@@ -120,7 +120,7 @@ impl Flow {
             _ if self.is_admitted => false,
             Until::Signal => false,
             Until::Drained => self.ledger.is_safe(),
-            Until::SafePoint | Until::NextRequest => {
+            Until::SafePoint | Until::NextRequest | Until::Hold => {
                 self.ledger.is_safe() || self.ledger.awaits_ready() || self.ledger.has_only_doubts()
             }
         };
@@ -206,7 +206,8 @@ impl Flow {
 
     /// Sends the messages of our own that a safe point or a replay needs.
     fn finish_requests(&mut self, until: Until, tap: &mut impl Tap) {
-        let wants_safe_point = matches!(until, Until::SafePoint | Until::Drained) && self.from_client.is_empty();
+        let wants_safe_point =
+            matches!(until, Until::SafePoint | Until::Drained | Until::Hold) && self.from_client.is_empty();
         if self.ledger.has_only_doubts() {
             self.send_hidden(CLOSE_NOTHING, tap);
             self.send_hidden(SYNC, tap);

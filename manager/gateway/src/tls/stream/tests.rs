@@ -77,7 +77,8 @@ async fn both_roles_carry_bytes_both_ways_however_the_records_are_cut() {
 async fn a_refused_certificate_is_reported_to_its_owner() {
     let ((server, _), (_, stranger)) = (configs(&TLS13), configs(&TLS13));
     let (near, far) = duplex(100_000);
-    let (accepted, connected) = tokio::join!(accept(near, server), TlsStream::connect(far, stranger, NAME.try_into().unwrap()));
+    let (accepted, connected) =
+        tokio::join!(accept(near, server), TlsStream::connect(far, stranger, NAME.try_into().unwrap()));
     assert!(connected.is_err());
     assert!(is_distrust(&accepted.err().unwrap()));
 }
