@@ -140,7 +140,7 @@ impl GatewayFeed {
     fn line(&self, record: &Record, leaves: &mut Leaves, sent: &mut Option<Routes>) -> Option<Vec<u8>> {
         let here: &NodeRecord = record.nodes.get(&self.node)?;
         leaves.renew(record, [&here.host, &self.host], self.clock.now());
-        let routes = routes::routes(record, here, self.listen, leaves, &self.signer);
+        let routes = routes::routes(record, here, self.listen, leaves, &self.signer, &self.layout);
         let is_same = |sent: &Routes| {
             (&sent.clusters, &sent.signer, sent.trust_serial) == (&routes.clusters, &routes.signer, routes.trust_serial)
         };

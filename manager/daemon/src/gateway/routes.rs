@@ -2,11 +2,14 @@
 
 use super::leaves::Leaves;
 use crate::host::config::dialled_locally;
+use crate::host::files::Layout;
 use pgstead_api::servers::authority;
+use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
 use pgstead_types::routes::sessions::RouteSessions;
 use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
 use std::net::IpAddr;
+use std::path::PathBuf;
 
 /// The version of the routing table's format; see `Routes`.
 const VERSION: u32 = 1;
@@ -18,12 +21,13 @@ pub(super) fn routes(
     listen: Option<IpAddr>,
     leaves: &Leaves,
     signer: &GatewaySigner,
+    layout: &Layout,
 ) -> Routes {
     let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
     Routes {
         version: VERSION,
         revision: record.revision,
-        clusters: clusters.map(|cluster| route(record, cluster, here, listen, leaves)).collect(),
+        clusters: clusters.map(|cluster| route(record, cluster, here, listen, leaves, layout)).collect(),
         // The gateway repeats the serial as proof that it has loaded the record's certificates.
         trust_serial: if leaves.are_current() { record.trust.serial } else { 0 },
         signer: record.trust.node_keys.contains_key(&here.id).then(|| signer.clone()),
@@ -36,6 +40,7 @@ fn route(
     here: &NodeRecord,
     listen: Option<IpAddr>,
     leaves: &Leaves,
+    layout: &Layout,
 ) -> ClusterRoute {
     let listen_host = listen.map_or_else(|| here.host.clone(), |address| address.to_string());
     let endpoint = |member: &MemberRecord| {
@@ -73,11 +78,11 @@ fn route(
             names,
             denied: record.trust.lock_outs.denied_addresses(),
         },
-        sessions: sessions(record, cluster, here),
+        sessions: sessions(record, cluster, here, layout),
     }
 }
 
-fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> RouteSessions {
+fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, layout: &Layout) -> RouteSessions {
     let is_near =
         |member: &&MemberRecord| record.nodes.get(&member.node).is_some_and(|node| node.region == here.region);
     RouteSessions {
@@ -87,8 +92,15 @@ fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord) -> Rout
         change: cluster.planned_change().filter(|_| takes_clients(cluster)),
         timeline: cluster.config().map(|config| config.timeline),
         near: cluster.members.values().filter(is_near).map(|member| member.id).collect(),
-        local_socket: None,
+        local_socket: local_socket(cluster, here, layout),
     }
+}
+
+/// The Unix socket of this node's member, if the rules for clients let pools use it. The gateway uses TLS while the member refuses it.
+fn local_socket(cluster: &ClusterRecord, here: &NodeRecord, layout: &Layout) -> Option<(MemberId, PathBuf)> {
+    let member = cluster.member_on(here.id).filter(|_| cluster.spec.clients.allows_socket())?;
+    let name = format!(".s.PGSQL.{}", cluster.ports.postgres);
+    Some((member.id, layout.run().join(member.id.short()).join(name)))
 }
 
 /// Whether the cluster accepts clients: it is neither deleted nor kept aside by a rollback.

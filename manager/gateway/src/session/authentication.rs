@@ -25,7 +25,7 @@ use pgstead_types::{ClusterId, Tick};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::sync::MutexGuard;
+use tokio::sync::{MutexGuard, OwnedMutexGuard};
 
 /// Postgres' default for `authentication_timeout`.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(60);
@@ -71,12 +71,11 @@ pub struct Admitted {
 
 /// If the member refuses the client, the client gets the member's own error here, and the result is [`NoMember::ClientLeft`].
 pub async fn admit(mut entry: Entry<'_>) -> Result<Admitted, NoMember> {
-    let (shared, guesser) = (entry.shared, entry.guesser());
-    let _turn = entry.hold(shared.wrong_passwords.turn(&guesser)).await?.map_err(NoMember::Refused)?;
+    let attempt = entry.wait_for_attempt().await?;
     // Boxed, so that a client that the gateway answers does not pay for the memory of a connection to a member.
     let Some((gate, cleared)) = entry.gate() else { return Box::pin(entry.pass_through(None, None)).await };
     match entry.find_trusted(&gate, cleared, Tick::now()).await? {
-        Ok(login) => entry.answer(&gate, cleared, login).await,
+        Ok(login) => entry.answer(&gate, cleared, login, attempt).await,
         Err(turn) => Box::pin(entry.pass_through(Some(&gate), Some(turn))).await,
     }
 }
@@ -84,6 +83,12 @@ pub async fn admit(mut entry: Entry<'_>) -> Result<Admitted, NoMember> {
 impl Entry<'_> {
     fn guesser(&self) -> Guesser {
         (self.cluster, self.visitor.address, self.visitor.startup.user.clone())
+    }
+
+    /// Returns a guard if wrong passwords limit this client. It must live until a failure is noted.
+    async fn wait_for_attempt(&mut self) -> Result<Option<OwnedMutexGuard<()>>, NoMember> {
+        let (shared, guesser) = (self.shared, self.guesser());
+        self.hold(shared.wrong_passwords.turn(&guesser)).await?.map_err(NoMember::Refused)
     }
 
     /// Returns `None` unless the gateway may answer this client itself. The search for a member explains any refusal.
@@ -160,12 +165,21 @@ impl Entry<'_> {
     }
 
     /// Logs a pooled client in without a backend.
-    async fn answer(&mut self, gate: &LoginGate, cleared: Cleared, login: Arc<Trusted>) -> Result<Admitted, NoMember> {
+    async fn answer(
+        &mut self,
+        gate: &LoginGate,
+        cleared: Cleared,
+        login: Arc<Trusted>,
+        attempt: Option<OwnedMutexGuard<()>>,
+    ) -> Result<Admitted, NoMember> {
         let mut greeting = login.negotiation.clone();
         if let Credential::Scram(keys) = &login.credential {
             let (asked_at, mut client) = (Tick::now(), Side { stream: &mut *self.stream, unread: &mut *self.early });
             let check = own_answer::check_password(&mut client, self.visitor, keys, &login.negotiation);
-            greeting = match in_time(self.shared, check).await {
+            let checked = in_time(self.shared, check).await;
+            // A guesser could start many logins before its first failure. So the limit applies again before the verdict is sent.
+            let _attempt = if attempt.is_none() { self.wait_for_attempt().await? } else { attempt };
+            greeting = match checked {
                 Ok(last_step) => last_step,
                 Err(why) => {
                     if why.is_wrong_password() {

@@ -85,7 +85,11 @@ async fn every_scram_login_moves_until_postgres_refuses_its_key() {
     assert_eq!(log.matches("password authentication failed for user \"rotated\"").count(), 1, "it is not retried");
 
     let key = client_key(&pair.leader.sql("select rolpassword from pg_authid where rolname = 'app'").await);
-    let hex: String = key.iter().flat_map(|byte| [byte >> 4, byte & 15]).map(|digit| b"0123456789abcdef"[usize::from(digit)] as char).collect();
+    let hex: String = key
+        .iter()
+        .flat_map(|byte| [byte >> 4, byte & 15])
+        .map(|digit| b"0123456789abcdef"[usize::from(digit)] as char)
+        .collect();
     let forms = [STANDARD.encode(&key).into_bytes(), hex.into_bytes(), key];
     let files = std::fs::read_dir(&pair.world.options.state_dir).unwrap().map(|entry| entry.unwrap().path());
     for bytes in files.filter_map(|path| std::fs::read(path).ok()).chain([log.into_bytes()]) {

@@ -73,11 +73,13 @@ async fn a_burst_of_clients_shares_a_few_logins_and_changed_roles_are_refused_wi
         ("locked", "alter role locked nologin", "28000"),
         ("revoked", "revoke connect on database postgres from revoked", "42501"),
     ];
-    let grants = "revoke connect on database postgres from public; grant connect on database postgres to pgstead_gateway";
+    let grants =
+        "revoke connect on database postgres from public; grant connect on database postgres to pgstead_gateway";
     cluster.postgres.sql(grants).await;
     let mut checks = JoinSet::new();
     for (role, change, expected) in cases {
-        let create = format!("create role {role} login password '{PASSWORD}'; grant connect on database postgres to {role}");
+        let create =
+            format!("create role {role} login password '{PASSWORD}'; grant connect on database postgres to {role}");
         cluster.postgres.sql(&create).await;
         let cluster = cluster.clone();
         checks.spawn(async move {
@@ -124,7 +126,8 @@ async fn a_shared_backend_names_no_client_and_uses_the_socket_only_if_it_is_one(
     let refusal = cluster.connect_from(2, "app").await.expect_err("a trusted login admits no other address");
     assert_eq!(code(&refusal), "28000");
     let certificate = company.sign(&named("etl"));
-    let (file, key) = (cluster.file("etl.crt", &certificate.certificate_pem), cluster.file("etl.key", &certificate.key_pem));
+    let (file, key) =
+        (cluster.file("etl.crt", &certificate.certificate_pem), cluster.file("etl.key", &certificate.key_pem));
     let conninfo = cluster.conninfo(&format!("user=etl sslcert={file} sslkey={key} channel_binding=prefer"));
     for _ in 0..2 {
         assert_eq!(cluster.world.psql(&conninfo, OWN_DN).await, Ok("/O=gateway/OU=pool/CN=etl".into()));
