@@ -129,6 +129,8 @@ pub trait Backend: Send + Sync + 'static {
 
     /// The audit, and this node's journal of events.
     fn audit(&self) -> &dyn AuditService;
+    /// The sessions at all gateways.
+    fn sessions(&self) -> &dyn crate::sessions::SessionService;
     /// The removal of a compromised node.
     fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected>;
 

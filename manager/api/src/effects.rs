@@ -8,7 +8,7 @@ pub(crate) enum Effect {
     Nothing,
     /// The route changes the record. This is the default, so a new route is audited.
     Recorded,
-    /// The route changes Postgres, a volume or a repository. The text names the action.
+    /// The route changes Postgres, a session, a volume or a repository. The text names the action.
     Outside(&'static str),
     /// Like `Outside`, but the action has an id, and the client repeats the request with that id until the action has ended.
     Job(&'static str),
@@ -29,6 +29,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/extensions" => Effect::Outside("create extension"),
         "/extensions/{extension}" => Effect::Outside("drop extension"),
         "/extensions/{extension}/update" => Effect::Outside("update extension"),
+        "/sessions/{session}" => Effect::Outside("end session"),
         "/restore-points" => Effect::Outside("create restore point"),
         "/snapshots" => Effect::Job("take snapshot"),
         "/backups" => Effect::Job("take backup"),

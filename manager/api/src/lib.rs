@@ -40,6 +40,7 @@ mod route_table;
 mod router;
 mod routes;
 pub mod servers;
+pub mod sessions;
 mod spec_change;
 mod spec_limits;
 pub mod stores;

@@ -47,6 +47,8 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("POST", "/v1/clusters/{cluster}/check-update", Owner, Cluster),
     ("GET", "/v1/clusters/{cluster}/clients", Viewer, Cluster),
     ("GET", "/v1/clusters/{cluster}/clients/check", Viewer, Cluster),
+    ("GET", "/v1/clusters/{cluster}/sessions", Viewer, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/sessions/{session}", Operator, Cluster),
     ("GET", "/v1/clusters/{cluster}/connection", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/forks", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/rollback", Owner, Cluster),

@@ -97,6 +97,7 @@ impl Problem {
         let asked: String = asked.chars().take(80).collect();
         let list = match what {
             "member" => "GET /v1/members",
+            "session" => "GET /v1/clusters/{cluster}/sessions",
             "access token" => "GET /v1/access-tokens",
             "join token" => "GET /v1/tokens",
             "node" => "GET /v1/nodes",

@@ -12,6 +12,7 @@ mod io_limits;
 mod lock_out;
 mod objects;
 mod placement;
+mod sessions;
 mod since;
 mod time_forms;
 
@@ -30,6 +31,7 @@ pub use io_limits::IoLimitArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
+pub use sessions::SessionsArgs;
 
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;

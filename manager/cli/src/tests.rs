@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod advice;
+mod sessions;
 mod gateway_keys;
 
 /// As the binary composes it.

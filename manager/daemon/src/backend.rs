@@ -402,6 +402,10 @@ impl Backend for NodeBackend {
         self
     }
 
+    fn sessions(&self) -> &dyn pgstead_api::sessions::SessionService {
+        self
+    }
+
     fn lock_outs(&self) -> Result<&dyn pgstead_api::lock_outs::LockOutService, Rejected> {
         Ok(self)
     }
@@ -415,6 +419,7 @@ impl Backend for NodeBackend {
     }
 
     async fn metrics(&self) -> String {
+        let counters = self.gateway.count_sessions().await;
         let observed = self.observed().await;
         let view = self.controller.view();
         let (record, raft) = (self.consensus.record(), self.consensus.leadership());
@@ -429,6 +434,7 @@ impl Backend for NodeBackend {
         };
         crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now())
             + &self.audit.metrics()
+            + &crate::reporting::gateway_metrics::render(&record, node, &counters)
     }
 
     fn ready(&self) -> Result<(), String> {

@@ -33,7 +33,7 @@ use pgstead_types::lease::RefusalRequest;
 use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::record::{Command, NodeRecord};
 use pgstead_types::report::NodeReport;
-use pgstead_types::{MemberId, SnapshotId, Tick, VolumeId, WallTime};
+use pgstead_types::{ClusterId, MemberId, SnapshotId, Tick, VolumeId, WallTime};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -65,6 +65,8 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
+        .route("/internal/clusters/{cluster}/sessions", post(gateway_sessions))
+        .route("/internal/clusters/{cluster}/sessions/{session}/end", post(end_session))
         .route(access_tokens::APPLIED_PATH, post(applied))
         .route(access_tokens::RECOVER_PATH, post(recover_access))
         .route(audit::DEFERRED_PATH, post(deferred_events))
@@ -251,6 +253,16 @@ async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>
         Ok(seen) => Json(seen).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
+}
+
+/// Returns a cluster's sessions at this node's gateway.
+async fn gateway_sessions(State(internal): State<Internal>, Path(cluster): Path<ClusterId>) -> Response {
+    Json(internal.backend.gateway.list_sessions(cluster).await).into_response()
+}
+
+/// Ends a session at this node's gateway, at an operator's request, which the controller forwards.
+async fn end_session(State(internal): State<Internal>, Path((cluster, id)): Path<(ClusterId, u32)>) -> Response {
+    Json(internal.backend.gateway.end_session(cluster, id).await).into_response()
 }
 
 /// Runs an operator's request about roles and databases on the leader's Postgres. The controller forwards the request.

@@ -268,7 +268,7 @@ impl Client {
         let database = database.map(|name| format!("&database={}", encode(name))).unwrap_or_default();
         self.drop(&format!("{}?cascade={cascade}{database}", objects(cluster, "extensions", Some(name)))).await
     }
-    async fn drop(&self, path: &str) -> Result<ChangedView, ClientError> {
+    pub(super) async fn drop(&self, path: &str) -> Result<ChangedView, ClientError> {
         parse(self.answer(Ask { method: Method::DELETE, timeout: COPY_TIMEOUT, ..Ask::get(path) }).await?)
     }
     pub async fn members(&self) -> Result<Vec<MemberView>, ClientError> {

@@ -16,6 +16,7 @@ mod known_nodes;
 mod lock_outs;
 mod profile;
 mod repeating;
+mod sessions;
 
 pub use calls::Updated;
 pub use error::ClientError;
@@ -23,6 +24,7 @@ pub use events::EventQuery;
 pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
 pub use known_nodes::KnownNodes;
 pub use profile::{Profile, ProfileError};
+pub use sessions::SessionsAsked;
 
 use crate::page::{LIMIT_MAX, Page};
 use crate::problem::{Code, Problem};

@@ -34,12 +34,14 @@ mod audit;
 mod listener;
 mod placement;
 mod sample;
+mod sessions;
 mod state;
 
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
 pub use sample::{APP, PASSWORD, TOKEN, member, node};
 pub use sample::{observations, orphan, record};
+pub use sessions::session;
 pub use state::State;
 
 /// A role's password that was set by SQL and is not in the record.
@@ -574,6 +576,9 @@ impl Backend for Fake {
     }
     fn certificates(&self) -> Result<&dyn crate::certificates::CertificateService, Rejected> {
         Err(Rejected::Conflict { why: "this node signs no certificates".into() })
+    }
+    fn sessions(&self) -> &dyn crate::sessions::SessionService {
+        self
     }
     fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected> {
         Err(Rejected::Conflict { why: "this node has no keys, and so locks no node out".into() })

@@ -30,6 +30,7 @@ pub struct State {
     pub made: BTreeSet<(&'static str, String)>,
     /// The events that have left the record.
     pub journal: Vec<EventRecord>,
+    pub sessions: crate::sessions::GatewaySessions,
     pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.
     pub panic: Option<String>,

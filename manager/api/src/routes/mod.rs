@@ -24,6 +24,7 @@ pub mod removals;
 pub mod repositories;
 mod role_limits;
 pub mod rollback;
+pub mod sessions;
 pub mod settings;
 pub mod snapshots;
 pub mod tokens;

@@ -13,6 +13,7 @@ mod released;
 mod repeating;
 mod requests;
 mod retries;
+mod sessions;
 mod unknown_input;
 mod waiting;
 

@@ -151,7 +151,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
                     format!("{from} writes a checkpoint and waits for open transactions before it hands over to {to}")
                 }
                 (Leadership::Confirmed { leader }, true) if *leader == switchover.from => {
-                    format!("{from} is disconnecting its clients and stopping cleanly to hand over to {to}")
+                    format!("{from} is stopping cleanly to hand over to {to}")
                 }
                 _ => leading(),
             }

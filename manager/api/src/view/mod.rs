@@ -21,6 +21,7 @@ mod member;
 mod node;
 mod objects;
 mod placement;
+mod sessions;
 mod slots;
 mod snapshot;
 mod spec_schema;
@@ -56,6 +57,7 @@ pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
 };
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
+pub use sessions::{GatewaySessionView, GatewaySessionsView, SessionReasonView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;

@@ -104,6 +104,9 @@ pub enum ClusterCommands {
         /// Do not wait for open transactions; their sessions end
         #[arg(long, conflicts_with_all = ["in_window", "cancel"])]
         now: bool,
+        /// List the sessions that would end, and change nothing
+        #[arg(long, conflicts_with_all = ["in_window", "cancel", "no_wait", "timeout"])]
+        dry_run: bool,
         /// Cancel a restart that is waiting for the maintenance window
         #[arg(long, conflicts_with_all = ["in_window", "no_wait", "timeout"])]
         cancel: bool,
@@ -134,6 +137,9 @@ pub enum ClusterCommands {
         after_help = "Examples:\n  pgstead cluster clients app\n  pgstead cluster clients app --from 10.1.2.3 --role etl"
     )]
     Clients(super::ClientsArgs),
+    /// Show the sessions at the gateways, and why one is pinned or cannot move; or end a session
+    #[command(after_help = "Examples:\n  pgstead cluster sessions app\n  pgstead cluster sessions app --end n1-4711")]
+    Sessions(super::SessionsArgs),
     /// Give a role a new password, or record one that was changed by SQL
     #[command(
         after_help = "Examples:\n  pgstead cluster password app --rotate\n  pgstead cluster password app --role reporter --rotate\n  \
@@ -150,7 +156,7 @@ pub struct SwitchoverArgs {
     /// The member to promote [default: the closest standby]
     #[arg(long, value_name = "MEMBER")]
     pub to: Option<String>,
-    /// Show everything that blocks it, and change nothing
+    /// Show everything that blocks it and the sessions that would end, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// Start at this time, such as 02:00 or "2026-12-15 02:00+01". Without an offset it is local time; without a date it

@@ -52,7 +52,10 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         }
         ClusterCommands::Undelete { name, wait } => deletion::undelete(name, *wait, client, screen).await,
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
-        ClusterCommands::Restart { name, in_window, now, cancel, wait } => {
+        ClusterCommands::Restart { name, in_window, now, dry_run, cancel, wait } => {
+            if *dry_run {
+ return super::sessions::show_restart(name, client, screen).await;
+}
             if *cancel {
                 let cancelled = client.cancel_restart(name).await?;
                 return screen
@@ -78,6 +81,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Failover(args) => leaders::failover(args, client, screen).await,
         ClusterCommands::Connection(args) => connection::run(args, client, screen).await,
         ClusterCommands::Clients(args) => super::clients::run(args, client, screen).await,
+        ClusterCommands::Sessions(args) => super::sessions::run(args, client, screen).await,
         ClusterCommands::Certificate(command) => super::certificate::run(command, client, screen).await,
         ClusterCommands::Password(args) => objects::password(args, client, screen).await,
     }

@@ -23,6 +23,7 @@ pub mod repository;
 mod repository_add;
 mod restore;
 mod rollback;
+mod sessions;
 mod snapshot;
 mod snapshot_loss;
 mod superuser;

@@ -13,6 +13,7 @@ mod log;
 mod objects;
 mod placement;
 mod removals;
+mod sessions;
 mod slots;
 
 pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked};
@@ -30,6 +31,7 @@ pub use log::{event, events, operation, operations};
 pub use objects::{databases, extensions, roles};
 pub use placement::placement;
 pub use removals::removals;
+pub use sessions::{ending_sessions, gateway_sessions};
 
 #[cfg(test)]
 mod tests;

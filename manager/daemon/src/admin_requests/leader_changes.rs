@@ -175,7 +175,7 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     if seen.long_transactions > 0 {
         let text = format!(
             "{} transactions on the leader have been open for more than {} s, the oldest for {} s; they would be \
-             aborted",
+             aborted, unless they end within gateway.switchover_patience",
             seen.long_transactions,
             LONG_TRANSACTION_MS / 1000,
             seen.oldest_ms / 1000
@@ -184,8 +184,7 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     }
     if seen.prepared > 0 {
         let text = format!(
-            "{} prepared transactions keep their locks across the switchover, and the clients that prepared them \
-             are disconnected: {}",
+            "{} prepared transactions keep their locks across the switchover: {}",
             seen.prepared,
             seen.prepared_names.join(", ")
         );

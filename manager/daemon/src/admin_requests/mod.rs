@@ -7,6 +7,7 @@ pub mod backups;
 pub mod certificates;
 pub mod client_rules;
 mod client_sessions;
+mod gateway_sessions;
 pub mod forking;
 pub mod in_progress;
 mod lacking_software;

@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// The most sessions in one node's list. It is the default of `connections_max`, and makes less than 1 MiB of JSON.
+const SESSIONS_MAX: usize = 2000;
 /// Longer than a gateway takes to probe the sessions for a list.
 const ANSWER_TIME: Duration = Duration::from_secs(4);
 /// A stopped gateway must not make the scrape of all other metrics fail.
@@ -31,13 +33,13 @@ async fn within<T>(limit: Duration, asking: impl Future<Output = std::io::Result
 }
 
 impl GatewayHealth {
-    pub async fn list_sessions(&self, cluster: ClusterId, sessions_max: usize) -> NodeSessions {
+    pub async fn list_sessions(&self, cluster: ClusterId) -> NodeSessions {
         let mut all = NodeSessions::default();
         if self.table.borrow().serving().is_some_and(|(_, known)| known.hello.slot.is_none()) {
             all.incomplete =
                 Some("its gateway runs an earlier version of pgstead, which ends all sessions at a switchover".into());
         }
-        let ask = |slot| within(ANSWER_TIME, processes::list_sessions(&self.state_dir, slot, cluster, sessions_max));
+        let ask = |slot| within(ANSWER_TIME, processes::list_sessions(&self.state_dir, slot, cluster, SESSIONS_MAX));
         for answer in join_all(Slot::all().map(ask)).await {
             match answer {
                 Ok(None) => {}
@@ -48,7 +50,7 @@ impl GatewayHealth {
                 Err(why) => all.incomplete = Some(why),
             }
         }
-        all.page.shorten(sessions_max);
+        all.page.shorten(SESSIONS_MAX);
         all
     }
 

@@ -1,5 +1,6 @@
 //! Reports this node's state to the controller, and renders the Prometheus metrics.
 
+pub mod gateway_metrics;
 mod health_metrics;
 pub mod metrics;
 pub mod report;

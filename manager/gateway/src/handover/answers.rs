@@ -13,6 +13,8 @@ use tokio::time::timeout;
 
 /// Further requests wait in the socket's queue.
 const REQUESTS_MAX: usize = 256;
+/// Postgres cuts names at this length too. A client may send far longer ones.
+const NAME_CHARS_MAX: usize = 63;
 /// How long the other process may take to send its request, or to read the answer.
 const PEER_DEADLINE: Duration = Duration::from_secs(5);
 /// Without file descriptors `accept` fails at once; a loop without pause would burn a core.
@@ -47,6 +49,11 @@ async fn answer(mut stream: UnixStream, succession: Arc<Succession>) -> io::Resu
         Request::ListSessions { cluster, sessions_max } => {
             let mut page = SessionPage { sessions: shared.registry.list(cluster, true).await, left_out: 0 };
             page.shorten(sessions_max);
+            for seen in &mut page.sessions {
+                for name in [&mut seen.role, &mut seen.database, &mut seen.application] {
+                    *name = name.chars().take(NAME_CHARS_MAX).collect();
+                }
+            }
             reply(stream, page).await
         }
         Request::EndSession { cluster, id } => reply(stream, shared.registry.end(cluster, id)).await,

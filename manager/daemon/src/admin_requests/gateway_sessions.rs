@@ -1,0 +1,59 @@
+//! Collects the sessions of a cluster from the gateways of all nodes, and ends one of them.
+
+use super::node_backend::NodeBackend;
+use crate::gateway::sessions::NodeSessions;
+use async_trait::async_trait;
+use pgstead_api::backend::Rejected;
+use pgstead_api::sessions::{GatewaySessions, SessionService};
+use pgstead_types::{ClusterId, NodeId};
+use std::time::Duration;
+
+/// Longer than a node waits for its gateway. One silent host must not hide the sessions of the others.
+const NODE_TIME_MAX: Duration = Duration::from_secs(6);
+
+impl NodeBackend {
+    async fn ask_gateway<T: serde::de::DeserializeOwned>(&self, node: NodeId, path: String) -> Result<T, Rejected> {
+        let late = |_| Rejected::Unknown { why: format!("the node did not answer within {} s", NODE_TIME_MAX.as_secs()) };
+        let answer = tokio::time::timeout(NODE_TIME_MAX, self.ask_node(node, &path, Vec::new())).await.map_err(late)??;
+        let why = "its host runs an earlier version of pgstead, and sessions end at a switchover until every host is upgraded";
+        let answer = answer.ok_or_else(|| Rejected::Conflict { why: why.into() })?;
+        serde_json::from_slice(&answer).map_err(|error| Rejected::Internal { why: error.to_string() })
+    }
+
+    async fn sessions_at(&self, node: NodeId, cluster: ClusterId) -> NodeSessions {
+        if node == self.consensus.node() {
+            return self.gateway.list_sessions(cluster).await;
+        }
+        let why = match self.ask_gateway(node, format!("/internal/clusters/{cluster}/sessions")).await {
+            Ok(sessions) => return sessions,
+            Err(Rejected::Unknown { why } | Rejected::Unreachable { why, .. }) => why,
+            Err(other) => other.to_string(),
+        };
+        NodeSessions { incomplete: Some(why), ..NodeSessions::default() }
+    }
+}
+
+#[async_trait]
+impl SessionService for NodeBackend {
+    async fn list_sessions(&self, cluster: ClusterId) -> GatewaySessions {
+        let record = self.consensus.record();
+        let nodes: Vec<NodeId> = record.nodes.keys().copied().filter(|node| !record.is_locked_out(*node)).collect();
+        let answers = futures::future::join_all(nodes.iter().map(|node| self.sessions_at(*node, cluster))).await;
+        let mut all = GatewaySessions::default();
+        for (node, NodeSessions { page, incomplete }) in nodes.into_iter().zip(answers) {
+            all.listed.extend(page.sessions.into_iter().map(|seen| (node, seen)));
+            all.left_out = all.left_out.saturating_add(page.left_out);
+            all.incomplete.extend(incomplete.map(|why| (node, why)));
+        }
+        all
+    }
+
+    async fn end_session(&self, cluster: ClusterId, node: NodeId, id: u32) -> Result<bool, Rejected> {
+        if node == self.consensus.node() {
+            return self.gateway.end_session(cluster, id).await.map_err(|why| Rejected::Unknown { why });
+        }
+        let ended: Result<bool, String> =
+            self.ask_gateway(node, format!("/internal/clusters/{cluster}/sessions/{id}/end")).await?;
+        ended.map_err(|why| Rejected::Unknown { why })
+    }
+}
