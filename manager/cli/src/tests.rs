@@ -16,8 +16,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 mod advice;
-mod sessions;
 mod gateway_keys;
+mod sessions;
 
 /// As the binary composes it.
 #[derive(Parser, Debug)]

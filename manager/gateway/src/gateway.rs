@@ -7,6 +7,7 @@ use crate::handover::TakeOverError;
 use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
 use crate::pool::RateLimits;
+use crate::processes::Siblings;
 use crate::registry::Registry;
 use crate::replicas::Replicas;
 use crate::routes_feed::RoutesFeed;
@@ -35,6 +36,7 @@ impl Gateway {
     pub async fn start(options: GatewayOptions) -> Result<Self, StateDirError> {
         let open = if options.take_over.is_some() { StateDir::open_beside } else { StateDir::open };
         let state_dir = open(&options.state_dir)?;
+        let cancels = CancelKeys::new(Siblings { state_dir: options.state_dir.clone(), own: state_dir.slot() });
         let (alive, all_gone) = mpsc::channel(1);
         let stopping = watch::Sender::new(Stopping::No);
         let routes = watch::Sender::new(Arc::default());
@@ -48,7 +50,7 @@ impl Gateway {
             registry: Registry::start(stopping.subscribe()),
             rate_limits: RateLimits::default(),
             stopping,
-            cancels: CancelKeys::default(),
+            cancels,
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
             trusted_logins: Default::default(),

@@ -33,8 +33,12 @@ struct SessionParams {
 /// The members whose sessions must move for the change that the request names.
 fn stopping(cluster: &ClusterRecord, params: &SessionParams) -> Result<Option<BTreeSet<MemberId>>, Problem> {
     match (&params.ended_by_switchover_to, params.ended_by_restart) {
-        (Some(_), true) => Err(Problem::new(Code::Invalid, "the request names a switchover and a restart; expected one of them")),
-        (Some(to), false) => Ok(Some(cluster.leadership.leader().into_iter().chain([find_member(cluster, to)?.id]).collect())),
+        (Some(_), true) => {
+            Err(Problem::new(Code::Invalid, "the request names a switchover and a restart; expected one of them"))
+        }
+        (Some(to), false) => {
+            Ok(Some(cluster.leadership.leader().into_iter().chain([find_member(cluster, to)?.id]).collect()))
+        }
         (None, true) => Ok(Some(cluster.members.keys().copied().collect())),
         (None, false) => Ok(None),
     }
@@ -55,7 +59,8 @@ async fn list_sessions(
     let record = app.record();
     let cluster = find_cluster(&record, &asked)?;
     let stopping = stopping(cluster, &params)?;
-    let (all, direct) = tokio::join!(app.sessions().list_sessions(cluster.id), of_direct(&app, cluster, stopping.as_ref()));
+    let (all, direct) =
+        tokio::join!(app.sessions().list_sessions(cluster.id), of_direct(&app, cluster, stopping.as_ref()));
     let mut view = GatewaySessionsView::new(&record, cluster, all, stopping.as_ref());
     view.warnings.extend(direct);
     Ok(Json(view))
@@ -69,7 +74,9 @@ async fn of_direct(app: &App, cluster: &ClusterRecord, stopping: Option<&BTreeSe
     let lists = stopping.iter().filter_map(|id| all.listed.get(&cluster.members.get(id)?.name));
     let count = lists.flatten().filter(|session| session.gateway.is_none()).count();
     let name = &cluster.spec.name;
-    (count > 0).then(|| format!("{count} sessions on the members' port cannot move either; `pgstead cluster clients {name}` lists them"))
+    (count > 0).then(|| {
+        format!("{count} sessions on the members' port cannot move either; `pgstead cluster clients {name}` lists them")
+    })
 }
 
 /// Ends one session. Its open transaction is rolled back, and the client gets the error 57P01.
@@ -82,12 +89,14 @@ async fn of_direct(app: &App, cluster: &ClusterRecord, stopping: Option<&BTreeSe
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn end_session(State(app): State<App>, AskedBoth(asked, session): AskedBoth) -> Result<Json<ChangedView>, Problem> {
+async fn end_session(
+    State(app): State<App>,
+    AskedBoth(asked, session): AskedBoth,
+) -> Result<Json<ChangedView>, Problem> {
     let record = app.record();
     let cluster = find_cluster(&record, &asked)?.id;
-    let found = session.rsplit_once('-').and_then(|(node, id)| {
-        Some((record.node_named(node)?.id, id.parse::<u32>().ok()?))
-    });
+    let found =
+        session.rsplit_once('-').and_then(|(node, id)| Some((record.node_named(node)?.id, id.parse::<u32>().ok()?)));
     match found {
         Some((node, id)) if app.sessions().end_session(cluster, node, id).await? => {
             Ok(Json(ChangedView { changed: true, altered: false, warnings: Vec::new() }))

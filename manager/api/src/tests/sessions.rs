@@ -46,7 +46,8 @@ async fn ending_a_session_is_audited() {
     let leader = fake.record().clusters[&APP].leadership.leader().unwrap();
     fake.state().sessions.listed.push((node(2), session(7, leader, &[])));
     let api = router(&fake);
-    let end = async |id: &str| ask(&api, &token, &format!("DELETE /v1/clusters/app/sessions/{id}"), &Value::Null, &[]).await;
+    let end =
+        async |id: &str| ask(&api, &token, &format!("DELETE /v1/clusters/app/sessions/{id}"), &Value::Null, &[]).await;
     assert_eq!(end("n2-7").await.json()["changed"], true);
     let events = ["action_began: end session n2-7 in app: requested", "action_done: end session n2-7 in app: done"];
     assert_eq!(caused(&fake, "ci"), events);

@@ -71,7 +71,8 @@ pub struct SessionReasonView {
 
 fn reasons(obstacles: &[Obstacle]) -> Vec<SessionReasonView> {
     let code = |obstacle| serde_json::to_value(obstacle).ok().and_then(|code| code.as_str().map(str::to_string));
-    let view = |one: &Obstacle| SessionReasonView { code: code(*one).unwrap_or_default(), message: one.explain().into() };
+    let view =
+        |one: &Obstacle| SessionReasonView { code: code(*one).unwrap_or_default(), message: one.explain().into() };
     obstacles.iter().map(view).collect()
 }
 
@@ -95,7 +96,8 @@ impl GatewaySessionsView {
         let left_out = all.left_out + all.listed.len().saturating_sub(SESSIONS_MAX);
         let name = |node: NodeId| record.nodes.get(&node).map_or_else(|| node.to_string(), |held| held.name.clone());
         let view = |(node, seen)| GatewaySessionView::new(cluster, name(node), seen);
-        let warning = |(node, why): (&NodeId, &String)| format!("the sessions of node {} may be missing: {why}", name(*node));
+        let warning =
+            |(node, why): (&NodeId, &String)| format!("the sessions of node {} may be missing: {why}", name(*node));
         Self {
             sessions: all.listed.into_iter().take(SESSIONS_MAX).map(view).collect(),
             left_out,

@@ -28,11 +28,16 @@ pub fn gateway_sessions(view: &GatewaySessionsView, width: u16) -> String {
     }
     let row = |one: &GatewaySessionView| {
         let notes = [("pinned", &one.pinned), ("cannot move", &one.cannot_move)];
-        let notes = notes.iter().filter(|(_, all)| !all.is_empty()).map(|(what, all)| format!("{what}: {}", codes(all)));
+        let notes =
+            notes.iter().filter(|(_, all)| !all.is_empty()).map(|(what, all)| format!("{what}: {}", codes(all)));
         let (member, notes) = (or_dash(one.member.clone()), Vec::from_iter(notes).join("; "));
         vec![one.id.clone(), one.client.clone(), one.role.clone(), words(&one.pool), state(one), member, notes]
     };
-    let list = table(&["id", "client", "role", "pool", "state", "member", "notes"], view.sessions.iter().map(row).collect(), width);
+    let list = table(
+        &["id", "client", "role", "pool", "state", "member", "notes"],
+        view.sessions.iter().map(row).collect(),
+        width,
+    );
     let reasons = view.sessions.iter().flat_map(|one| one.pinned.iter().chain(&one.cannot_move));
     Vec::from_iter([list].into_iter().chain(legend(reasons, width)).chain(left_out(view))).join("\n\n")
 }
@@ -53,5 +58,6 @@ pub fn ending_sessions(view: &GatewaySessionsView, width: u16) -> String {
     let reasons = || view.sessions.iter().flat_map(|one| &one.cannot_move);
     let patience = "A transaction that ends within gateway.switchover_patience does not end its session.";
     let patience = reasons().any(|reason| reason.code == "open_transaction").then(|| patience.to_string());
-    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(patience).chain(left_out(view))).join("\n\n")
+    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(patience).chain(left_out(view)))
+        .join("\n\n")
 }

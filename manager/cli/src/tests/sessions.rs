@@ -10,7 +10,8 @@ use pgstead_types::spec::gateway::PoolMode;
 async fn sessions_are_listed_forecast_and_ended() {
     let all = deployment().await;
     let leader = all.fake.record().clusters[&APP].leadership.leader().unwrap();
-    let pinned = SessionSeen { pool: PoolMode::Transaction, pinned: vec![Obstacle::Listening], ..session(2, leader, &[]) };
+    let pinned =
+        SessionSeen { pool: PoolMode::Transaction, pinned: vec![Obstacle::Listening], ..session(2, leader, &[]) };
     all.fake.state().sessions.listed = vec![(node(1), pinned), (node(2), session(1, leader, &[Obstacle::HeldCursors]))];
     all.fake.state().sessions.incomplete.insert(node(3), "the node did not answer within 6 s".into());
     let list = all.run("cluster sessions app").await;

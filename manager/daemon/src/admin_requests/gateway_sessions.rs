@@ -13,8 +13,10 @@ const NODE_TIME_MAX: Duration = Duration::from_secs(6);
 
 impl NodeBackend {
     async fn ask_gateway<T: serde::de::DeserializeOwned>(&self, node: NodeId, path: String) -> Result<T, Rejected> {
-        let late = |_| Rejected::Unknown { why: format!("the node did not answer within {} s", NODE_TIME_MAX.as_secs()) };
-        let answer = tokio::time::timeout(NODE_TIME_MAX, self.ask_node(node, &path, Vec::new())).await.map_err(late)??;
+        let late =
+            |_| Rejected::Unknown { why: format!("the node did not answer within {} s", NODE_TIME_MAX.as_secs()) };
+        let answer =
+            tokio::time::timeout(NODE_TIME_MAX, self.ask_node(node, &path, Vec::new())).await.map_err(late)??;
         let why = "its host runs an earlier version of pgstead, and sessions end at a switchover until every host is upgraded";
         let answer = answer.ok_or_else(|| Rejected::Conflict { why: why.into() })?;
         serde_json::from_slice(&answer).map_err(|error| Rejected::Internal { why: error.to_string() })

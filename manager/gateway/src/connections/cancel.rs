@@ -1,9 +1,10 @@
 //! Cancel keys. A client gets a key of the gateway's own making, which names its session. The session sends a CancelRequest on to
-//! its current backend, with that backend's key. Keys are known to the gateway that issued them and to no other.
+//! its current backend, with that backend's key. A key of another gateway process on this node is passed to that process.
 
 use super::member::{self, Member};
 use super::signals::Signals;
 use crate::checks::commit_watch::Delivery;
+use crate::processes::Siblings;
 use crate::protocol::messages::backend_key_data;
 use crate::protocol::startup::CancelKey;
 use crate::protocol::wire::CANCEL_REQUEST;
@@ -24,7 +25,10 @@ const SECOND_CANCEL_AFTER: Duration = Duration::from_millis(300);
 
 /// All keys in use.
 #[derive(Clone, Default)]
-pub struct CancelKeys(Arc<Mutex<HashMap<u32, Issued>>>);
+pub struct CancelKeys {
+    issued: Arc<Mutex<HashMap<u32, Issued>>>,
+    siblings: Arc<Siblings>,
+}
 
 struct Issued {
     secret: Vec<u8>,
@@ -38,8 +42,12 @@ pub struct KeyLease {
 }
 
 impl CancelKeys {
+    pub fn new(siblings: Siblings) -> Self {
+        Self { issued: Arc::default(), siblings: Arc::new(siblings) }
+    }
+
     fn issued(&self) -> std::sync::MutexGuard<'_, HashMap<u32, Issued>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.issued.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Makes a key for a session. The secret must be as long as a member's, because the protocol version demands that.
@@ -57,11 +65,10 @@ impl CancelKeys {
         KeyLease { keys: self.clone(), key: CancelKey { pid, secret } }
     }
 
-    /// Process numbers are positive; some clients read them as signed.
     fn random_pid(&self) -> u32 {
         let mut bytes = [0; 4];
         fill_random(&mut bytes);
-        u32::from_be_bytes(bytes) & 0x7fff_ffff
+        self.siblings.own.session_id(u32::from_be_bytes(bytes))
     }
 
     fn session(&self, key: &CancelKey) -> Option<Arc<Signals>> {
@@ -71,6 +78,10 @@ impl CancelKeys {
 
     /// Hands a client's cancel to its session, and returns when the session has dealt with it. The protocol has no answer to it.
     pub async fn forward(&self, key: CancelKey) {
+        if !self.siblings.is_own(key.pid) {
+            // Boxed, because this future is part of every session's.
+            return Box::pin(self.siblings.pass_cancel(key.pid, key.secret)).await;
+        }
         let Some(done) = self.session(&key).map(|session| session.ask_cancel()) else {
             tracing::info!("a cancel request names no session of this gateway; ignored");
             return;

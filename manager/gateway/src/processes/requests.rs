@@ -15,8 +15,8 @@ use tokio::net::UnixStream;
 
 /// Far more than the longest list of sessions that a daemon asks for.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
-/// Longer than the other process needs to reach a member and deliver the cancel.
-const CANCEL_DEADLINE: Duration = Duration::from_secs(10);
+/// Longer than the other process waits for the session to deliver the cancel.
+const CANCEL_DEADLINE: Duration = Duration::from_secs(13);
 
 /// It has no `Debug`, because a cancel holds a key.
 #[derive(Serialize, Deserialize)]

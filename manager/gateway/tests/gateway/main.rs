@@ -5,6 +5,7 @@
 mod cancelled_commits;
 mod cancels;
 mod client_rules;
+mod handover;
 mod leader_changes;
 mod logging_in_again;
 mod own_certificate;
