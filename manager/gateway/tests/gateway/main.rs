@@ -17,6 +17,7 @@ mod postgres;
 mod programs;
 mod raw;
 mod rebinding;
+mod replicas;
 mod restarts;
 mod sessions;
 mod shared_snapshots;

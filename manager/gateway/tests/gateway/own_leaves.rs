@@ -94,6 +94,7 @@ impl OwnLeaves {
         let postgres = Postgres::start_with_files(&member_leaf, &settings, &files).await;
         let roles = format!(
             "create role pgstead_gateway login; grant select (rolname, rolpassword) on pg_authid to pgstead_gateway; \
+             grant pg_read_all_stats to pgstead_gateway; \
              create role app login password '{PASSWORD}'; create role ann login password '{PASSWORD}'; create role etl login; \
              set password_encryption = md5; create role erp login password '{PASSWORD}'"
         );

@@ -1,0 +1,145 @@
+//! The read-only port: limits on lag, and standbys that do not answer.
+
+use crate::own_leaves::Connected;
+use crate::pair::{Pair, value};
+use crate::postgres::Postgres;
+use crate::world::{code, eventually};
+use pgstead_types::Tick;
+use rustix::process::Signal;
+use std::time::Duration;
+
+const ROWS: &str = "select count(*) from notes";
+
+async fn reader(pair: &Pair, options: &str) -> Connected {
+    pair.try_connect(&pair.world.read_only(), "app", options).await.unwrap()
+}
+
+async fn is_on(client: &tokio_postgres::Client, server: &Postgres) -> bool {
+    value(client, "select current_setting('port')").await.unwrap() == server.port.to_string()
+}
+
+async fn sample_sessions(server: &Postgres) -> String {
+    server.sql("select count(*) from pg_stat_activity where usename = 'pgstead_gateway'").await
+}
+
+#[tokio::test]
+async fn a_limit_on_lag_gives_no_stale_read() {
+    let mut pair = Pair::start().await;
+    let (writer, _) = pair.connect().await;
+    writer.batch_execute("create table notes (n int)").await.unwrap();
+    pair.catch_up().await;
+    let (unlimited, _) = reader(&pair, "").await;
+    assert!(is_on(&unlimited, &pair.standby).await);
+    eventually("no sample is taken without a limit", async || sample_sessions(&pair.leader).await == "0").await;
+
+    let (exact, _) = reader(&pair, "-c pgstead.max_lag=0").await;
+    for rows in 1..=10 {
+        eventually("the reader is on the standby", async || is_on(&exact, &pair.standby).await).await;
+        let mode = if rows % 2 == 0 { "off" } else { "on" };
+        let insert = format!("set synchronous_commit = {mode}; insert into notes values (1)");
+        writer.batch_execute(&insert).await.unwrap();
+        assert_eq!(value(&exact, ROWS).await.unwrap(), rows.to_string(), "synchronous_commit = {mode}");
+    }
+
+    // The unflushed WAL of an open transaction does not keep readers from the standby. Samples take no transaction id.
+    writer.batch_execute("set synchronous_commit = on; begin; insert into notes values (1)").await.unwrap();
+    let snapshot = pair.leader.sql("select pg_current_snapshot()").await;
+    let (bounded, _) = reader(&pair, "-c pgstead.max_lag=300ms").await;
+    for client in [&exact, &bounded] {
+        eventually("the reader is on the standby", async || is_on(client, &pair.standby).await).await;
+    }
+    assert_eq!(pair.leader.sql("select pg_current_snapshot()").await, snapshot);
+
+    pair.standby.sql("select pg_wal_replay_pause()").await;
+    let state = "select pg_get_wal_replay_pause_state()";
+    eventually("replay is paused", async || pair.standby.sql(state).await == "paused").await;
+    writer.batch_execute("commit").await.unwrap();
+    let committed = Tick::now();
+    assert_eq!(value(&exact, ROWS).await.unwrap(), "11");
+    eventually("the bounded reader sees the commit", async || {
+        let age = Tick::now().since(committed);
+        let rows = value(&bounded, ROWS).await.unwrap();
+        assert!(rows == "11" || age <= Duration::from_millis(300), "a read missed a commit that was {age:?} old");
+        rows == "11"
+    })
+    .await;
+    assert_eq!(value(&unlimited, ROWS).await.unwrap(), "10");
+    let (late, _) = reader(&pair, "-c pgstead.max_lag=0").await;
+    for client in [&exact, &bounded, &late] {
+        assert!(is_on(client, &pair.leader).await);
+        assert_eq!(code(&client.batch_execute("insert into notes values (1)").await.unwrap_err()), "25006");
+    }
+
+    pair.standby.sql("select pg_wal_replay_resume()").await;
+    for client in [&exact, &bounded, &late] {
+        eventually("the reader has returned to the standby", async || is_on(client, &pair.standby).await).await;
+        assert_eq!(value(client, ROWS).await.unwrap(), "11");
+    }
+
+    // A leader that is about to stop has no sample session. After a switchover, samples go on with the new timeline.
+    assert_ne!(sample_sessions(&pair.leader).await, "0");
+    pair.announce().await;
+    let parked = pair.park().await;
+    pair.drain(parked).await;
+    eventually("the gateway has left the old leader", async || sample_sessions(&pair.leader).await == "0").await;
+    pair.swap_servers(Signal::INT).await;
+    pair.publish(parked).await;
+    pair.start_standby().await;
+    eventually("the reader is on the new standby", async || is_on(&exact, &pair.standby).await).await;
+    pair.leader.sql("insert into notes values (1)").await;
+    assert_eq!(value(&exact, ROWS).await.unwrap(), "12");
+}
+
+#[tokio::test]
+async fn without_a_current_leader_only_readers_without_a_limit_are_served() {
+    let mut pair = Pair::start_with(&[], |options| options.hold = Duration::from_millis(300)).await;
+    let address = pair.world.read_only();
+    let refusal = async |pair: &Pair| {
+        let connected = pair.try_connect(&address, "app", "-c pgstead.max_lag=0").await;
+        let read = match connected {
+            Ok((client, _)) => value(&client, "select 1").await,
+            Err(error) => Err(error),
+        };
+        read.err().map(|error| code(&error).to_string())
+    };
+    let leader = pair.leader.endpoint();
+    pair.world.push(|route| route.leader = None).await;
+    assert_eq!(refusal(&pair).await.as_deref(), Some("57P03"));
+    assert!(is_on(&reader(&pair, "").await.0, &pair.standby).await);
+
+    // The gateway misses a failover: its routes name the old leader, which still runs, and a standby that follows the new one.
+    let follower = pair.standby.start_copy().await;
+    assert_eq!(pair.standby.sql("select pg_promote()").await, "t");
+    let timeline = "select received_tli from pg_stat_wal_receiver where status = 'streaming'";
+    eventually("the standby follows the new leader", async || follower.sql(timeline).await == "2").await;
+    pair.world.push(|route| (route.leader, route.replicas) = (Some(leader), vec![follower.endpoint()])).await;
+    eventually("the gateway distrusts the old leader", async || refusal(&pair).await.as_deref() == Some("57P03")).await;
+    assert!(is_on(&reader(&pair, "").await.0, &follower).await);
+}
+
+#[tokio::test]
+async fn a_frozen_standby_gets_no_sessions_until_it_answers() {
+    let mut pair = Pair::start().await;
+    let other = pair.leader.start_copy().await;
+    let address = pair.world.read_only();
+    for _ in 0..5 {
+        assert_eq!(code(&pair.try_connect(&address, "unknown", "").await.unwrap_err()), "28P01");
+    }
+    assert!(is_on(&reader(&pair, "").await.0, &pair.standby).await, "failed logins are not the standby's fault");
+
+    // The sessions on the other standby stay open, so the frozen one has the fewest, and would be tried first each time.
+    pair.world.push(|route| route.replicas.push(other.endpoint())).await;
+    pair.standby.signal(Signal::STOP);
+    let (began, mut sessions) = (Tick::now(), Vec::new());
+    for _ in 0..20 {
+        sessions.push(pair.try_connect(&address, "app", "").await);
+    }
+    let took = Tick::now().since(began);
+    pair.standby.signal(Signal::CONT);
+    // Without a breaker, each connection would wait 5 s. With only the limit on one attempt, each would wait over 300 ms.
+    assert!(took < Duration::from_millis(5700), "20 connections took {took:?}");
+    for session in &sessions {
+        assert!(is_on(&session.as_ref().unwrap().0, &other).await);
+    }
+    eventually("the standby serves again", async || is_on(&reader(&pair, "").await.0, &pair.standby).await).await;
+}
