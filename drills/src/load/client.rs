@@ -146,6 +146,15 @@ impl Target {
         }
     }
 
+    /// Cancels the statement that a session of this target is running.
+    pub async fn cancel(&self, client: &Client) -> Result<(), TargetError> {
+        match &self.tls {
+            Some(tls) => client.cancel_token().cancel_query(tls.clone()).await?,
+            None => client.cancel_token().cancel_query(NoTls).await?,
+        }
+        Ok(())
+    }
+
     /// Does something in a session, and again in another one where none can be had or where it ends: what may be done twice.
     pub async fn in_a_session<T>(
         &self,

@@ -108,7 +108,8 @@ fn with_commands(text: &str) -> String {
         ("tokens", "token"),
         ("volumes", "volume"),
     ];
-    lists.iter().fold(text.to_string(), |text, (route, noun)| {
+    let text = text.replace("GET /v1/clusters/{cluster}/sessions ", "`pgstead cluster sessions` ");
+    lists.iter().fold(text, |text, (route, noun)| {
         text.replace(&format!("GET /v1/{route} "), &format!("`pgstead {noun} list` "))
     })
 }

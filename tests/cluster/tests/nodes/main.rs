@@ -33,6 +33,7 @@ mod role_and_database_options;
 mod roles_and_databases;
 mod rollback;
 mod scaling;
+mod sessions;
 mod settings;
 mod storage_pools;
 mod support;

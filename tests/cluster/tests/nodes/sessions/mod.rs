@@ -1,0 +1,3 @@
+//! Sessions that outlive their Postgres or their gateway process, on real nodes.
+
+mod gateway_upgrade;
