@@ -7,6 +7,7 @@
 use crate::action::Action;
 use crate::context;
 use crate::context::{MemberContext, Next};
+use crate::hand_over::stops_without_hold;
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
 use pgstead_types::{Finding, Incarnation, Trouble};
@@ -105,8 +106,10 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     }
     if is_draining(context) {
         return match primary.access {
-            ClientAccess::Open => Next::act(Action::HoldClients { by: None }),
-            ClientAccess::Holding => Next::act(Action::StopCleanly { planned: Some(EpochReason::Switchover) }),
+            ClientAccess::Open if !stops_without_hold(context.cluster, primary) => {
+                Next::act(Action::HoldClients { by: None })
+            }
+            _ => Next::act(Action::StopCleanly { planned: Some(EpochReason::Switchover) }),
         };
     }
     // The node limits writes without an order from the record, because only the node knows how full its storage pool is.

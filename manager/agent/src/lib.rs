@@ -4,6 +4,7 @@
 mod action;
 mod context;
 mod decide;
+pub mod hand_over;
 mod leader;
 pub mod lease;
 mod promise;

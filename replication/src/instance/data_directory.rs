@@ -54,11 +54,11 @@ impl Instance {
         if version.trim().parse() != Ok(identity.postgres_major) || identity.postgres_major != config.major {
             return foreign(format!("it is from Postgres {:?}; expected {}", version.trim(), config.major));
         }
-        match self.control_data().await {
-            Ok(data) if data.system_identifier != identity.system_identifier => {
+        match self.system_identifier().await {
+            Ok(found) if found != identity.system_identifier => {
                 return foreign(format!(
-                    "its system identifier is {}, but {} was recorded",
-                    data.system_identifier, identity.system_identifier
+                    "its system identifier is {found}, but {} was recorded",
+                    identity.system_identifier
                 ));
             }
             Ok(_) => {}

@@ -308,10 +308,16 @@ async fn a_promoted_relay_does_not_carry_its_cascaded_standby_to_the_new_timelin
     assert_eq!(cascaded.try_standby().await.unwrap().position.unwrap().timeline, Timeline(2));
     // The cascaded standby moves to the new timeline only when it is told to follow in the new epoch.
     cascaded.instance.cut_upstream().await.unwrap();
+    cascaded.instance.allow_sparse_segments();
     cascaded.instance.follow(&cluster.source(&relay, &cascaded, 2)).await.unwrap();
     cascaded.until_streaming().await;
     let streams = async || (cascaded.try_standby().await?.position?.timeline == Timeline(3)).then_some(());
     until("it is on the new timeline", streams).await;
+
+    // It did not zero the first segment of that timeline, and zeroes later ones again.
+    assert_eq!(value(&cascaded.admin().await, "SHOW wal_init_zero").await, "off");
+    cascaded.instance.end_sparse_segments().await.unwrap();
+    assert_eq!(value(&cascaded.admin().await, "SHOW wal_init_zero").await, "on");
 }
 
 #[tokio::test]

@@ -23,6 +23,8 @@ const PHASES: [Option<LeaderPhase>; 5] = [
     Some(LeaderPhase::ListenersFirst),
 ];
 
+type Course = fn(&mut World) -> Result<(), String>;
+
 pub fn run_sessions_seed(seed: u64) -> RunResult {
     let mut rng = Rng::new(seed ^ 0x5E55);
     let (members, needed) = shape(seed);
@@ -33,7 +35,7 @@ pub fn run_sessions_seed(seed: u64) -> RunResult {
         1 if members > 1 => spec.durability = Durability::Available,
         _ => {}
     }
-    let (mut world, course): (World, fn(&mut World) -> Result<(), String>) = match seed % 8 {
+    let (mut world, course): (World, Course) = match seed % 8 {
         0 => (operator::world(seed), |world| operator::course(world).and_then(|()| heal(world))),
         2 => (World::of(seed, spec, 6), run::moving_course),
         4 | 6 => (World::of(seed, spec, members.max(3)), run::course),

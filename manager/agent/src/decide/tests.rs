@@ -18,6 +18,7 @@ use std::collections::BTreeSet;
 
 mod data_directory;
 mod fork_seeds;
+mod hand_over;
 mod kept_aside;
 mod promises;
 

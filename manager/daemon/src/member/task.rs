@@ -5,6 +5,7 @@ use super::checks::{collations, false_wal_sender, health_watch, process_exit, re
 use super::context::NodeContext;
 use super::observe::Observer;
 use super::steps::execute::Executor;
+use super::steps::leader_change_pace::LeaderChangePace;
 use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
 use super::steps::{address_change, execute, keep_abandoned_data, start_postgres};
 use super::upkeep::refused_sessions::RefusedSessions;
@@ -20,7 +21,7 @@ use pgstead_agent::{Action, Next, decide};
 use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
+use pgstead_types::report::{ClientAccess, DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
 use pgstead_types::{ClusterId, MemberId, Step, Tick};
 use pgstead_volumes::{Left, Part, Volume, VolumeError};
 use std::path::PathBuf;
@@ -31,6 +32,8 @@ use tokio::task::JoinHandle;
 
 /// How often a member is probed while it is changing state. The interval is short compared with a failover, and long compared with a probe.
 const BUSY_PROBE: Duration = Duration::from_millis(20);
+/// How often a leader is probed just after its promotion.
+const PROMOTED_PROBE: Duration = Duration::from_millis(4);
 
 pub struct MemberTask {
     pub(super) cluster: ClusterId,
@@ -48,6 +51,7 @@ pub struct MemberTask {
     pub(super) observer: Observer,
     pub(super) reports: Reports,
     pub(super) backoff: RetryBackoff,
+    pub(super) pace: LeaderChangePace,
     /// The earliest time for retrying a failed reload of Postgres' configuration.
     pub(super) reload_after: Option<Tick>,
     pub(super) refused_sessions: Option<RefusedSessions>,
@@ -81,6 +85,7 @@ impl MemberTask {
                 self.context.instances.remove(self.member);
                 return;
             };
+            self.pace.note_epoch(cluster, Tick::now());
             if let Err(error) = self.refresh(&now, cluster).await {
                 tracing::warn!(cluster = %cluster.spec.name, %error, "cannot bring the configuration up to date");
             }
@@ -92,6 +97,12 @@ impl MemberTask {
                 self.end_refused_sessions(cluster).await;
             }
             self.ensure_upstream_address(cluster).await;
+            if !changes_leader(cluster)
+                && !self.pace.is_recent(Tick::now())
+                && let Err(error) = self.instance.end_sparse_segments().await
+            {
+                tracing::debug!(error = %chain(&error), "wal_init_zero stays off until the next reload");
+            }
             self.ensure_limited(cluster).await;
             let acted = tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
@@ -285,12 +296,17 @@ impl MemberTask {
         // Limit the member's free space to its pool's, because a thin volume may report free space that its pool does not have.
         let in_pool = volume.and_then(|volume| self.context.storage.free(volume));
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
-        seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
-        let done = self.reports.look_of(self.member);
-        self.objects.recreated.forget_recorded(&self.context.consensus.record(), self.cluster);
-        seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
-        self.collations.look(&self.instance, &seen).await;
-        seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
+        if self.opens_next(cluster, &seen) {
+            // Clients wait for this leader, so the checks that log in to Postgres come after its next step.
+            seen.slots = self.reports.get(self.member).and_then(|last| last.slots);
+        } else {
+            seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
+            let done = self.reports.look_of(self.member);
+            self.objects.recreated.forget_recorded(&self.context.consensus.record(), self.cluster);
+            seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
+            self.collations.look(&self.instance, &seen).await;
+            seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
+        }
         seen.trust_serial = self.certificates.look(&self.context, &self.instance, cluster, &seen).await;
         let login = self.logins.look(&self.instance, &self.context.config.host, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
@@ -345,12 +361,21 @@ impl MemberTask {
             }
             return needs_start;
         };
-        if !self.backoff.may_begin(action.step(), Tick::now()) {
+        if self.pace.puts_off(cluster, &seen, &action, Tick::now())
+            || !self.backoff.may_begin(action.step(), Tick::now())
+        {
             self.reports.put(seen);
             return false;
         }
         self.act(cluster, seen, action).await;
         true
+    }
+
+    /// Whether this member is a leader whose next step is its first attempt to admit clients.
+    fn opens_next(&self, cluster: &ClusterRecord, seen: &MemberReport) -> bool {
+        seen.as_primary().is_some_and(|primary| primary.access == ClientAccess::Holding)
+            && seen.working.is_none()
+            && decide(cluster, self.member, seen).action == Some(Action::OpenClients)
     }
 
     /// Stops a standby whose replay needs a restart. The agent's next decision starts it again.
@@ -504,6 +529,9 @@ impl MemberTask {
     fn wait_time(&self, cluster: &ClusterRecord) -> Duration {
         if let Some(wait) = self.backoff.wait(Tick::now()) {
             return wait;
+        }
+        if self.pace.awaits_standbys(cluster, self.member, Tick::now()) {
+            return PROMOTED_PROBE;
         }
         let busy = changes_leader(cluster) || self.observer.is_unsettled() || self.refused_sessions.is_some();
         if busy { BUSY_PROBE } else { self.context.config.timing.probe() }

@@ -89,6 +89,9 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
         set("wal_receiver_timeout", &format!("{timeout_ms}ms"));
         set("wal_receiver_status_interval", "1s");
     }
+    if applied.sparse_segments {
+        set("wal_init_zero", "off");
+    }
     // Only the slot synchronization worker uses `dbname`. The WAL receiver ignores it.
     let database = if copies_slots { " dbname='postgres'" } else { "" };
     let conninfo = |follow: &Follow| format!("{}{database}", follow.conninfo(config));

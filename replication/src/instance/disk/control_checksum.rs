@@ -2,7 +2,7 @@
 //! new content.
 
 /// Postgres keeps the content of the control file within one disk sector.
-const CONTROL_BYTES: usize = 512;
+pub const CONTROL_BYTES: usize = 512;
 
 /// Finds the offset of the CRC, which covers all bytes before it and whose position depends on the Postgres version. `None` if no offset
 /// has a matching CRC.

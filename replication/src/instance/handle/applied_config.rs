@@ -102,6 +102,9 @@ pub struct Applied {
     /// True if this Postgres had been promoted when the configuration files were last written.
     #[serde(default)]
     pub leads: bool,
+    /// True while a standby creates WAL segments without zeroing them. See `wal::sparse_segments`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sparse_segments: bool,
     /// True if an override such as `ALTER SYSTEM` may have replaced the last verified sync set. The member reports a sync set again only
     /// after the whole set has been reloaded.
     #[serde(default)]
@@ -160,6 +163,7 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            sparse_segments: false,
             set_overridden: false,
             overrides: None,
             clients: ClientRulesState::default(),
@@ -181,6 +185,7 @@ impl Applied {
             consumers_wait: false,
             slots_settled: false,
             leads: false,
+            sparse_segments: false,
             set_overridden: false,
             overrides: None,
             clients: ClientRulesState::default(),
@@ -226,6 +231,7 @@ impl Applied {
         let for_senders = |dynamic: &DynamicConfig| (dynamic.sync_names.clone(), dynamic.admitted.clone());
         let before = for_senders(&self.wanted);
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
+        self.sparse_segments &= wanted.upstream.is_some();
         self.wanted = wanted;
     }
     /// Records that Postgres was verified to use the whole configuration that pgstead wrote last.

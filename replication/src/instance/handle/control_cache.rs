@@ -1,9 +1,11 @@
 //! Caches the output of `pg_controldata` until `global/pg_control` is modified.
 
+use crate::instance::disk::control_checksum::{CONTROL_BYTES, checksum_at};
 use crate::instance::disk::control_data::ControlData;
 use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::CleanStop;
+use std::io::Read;
 use std::sync::PoisonError;
 
 impl Instance {
@@ -19,6 +21,24 @@ impl Instance {
         let data = ControlData::read(&config).await?;
         *self.control.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((changed, data.clone()));
         Ok(data)
+    }
+
+    /// The system identifier in the control file. Postgres rewrites that file several times during a change of leader, so an intact file
+    /// that begins with the known identifier is not given to `pg_controldata` again.
+    pub(crate) async fn system_identifier(&self) -> Result<String, InstanceError> {
+        let mut bytes = [0; CONTROL_BYTES];
+        let path = self.config().data_dir.join("global/pg_control");
+        let is_intact =
+            fs::open(path).and_then(|mut file| file.read_exact(&mut bytes)).is_ok() && checksum_at(&bytes).is_some();
+        let found = bytes.first_chunk().filter(|_| is_intact).map(|first| u64::from_ne_bytes(*first).to_string());
+        let known = {
+            let cached = self.control.0.lock().unwrap_or_else(PoisonError::into_inner);
+            cached.as_ref().map(|(_, data)| data.system_identifier.clone())
+        };
+        match known {
+            Some(known) if found.as_ref() == Some(&known) => Ok(known),
+            _ => Ok(self.control_data().await?.system_identifier),
+        }
     }
 
     /// The shutdown checkpoint of a stopped Postgres. `None` unless it was shut down cleanly as a primary.

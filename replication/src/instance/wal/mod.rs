@@ -5,6 +5,7 @@ pub mod copy_segments;
 pub mod end_of_wal;
 pub mod fetch_after_rewind;
 pub mod repository_wal;
+mod sparse_segments;
 pub mod timelines;
 pub mod upstream_wal_check;
 pub mod wal_directory;

@@ -70,7 +70,7 @@ fn operations(step: Step) -> &'static [Operation] {
         Step::UpdateSyncSet => &[Failover, Divergence],
         Step::Follow => &[Creation, Failover],
         Step::Relay => &[Cascading],
-        Step::HoldClients => &[Switchover, RollingBack],
+        Step::HoldClients => &[RollingBack],
         Step::LimitWrites => &[FullPools],
         Step::Checkpoint => &[Switchover],
         Step::StopCleanly => &[Switchover],

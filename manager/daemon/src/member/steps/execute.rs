@@ -177,14 +177,19 @@ impl Executor<'_> {
             }
             Action::Follow { of } => {
                 let source = self.source(*of)?;
+                let incarnation = self.record()?.current();
+                // A second configuration is that of a new leader whose epoch is not confirmed yet.
+                if let [_, .., new] = self.cluster.configs.as_slice()
+                    && new.sync_set.members.contains(&incarnation)
+                {
+                    self.instance.allow_sparse_segments();
+                }
                 Ok(self.instance.follow(&source).await?)
             }
             Action::Relay { epoch, admitted } => Ok(self.instance.relay(*epoch, admitted).await?),
             Action::HoldClients { by } => {
                 self.note(|noted| noted.set_by = noted.set_by.max(*by))?;
-                if self.cluster.drains_listeners() {
-                    self.instance.await_clients_gone(LISTENERS_WAIT).await;
-                }
+                self.await_listeners().await;
                 Ok(self.instance.hold_clients().await?)
             }
             Action::LimitWrites { read_only } => {
@@ -524,7 +529,14 @@ impl Executor<'_> {
         self.note(|noted| noted.answer = Some(PromiseAnswer { epoch, incarnation, position }))
     }
 
+    async fn await_listeners(&self) {
+        if self.cluster.drains_listeners() && self.cluster.leadership.leader() == Some(self.member) {
+            self.instance.await_clients_gone(LISTENERS_WAIT).await;
+        }
+    }
+
     async fn stop_cleanly(&mut self) -> Result<(), ExecuteError> {
+        self.await_listeners().await;
         // A standby that follows no upstream must lose the history files of timelines later than its own, so that it can follow any new
         // leader. Read its timeline while Postgres still runs, and remove the files after the stop.
         let own = match self.instance.probe().await {

@@ -4,6 +4,7 @@ pub mod address_change;
 pub mod execute;
 pub mod fetch_wal;
 pub mod keep_abandoned_data;
+pub mod leader_change_pace;
 mod prepare_logins;
 pub mod retry_backoff;
 pub mod start_postgres;
