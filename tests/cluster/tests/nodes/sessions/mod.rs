@@ -1,3 +1,4 @@
 //! Sessions that outlive their Postgres or their gateway process, on real nodes.
 
 mod gateway_upgrade;
+mod replicas;
