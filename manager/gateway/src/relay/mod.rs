@@ -25,3 +25,6 @@ pub async fn stop_backend(backend: Backend) {
     stream.reset();
     cancel::send_twice(target.member, key).await;
 }
+
+#[cfg(test)]
+mod tests;

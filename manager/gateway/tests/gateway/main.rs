@@ -12,6 +12,7 @@ mod own_certificate;
 mod own_leaves;
 mod packets;
 mod pair;
+mod pipelines;
 mod pooled_logins;
 mod postgres;
 mod programs;
