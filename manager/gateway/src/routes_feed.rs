@@ -129,29 +129,31 @@ impl RoutesFeed {
                 distrusting.changed().await
             };
             tokio::select! {
-                line = lines.next_segment() => match line {
-                    Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
-                    Err(why) => return why,
-                    Ok(Some(line)) => match self.on_line(&line).await {
-                        Ok(()) => {
-                            refused = None;
-                            self.save.send_replace(line);
-                        }
-                        Err(why) => refused = Some(why),
-                    },
-                },
-                _ = distrust_changed => {}
-                Ok(()) = parking.changed() => {}
-                Ok(()) = hidden_state.changed() => {}
-                Ok(()) = computed_names.changed() => {}
-                // A process that has just taken over saves the routes that it got before.
-                Ok(()) = stage.changed() => _ = self.save.send_if_modified(|line| !line.is_empty()),
-                changed = listening.changed() => {
-                    if changed.is_err() {
-                        return std::io::ErrorKind::UnexpectedEof.into();
-                    }
-                }
+                           line = lines.next_segment() => match line {
+                               Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
+                               Err(why) => return why,
+                               Ok(Some(line)) => match self.on_line(&line).await {
+                                   Ok(()) => {
+                                       refused = None;
+                                       self.save.send_replace(line);
+                                   }
+                                   Err(why) => refused = Some(why),
+                               },
+                           },
+                           _ = distrust_changed => {}
+                           Ok(()) = parking.changed() => {}
+                           Ok(()) = hidden_state.changed() => {}
+                           Ok(()) = computed_names.changed() => {}
+                           // A process that has just taken over saves the routes that it got before.
+                           Ok(()) = stage.changed() => {
+            self.save.send_if_modified(|line| !line.is_empty());
             }
+                           changed = listening.changed() => {
+                               if changed.is_err() {
+                                   return std::io::ErrorKind::UnexpectedEof.into();
+                               }
+                           }
+                       }
             let state = listening.borrow_and_update().clone();
             distrusting.mark_unchanged();
             parking.mark_unchanged();
