@@ -14,7 +14,6 @@ use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
 use crate::state_dir::{StateDir, StateDirError};
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
@@ -57,7 +56,6 @@ impl Gateway {
             wrong_passwords: Default::default(),
             distrusting: watch::Sender::default(),
             _alive: alive,
-            turn: AtomicUsize::new(0),
         });
         let (mut feed, requests) = RoutesFeed::new(shared.clone(), state_dir)?;
         feed.resume().await;

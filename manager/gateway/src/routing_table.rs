@@ -1,4 +1,4 @@
-//! The current routes of all clusters, and the choice of a member for a connection. Each change replaces the whole table.
+//! The current routes of all clusters, and what they say about a session's member. Each change replaces the whole table.
 
 use crate::connections::leader_opening::Opening;
 use crate::connections::member::Member;
@@ -157,21 +157,22 @@ impl Cluster {
         }
     }
 
-    /// The members that may serve a connection now, best first. `turn` spreads read-only connections over the standbys.
-    pub fn rank_targets(&self, access: Access, turn: usize) -> Vec<Target> {
-        let Some(tls) = &self.tls else { return Vec::new() };
-        let target = |endpoint: &Endpoint, leads| Target {
-            member: Member { endpoint: endpoint.clone(), tls: tls.client.clone() },
-            leads,
-        };
-        let mut targets = Vec::new();
-        if access == Access::ReadOnly && !self.route.replicas.is_empty() {
-            let replicas = &self.route.replicas;
-            let first = turn % replicas.len();
-            targets.extend(replicas[first..].iter().chain(&replicas[..first]).map(|replica| target(replica, None)));
-        }
-        targets.extend(self.route.leader.iter().map(|leader| target(leader, Some(self.route.epoch))));
-        targets
+    /// The target for the leader or the standby at this endpoint. `None` if the routes do not list it.
+    pub fn target_at(&self, endpoint: &Endpoint) -> Option<Target> {
+        let member = Member { endpoint: endpoint.clone(), tls: self.tls.as_ref()?.client.clone() };
+        let leads = (self.route.leader.as_ref() == Some(endpoint)).then_some(self.route.epoch);
+        Some(Target { member, leads }).filter(|target| self.still_serves(target))
+    }
+
+    /// The standbys that no planned change is about to stop or promote.
+    pub fn staying_standbys(&self) -> impl Iterator<Item = &Endpoint> {
+        let change = self.route.sessions.change.as_ref();
+        self.route.replicas.iter().filter(move |standby| change.is_none_or(|change| !change.leaving.contains(&standby.member)))
+    }
+
+    /// Whether a planned change keeps new logins and transactions from this member now.
+    pub fn holds(&self, target: &Target, now: Tick) -> bool {
+        target.leads.is_some() && self.hold_ends().is_some_and(|end| now < end)
     }
 
     /// The phase of the leader's planned change. A phase that holds clients counts as over once its time is up.

@@ -17,7 +17,6 @@ use pgstead_types::{ClusterId, WallTime};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use tokio::sync::{Semaphore, mpsc, watch};
 
 /// How urgently sessions should end.
@@ -47,7 +46,6 @@ pub struct Shared {
     pub startups: Arc<Semaphore>,
     /// Sessions hold `Shared`, so the receiver sees when the last one is gone.
     pub(crate) _alive: mpsc::Sender<()>,
-    pub(crate) turn: AtomicUsize,
 }
 
 impl Shared {
@@ -66,12 +64,9 @@ impl Shared {
     /// Drops the verifiers and addresses of clusters that are not in `table`.
     pub fn retain_clusters(&self, table: &RouteTable) {
         self.replicas.retain_clusters(table);
+        self.rate_limits.retain_clusters(|id| table.clusters.contains_key(&id));
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
         self.trusted_logins.retain_clusters(|id| table.clusters.contains_key(&id));
         self.distrusting.send_modify(|lists| lists.retain(|id, _| table.clusters.contains_key(id)));
-    }
-    /// The next value of the round-robin counter for read-only connections.
-    pub fn next_turn(&self) -> usize {
-        self.turn.fetch_add(1, Ordering::Relaxed)
     }
 }

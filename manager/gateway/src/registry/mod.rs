@@ -8,12 +8,13 @@ mod roster;
 mod rosters;
 mod standing;
 
-pub use entry::{Entry, Presence};
+pub use entry::Entry;
 pub use gates::{LoginTurn, Urgency};
 pub use standing::{Place, Standing};
 
 use crate::relay::{Signal, Signals};
 use crate::routing_table::RouteTable;
+use entry::Presence;
 use pgstead_types::routes::session_list::{SessionCounters, SessionSeen};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{ClusterId, MemberId, Tick};
@@ -22,10 +23,16 @@ use rosters::Rosters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{mpsc, oneshot, watch};
 
 /// How long a list waits for the sessions' answers. A probe may take 1 s.
 const LIST_DEADLINE: Duration = Duration::from_secs(2);
+/// How long a planned change waits for a login. A client that is slower gets an error if its member stops, but delays no other client.
+const LOGIN_PATIENCE: Duration = Duration::from_millis(200);
+
+pub struct LoginUnderWay {
+    _under_way: oneshot::Sender<()>,
+}
 
 #[derive(Clone)]
 pub struct Registry(Arc<Rosters>);
@@ -54,9 +61,16 @@ impl Registry {
         Entry::new(&self.0, cluster, Listed { signals, seen, began: Tick::now(), asked: Vec::new() })
     }
 
-    /// Makes a planned change wait for a login that is under way, until the result is dropped.
-    pub fn note_login(&self, cluster: ClusterId, place: Place) -> Presence {
-        Presence::new(&self.0, cluster, Standing { place: Some(place), ..Standing::default() }, None)
+    /// Makes a planned change wait for a login that is under way, until the result is dropped or the login takes too long.
+    pub fn note_login(&self, cluster: ClusterId, place: Place) -> LoginUnderWay {
+        let standing = Standing { place: Some(place), is_logging_in: true, ..Standing::default() };
+        let presence = Presence::new(&self.0, cluster, standing, None);
+        let (under_way, ended) = oneshot::channel();
+        tokio::spawn(async move {
+            let _ = tokio::time::timeout(LOGIN_PATIENCE, ended).await;
+            drop(presence);
+        });
+        LoginUnderWay { _under_way: under_way }
     }
 
     /// Signals the sessions of every cluster whose route differs between the two tables. `next` must be in force already.

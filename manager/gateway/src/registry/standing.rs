@@ -23,6 +23,8 @@ pub struct Standing {
     pub is_parked: bool,
     /// The session has `LISTEN`, and does not listen on the new leader yet.
     pub listens: bool,
+    /// The login is not complete, so there is no transaction yet.
+    pub is_logging_in: bool,
 }
 
 impl Standing {
@@ -31,7 +33,7 @@ impl Standing {
         let has_answered = self.step == Some(change.step);
         let phase = change.leader.filter(|_| self.place == Some(Place::Leader));
         let is_long = match phase {
-            Some(LeaderPhase::Announced) => self.is_long || !has_answered,
+            Some(LeaderPhase::Announced) => self.is_long || !(has_answered || self.is_logging_in),
             Some(LeaderPhase::Parking) => self.is_long && has_answered,
             _ => false,
         };

@@ -1,6 +1,7 @@
-//! Tests which member serves a connection, when a session is cut, and which routes are accepted.
+//! Tests how long a phase holds clients, when a session is cut, and which routes are accepted.
 
 use super::*;
+use pgstead_types::routes::sessions::PlannedChange;
 use pgstead_types::{MemberId, Secret};
 
 fn endpoint(number: u128) -> Endpoint {
@@ -40,22 +41,27 @@ fn cluster(table: &RouteTable) -> &Cluster {
     &table.clusters[&ClusterId::from_u128(1)]
 }
 
-fn hosts(targets: &[Target]) -> Vec<&str> {
-    targets.iter().map(|target| target.member.endpoint.host.as_str()).collect()
-}
-
 #[test]
-fn read_only_connections_take_turns_and_fall_back_to_the_leader() {
-    let table = table(&routes(1, 1, Some(1), &[2, 3]));
-    assert_eq!(hosts(&cluster(&table).rank_targets(Access::ReadOnly, 0)), ["127.0.0.2", "127.0.0.3", "127.0.0.1"]);
-    assert_eq!(hosts(&cluster(&table).rank_targets(Access::ReadOnly, 1)), ["127.0.0.3", "127.0.0.2", "127.0.0.1"]);
-    assert_eq!(hosts(&cluster(&table).rank_targets(Access::ReadWrite, 1)), ["127.0.0.1"]);
+fn a_phase_holds_the_leaders_clients_for_a_bounded_time_from_its_first_sight() {
+    let parking = |revision, step| {
+        let mut routes = routes(revision, 1, Some(1), &[2]);
+        let change = PlannedChange { step, leader: Some(LeaderPhase::Parking), leaving: Default::default() };
+        routes.clusters[0].sessions.change = Some(change);
+        routes
+    };
+    let first = table(&parking(1, 7));
+    let (ends, now) = (cluster(&first).hold_ends().unwrap(), Tick::now());
+    let [leader, standby] = [1, 2].map(|number| cluster(&first).target_at(&endpoint(number)).unwrap());
+    assert!(cluster(&first).holds(&leader, now) && !cluster(&first).holds(&standby, now));
+    assert!(!cluster(&first).holds(&leader, ends) && cluster(&first).phase(ends).is_none());
+    assert_eq!(cluster(&first.try_next(&parking(2, 7)).unwrap().0).hold_ends(), Some(ends));
+    assert!(cluster(&first.try_next(&parking(2, 8)).unwrap().0).hold_ends() > Some(ends));
 }
 
 #[test]
 fn a_session_with_the_leader_ends_with_its_epoch() {
     let before = table(&routes(1, 1, Some(1), &[2]));
-    let target = cluster(&before).rank_targets(Access::ReadWrite, 0).remove(0);
+    let target = cluster(&before).target_at(&endpoint(1)).unwrap();
     for (after, serves) in [
         (routes(2, 1, Some(1), &[]), true),
         (routes(2, 2, Some(1), &[]), false),
@@ -69,7 +75,7 @@ fn a_session_with_the_leader_ends_with_its_epoch() {
 #[test]
 fn a_session_with_a_replica_ends_when_it_is_none_any_more() {
     let before = table(&routes(1, 1, Some(1), &[2]));
-    let target = cluster(&before).rank_targets(Access::ReadOnly, 0).remove(0);
+    let target = cluster(&before).target_at(&endpoint(2)).unwrap();
     assert!(cluster(&table(&routes(2, 2, Some(3), &[2]))).still_serves(&target));
     assert!(!cluster(&table(&routes(2, 1, Some(1), &[3]))).still_serves(&target));
 }
@@ -92,7 +98,7 @@ fn a_broken_certificate_leaves_the_one_before_in_use() {
     assert_eq!(errors.len(), 1);
     assert!(cluster(&next).tls.is_some());
     let (first, _) = RouteTable::default().try_next(&broken).unwrap();
-    assert!(cluster(&first).rank_targets(Access::ReadWrite, 0).is_empty());
+    assert!(cluster(&first).target_at(&endpoint(1)).is_none());
 }
 
 #[test]
