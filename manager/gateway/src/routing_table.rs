@@ -167,7 +167,10 @@ impl Cluster {
     /// The standbys that no planned change is about to stop or promote.
     pub fn staying_standbys(&self) -> impl Iterator<Item = &Endpoint> {
         let change = self.route.sessions.change.as_ref();
-        self.route.replicas.iter().filter(move |standby| change.is_none_or(|change| !change.leaving.contains(&standby.member)))
+        self.route
+            .replicas
+            .iter()
+            .filter(move |standby| change.is_none_or(|change| !change.leaving.contains(&standby.member)))
     }
 
     /// Whether a planned change keeps new logins and transactions from this member now.

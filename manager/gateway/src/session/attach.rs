@@ -4,7 +4,7 @@
 use super::client::Login;
 use super::decision::Past;
 use super::ending::{Cause, Ending, Unmoved};
-use super::member_search::{FIRST_ATTEMPTS_MAX, RETRY_MAX, until_not};
+use super::member_search::{ATTEMPT_MIN, FIRST_ATTEMPTS_MAX, RETRY_MAX, calc_phase_wait, until_not};
 use crate::backend::{self, Backend, LoginError, Way};
 use crate::connections::leader_opening::GoesFirst;
 use crate::registry::Urgency;
@@ -24,8 +24,6 @@ const FIRST_RETRY_MAX: Duration = Duration::from_millis(16);
 const IDLE_DELAY: Duration = Duration::from_millis(200);
 /// An idle session waits this many times as long as a request. Its client notices nothing, and a failover may take longer than a hold.
 const IDLE_HOLDS: u32 = 20;
-/// An attempt gets at least this long, even when the hold is short or nearly over.
-const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
 /// The backend that a session needs.
 #[derive(Clone, Copy)]
@@ -129,7 +127,10 @@ impl<'a> Attach<'a> {
         }
         let route = &cluster.route;
         if let Some(why) = &route.closed {
-            return Err(NoBackend { obstacle: Obstacle::NoMember, detail: Some(format!("cluster {} {why}", route.name)) });
+            return Err(NoBackend {
+                obstacle: Obstacle::NoMember,
+                detail: Some(format!("cluster {} {why}", route.name)),
+            });
         }
         // The continuity is final only with the leader. Without one, only standbys that have the session's WAL are tried.
         if route.leader.is_some() && self.wish.past.is_some_and(|past| !past.is_kept_by(route.sessions.continuity)) {
@@ -153,8 +154,7 @@ impl<'a> Attach<'a> {
         if left.is_zero() {
             return Err(NoBackend { obstacle: Obstacle::NoMember, detail: self.last_error.take() });
         }
-        let held_for = cluster.hold_ends().map(|end| end.since(now).max(RETRY_FIRST));
-        let wait = if had_targets { self.pause } else { held_for.unwrap_or(left) };
+        let wait = if had_targets { self.pause } else { calc_phase_wait(cluster).unwrap_or(left) };
         if let Ok(Ok(())) = tokio::time::timeout(wait.min(left), self.routes.changed()).await {
             (self.pause, self.goes_first, self.failed) = (RETRY_FIRST, None, 0);
             return Ok(());

@@ -1,6 +1,7 @@
 //! A new client's login, from the wait for a member to the member's first ReadyForQuery. Every wait in it is bounded.
 //! A pooled client needs no backend for it while a login of its kind is trusted.
 
+use super::ending;
 use super::member_search::{self, Found, NoMember};
 use crate::backend::{Backend, leader_is_standby};
 use crate::checks::shared_snapshots::Reader;
@@ -110,7 +111,7 @@ impl Entry<'_> {
             tokio::select! {
                 biased;
                 result = &mut work => return Ok(result),
-                _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return Err(NoMember::Told(member_search::stopped())),
+                _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return Err(NoMember::Told(ending::stopped())),
                 read = self.stream.read(&mut bytes), if listen => match read {
                     Ok(0) | Err(_) => return Err(NoMember::ClientLeft),
                     Ok(length) => self.early.extend(&bytes[..length]),
@@ -211,7 +212,7 @@ impl Entry<'_> {
         mut turn: Option<MutexGuard<'_, ()>>,
     ) -> Result<Admitted, NoMember> {
         let began_at = Tick::now();
-        let Found { cleared, cluster, target, mut greeted } = self.search().await?;
+        let Found { cleared, cluster, target, mut greeted, under_way: _under_way } = self.search().await?;
         let login = {
             let mut exchange = Exchange {
                 channel: channel(self.visitor, &greeted),
@@ -307,10 +308,7 @@ async fn bounded<T>(
         biased;
         result = in_time(shared, login) => result,
         () = member_search::until_not(shared, cluster.route.cluster, |cluster| cluster.still_serves(target)) => {
-            Err(Aborted::Refused(Fatal::new("57P01", match target.leads {
-                Some(_) => format!("the leader of cluster {name} changed; reconnect"),
-                None => format!("this standby of cluster {name} left; reconnect"),
-            })))
+            Err(Aborted::Refused(ending::deposed(name, target)))
         }
     }
 }
@@ -324,6 +322,6 @@ async fn in_time<T>(shared: &Shared, login: impl Future<Output = Result<T, Abort
             let text = format!("the login did not finish within {} s", LOGIN_DEADLINE.as_secs());
             Err(Aborted::Refused(Fatal::new("08P01", text)))
         }),
-        _ = stopping.wait_for(|stopping| *stopping == Stopping::Now) => Err(Aborted::Refused(member_search::stopped())),
+        _ = stopping.wait_for(|stopping| *stopping == Stopping::Now) => Err(Aborted::Refused(ending::stopped())),
     }
 }

@@ -47,7 +47,11 @@ impl Login {
 
 /// Set where several members serve: connections that share a snapshot have to find the same one.
 pub fn reader(cluster: ClusterId, access: Access, visitor: &Visitor) -> Option<Reader> {
-    (access == Access::ReadOnly).then(|| Reader { cluster, host: visitor.address, database: visitor.startup.database.clone() })
+    (access == Access::ReadOnly).then(|| Reader {
+        cluster,
+        host: visitor.address,
+        database: visitor.startup.database.clone(),
+    })
 }
 
 pub struct Session {
@@ -174,7 +178,11 @@ impl Session {
                 Stopping::Now => return Err(Ending::Stopped),
             }
         }
-        if self.is_stopping && (self.relay.is_safe() || self.relay.is_idle()) { Err(Ending::Stopped) } else { Ok(raised) }
+        if self.is_stopping && (self.relay.is_safe() || self.relay.is_idle()) {
+            Err(Ending::Stopped)
+        } else {
+            Ok(raised)
+        }
     }
 
     fn read_routes(&mut self) -> Result<(), Ending> {
@@ -213,7 +221,8 @@ impl Session {
         let mut has_request = self.relay.has_request();
         loop {
             let Self { relay, stream, .. } = &mut *self;
-            let client = async { if has_request { relay.hold(stream).await } else { relay.wait_for_request(stream).await } };
+            let client =
+                async { if has_request { relay.hold(stream).await } else { relay.wait_for_request(stream).await } };
             let waited = tokio::select! {
                 biased;
                 waited = client => waited,
@@ -246,6 +255,13 @@ impl Session {
         let forwarded = self.relay.messages_forwarded();
         self.held.take_if(|held| held.forwarded != forwarded);
         self.held.get_or_insert_with(|| HeldRequest { forwarded, ..HeldRequest::default() })
+    }
+
+    /// Call it before a run of the relay. A cancel may replace the held request there, and the next request needs newer data.
+    pub fn forget_need(&mut self) {
+        if let Some(held) = &mut self.held {
+            (held.need, held.found_stale) = (None, false);
+        }
     }
 
     pub fn has_rate_limit(&self) -> bool {
@@ -317,7 +333,9 @@ impl Session {
         match self.keeping() {
             Keeping::Off => cannot_move.push(Obstacle::UnknownState),
             Keeping::Barred(obstacle) => cannot_move.push(obstacle),
-            Keeping::On => cannot_move.extend((activity == Activity::InTransaction).then_some(Obstacle::OpenTransaction)),
+            Keeping::On => {
+                cannot_move.extend((activity == Activity::InTransaction).then_some(Obstacle::OpenTransaction))
+            }
         }
         cannot_move.sort_unstable();
         cannot_move.dedup();

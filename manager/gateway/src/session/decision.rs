@@ -3,9 +3,9 @@
 
 use super::ending::Loss;
 use crate::relay::Until;
+use pgstead_types::Epoch;
 use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::routes::sessions::{Continuity, LeaderPhase};
-use pgstead_types::Epoch;
 
 /// Whether the gateway may give this session another backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -31,8 +31,13 @@ pub enum Member {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Role {
     /// With the phase of a planned change, and whether the routes name a later epoch.
-    Leader { phase: Option<LeaderPhase>, is_superseded: bool },
-    Standby { is_leaving: bool },
+    Leader {
+        phase: Option<LeaderPhase>,
+        is_superseded: bool,
+    },
+    Standby {
+        is_leaving: bool,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -95,7 +100,9 @@ pub fn decide(facts: &Facts) -> Next {
     match facts.member {
         Member::Serves => decide_on_serving(facts),
         // The change waits for this transaction, although the routes have dropped the standby already.
-        Member::Dropped if is_leaving && facts.work == Work::Busy && facts.keeping == Keeping::On => Next::Relay(Until::SafePoint),
+        Member::Dropped if is_leaving && facts.work == Work::Busy && facts.keeping == Keeping::On => {
+            Next::Relay(Until::SafePoint)
+        }
         Member::Lost(loss) if facts.keeping == Keeping::Off || !is_hidden(loss, facts.role) => Next::PassOn,
         Member::Stale | Member::Dropped | Member::Lost(_) => decide_departure(facts),
     }
@@ -105,7 +112,9 @@ pub fn decide(facts: &Facts) -> Next {
 pub fn is_hidden(loss: Loss, role: Role) -> bool {
     match (loss, role) {
         (Loss::Died, _) => true,
-        (Loss::Terminated, Role::Leader { phase, .. }) => matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining)),
+        (Loss::Terminated, Role::Leader { phase, .. }) => {
+            matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining))
+        }
         (Loss::Terminated, Role::Standby { is_leaving }) => is_leaving,
         (Loss::Expelled, _) => false,
     }
@@ -161,7 +170,9 @@ fn decide_departure(facts: &Facts) -> Next {
         (_, _, Probe::None) => end(Obstacle::UnknownState),
         (_, _, Probe::Blocked(obstacle)) => end(obstacle),
         (_, _, Probe::Movable { listens: true, .. }) if !is_draining(facts) => end(Obstacle::Listening),
-        (_, _, Probe::Movable { has_weak_commits: true, .. }) if may_have_crashed(facts) => end(Obstacle::CommitsMayBeLost),
+        (_, _, Probe::Movable { has_weak_commits: true, .. }) if may_have_crashed(facts) => {
+            end(Obstacle::CommitsMayBeLost)
+        }
         (_, _, Probe::Movable { .. }) => Next::Move,
     }
 }

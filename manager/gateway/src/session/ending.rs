@@ -90,15 +90,18 @@ impl Ending {
             Self::ClientLeft | Self::MemberLeft(_) => return None,
             Self::Unmoved(unmoved) => unmoved.error(cluster),
             Self::RulesChanged(why) => {
-                Fatal::new("57P01", format!("the client rules of cluster {cluster} changed: {why}")).hint(UNKNOWN_OUTCOME)
+                Fatal::new("57P01", format!("the client rules of cluster {cluster} changed: {why}"))
+                    .hint(UNKNOWN_OUTCOME)
             }
             Self::Stopped => stopped(),
             Self::ByOperator => {
-                Fatal::new("57P01", format!("an administrator of cluster {cluster} ended this session")).hint(UNKNOWN_OUTCOME)
+                Fatal::new("57P01", format!("an administrator of cluster {cluster} ended this session"))
+                    .hint(UNKNOWN_OUTCOME)
             }
             Self::Withheld(_) => {
                 let text = "the wait for acknowledgement may have been cancelled; whether the transaction is durable is unknown";
-                Fatal::new("08007", text).hint("Reconnect and query the transaction's data to check whether it is there.")
+                Fatal::new("08007", text)
+                    .hint("Reconnect and query the transaction's data to check whether it is there.")
             }
             Self::Told(why) => why.clone(),
         })

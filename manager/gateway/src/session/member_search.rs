@@ -1,9 +1,12 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
+use super::ending::stopped;
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
 use crate::login::visitor::{Cleared, Visitor};
 use crate::protocol::wire::Fatal;
+use crate::registry::{LoginUnderWay, Place};
+use crate::replicas::{Need, Outcome};
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::Shared;
 use pgstead_types::{ClusterId, Tick};
@@ -13,12 +16,12 @@ use std::time::Duration;
 /// Between two attempts at members that the routes name but that do not answer. The first is short: a new leader is
 /// published some 10 ms before it lets clients in.
 const RETRY_FIRST: Duration = Duration::from_millis(10);
-const RETRY_MAX: Duration = Duration::from_millis(500);
+pub const RETRY_MAX: Duration = Duration::from_millis(500);
 /// The longest pause between attempts of the connection that probes a new leader, and the limit on its attempts.
 const FIRST_RETRY_MAX: Duration = Duration::from_millis(40);
-const FIRST_ATTEMPTS_MAX: u32 = 20;
+pub const FIRST_ATTEMPTS_MAX: u32 = 20;
 /// A member on another continent answers after five round trips of 300 ms.
-const ATTEMPT_MIN: Duration = Duration::from_secs(2);
+pub const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// In a cluster with rules, a member's rejection counts as a hold for this long. That covers a new leader's hold, and a member that loads new
 /// rules later than the gateway. After that, the client gets the member's error.
 const REJECTED_MAX: Duration = Duration::from_secs(2);
@@ -30,6 +33,8 @@ pub struct Found {
     pub cluster: Arc<Cluster>,
     pub target: Target,
     pub greeted: Greeted,
+    /// Keep it until the login has ended.
+    pub under_way: LoginUnderWay,
 }
 
 /// How the wait for a member ended without one.
@@ -79,10 +84,19 @@ pub async fn search(
         let is_lasting = rejected_since.is_some_and(|since| Tick::now().since(since) >= REJECTED_MAX);
         let has_rules = !cluster.route.access.clients.is_default();
         let rejection = if is_lasting && has_rules { Rejection::IsFinal } else { Rejection::IsHold };
-        let mut targets = cluster.rank_targets(access, shared.next_turn());
-        if let Some(member) = reader.as_ref().and_then(|reader| shared.snapshots.member_for(reader)) {
-            targets.sort_by_key(|target| target.member.endpoint != member);
+        let max_lag = visitor.choose(&cluster, access).map_err(NoMember::Refused)?.max_lag;
+        let mut targets = shared.replicas.choose(&cluster, access, Need::within(max_lag)).await;
+        let exporter = reader.as_ref().and_then(|reader| cluster.target_at(&shared.snapshots.member_for(reader)?));
+        if let Some(exporter) = exporter {
+            targets.retain(|target| target.member.endpoint != exporter.member.endpoint);
+            targets.insert(0, exporter);
         }
+        // A login would delay the parking, and its commits would end the listeners that have not attached yet.
+        targets.retain(|target| !cluster.holds(target, Tick::now()));
+        // The read-only port refuses writes while it has standbys, even if they are too stale or about to stop.
+        let is_read_only = access == Access::ReadOnly
+            && !cluster.route.replicas.is_empty()
+            && (max_lag.is_some() || cluster.staying_standbys().next().is_none());
         let known = !targets.is_empty();
         for target in targets {
             let leads = target.leads.is_some();
@@ -93,26 +107,35 @@ pub async fn search(
                 if leads && goes_first.is_none() && failed < FIRST_ATTEMPTS_MAX {
                     goes_first = cluster.opening.turn().await;
                 }
-                visitor.prefetch(cleared, &shared.verifiers, &cluster, &target.member).await;
-                let greeting = visitor.greet(cleared, &cluster, &target.member, rejection);
-                tokio::time::timeout(left(), greeting).await
+                let place = if leads { Place::Leader } else { Place::Standby(target.member.endpoint.member) };
+                let under_way = shared.registry.note_login(id, place);
+                let mut startup = visitor.startup.clone();
+                if leads && is_read_only {
+                    startup.packet = startup.edit(b"default_transaction_read_only", Some(b"on"));
+                }
+                let greeting = async {
+                    visitor.prefetch(cleared, &shared.verifiers, &cluster, &target.member).await;
+                    let greeting = visitor.greet_with(&startup, cleared, &cluster, &target.member, rejection);
+                    tokio::time::timeout(left(), greeting).await.unwrap_or_else(|_| Err(member::silent(&target.member)))
+                };
+                (shared.replicas.watch_connect(&cluster, &target, greeting, Outcome::of).await, under_way)
             };
             tokio::select! {
-                greeted = attempt => match greeted {
-                    Ok(Ok(greeted)) => {
+                (greeted, under_way) = attempt => match greeted {
+                    Some(Ok(greeted)) => {
                         // Anything but a question for the password says nothing of other clients.
                         if leads && greeted.kind == b'R' {
                             cluster.opening.note_open();
                         }
-                        return Ok(Found { cleared, cluster, target, greeted });
+                        return Ok(Found { cleared, cluster, target, greeted, under_way });
                     }
-                    Ok(Err(why)) => {
+                    Some(Err(why)) => {
                         if matches!(why, ConnectError::Rejects { .. }) {
                             rejected_since.get_or_insert_with(Tick::now);
                         }
                         last_error = Some(why);
                     }
-                    Err(_) => last_error = Some(member::silent(&target.member)),
+                    None => last_error = Some(member::silent(&target.member)),
                 },
                 () = until_deposed(shared, id, &target) => {}
             }
@@ -121,8 +144,9 @@ pub async fn search(
         if left.is_zero() {
             return Err(NoMember::Told(not_served(&cluster, access, hold, last_error.filter(|_| known))));
         }
-        // If no member is known, only new routes can help. A known member may accept a later attempt.
-        let wait = if known { left.min(pause) } else { left };
+        // A known member may accept a later attempt, and a standby may catch up. Otherwise only new routes or the end of a phase help.
+        let may_catch_up = max_lag.is_some() && !cluster.route.replicas.is_empty();
+        let wait = left.min(if known || may_catch_up { pause } else { calc_phase_wait(&cluster).unwrap_or(left) });
         match tokio::time::timeout(wait, routes.changed()).await {
             // Perhaps another leader: it has not been tried yet, so it is not made to pay for the attempts at the last one.
             Ok(Ok(())) => (pause, goes_first, failed, rejected_since) = (RETRY_FIRST, None, 0, None),
@@ -138,6 +162,11 @@ pub async fn search(
             }
         }
     }
+}
+
+/// How long the present phase still holds the leader's clients. `None` if the routes have no such phase.
+pub fn calc_phase_wait(cluster: &Cluster) -> Option<Duration> {
+    cluster.hold_ends().map(|end| end.since(Tick::now()).max(RETRY_FIRST))
 }
 
 fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<ConnectError>) -> Fatal {
@@ -173,10 +202,6 @@ pub fn no_streaming(cluster: &str) -> Fatal {
 
 pub fn gone() -> Fatal {
     Fatal::new("57P03", "this address serves no cluster any more")
-}
-
-pub fn stopped() -> Fatal {
-    Fatal::new("57P01", "the gateway is stopping; reconnect")
 }
 
 /// Returns when the routes say that this member does not serve such sessions any more.

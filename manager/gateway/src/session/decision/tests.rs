@@ -14,7 +14,17 @@ fn leader(phase: impl Into<Option<LeaderPhase>>) -> Role {
 
 fn facts(role: Role, member: Member, work: Work, probe: Probe) -> Facts {
     let keeping = Keeping::On;
-    Facts { keeping, member, role, work, probe, wants_probe: false, may_return: false, is_checked: false, is_stopping: false }
+    Facts {
+        keeping,
+        member,
+        role,
+        work,
+        probe,
+        wants_probe: false,
+        may_return: false,
+        is_checked: false,
+        is_stopping: false,
+    }
 }
 
 fn every_case() -> Vec<(Facts, Next)> {
@@ -27,7 +37,8 @@ fn every_case() -> Vec<(Facts, Next)> {
     }
     let lost = [Loss::Died, Loss::Terminated, Loss::Expelled].map(Member::Lost);
     let members = [[Member::Serves, Member::Stale, Member::Dropped], lost].concat();
-    let probes = [Probe::None, LOCKED, MOVABLE, LISTENER, WEAK, Probe::Movable { listens: true, has_weak_commits: true }];
+    let probes =
+        [Probe::None, LOCKED, MOVABLE, LISTENER, WEAK, Probe::Movable { listens: true, has_weak_commits: true }];
     let keepings = [Keeping::Off, Keeping::Barred(Obstacle::NoLoginKey), Keeping::On];
     let mut all = vec![facts(leader(None), Member::Serves, Work::Idle, Probe::None)];
     all = vary(all, &roles, |facts, role| Facts { role, ..facts });
@@ -53,7 +64,10 @@ fn a_session_changes_its_backend_only_with_its_whole_state() {
         assert!(is_safe(&facts) && facts.keeping == Keeping::On, "{facts:?}");
         let is_on_leader = matches!(facts.role, Role::Leader { .. });
         if listens {
-            assert!(matches!((facts.member, facts.role), (Member::Dropped, Role::Leader { phase: Some(Draining), .. })), "{facts:?}");
+            assert!(
+                matches!((facts.member, facts.role), (Member::Dropped, Role::Leader { phase: Some(Draining), .. })),
+                "{facts:?}"
+            );
         }
         assert!(!(has_weak_commits && is_on_leader && facts.member == Member::Lost(Loss::Died)), "{facts:?}");
     }
@@ -99,10 +113,14 @@ fn a_session_ends_only_when_its_member_fails_it_and_then_with_a_reason() {
 fn no_decision_repeats_without_progress() {
     for (facts, next) in every_case() {
         match next {
-            Next::Probe => assert!(is_safe(&facts) && facts.probe == Probe::None && facts.keeping == Keeping::On, "{facts:?}"),
+            Next::Probe => {
+                assert!(is_safe(&facts) && facts.probe == Probe::None && facts.keeping == Keeping::On, "{facts:?}")
+            }
             Next::Hold => assert!(is_safe(&facts) && facts.probe != Probe::None, "{facts:?}"),
             // These return at once for an idle session. A stopping gateway has ended such a session before it asks.
-            Next::Relay(Until::SafePoint | Until::Drained) => assert!(facts.work != Work::Idle || facts.is_stopping, "{facts:?}"),
+            Next::Relay(Until::SafePoint | Until::Drained) => {
+                assert!(facts.work != Work::Idle || facts.is_stopping, "{facts:?}")
+            }
             _ => {}
         }
     }

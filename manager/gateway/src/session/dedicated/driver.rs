@@ -65,7 +65,14 @@ pub struct Driver<'a> {
 }
 
 impl<'a> Driver<'a> {
-    pub fn new(login: &Login, cluster: &Cluster, backend: &Backend, tracker: &'a mut Tracker, access: Access, leave: Leave) -> Self {
+    pub fn new(
+        login: &Login,
+        cluster: &Cluster,
+        backend: &Backend,
+        tracker: &'a mut Tracker,
+        access: Access,
+        leave: Leave,
+    ) -> Self {
         let now = Tick::now();
         let refuses_writes = backend.parameters.get("default_transaction_read_only") == Some(b"on".as_slice());
         Self {

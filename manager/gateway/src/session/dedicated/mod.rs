@@ -60,16 +60,15 @@ pub async fn drive(
                 if !may_start(session, current, access, now).await? {
                     continue;
                 }
+                session.forget_need();
                 session.relay.admit();
                 driver.widen(until, facts.work)
             }
             Next::Relay(until) => driver.widen(until, facts.work),
-            // Without a request the relay can run, so that notifications arrive and a lost backend is noticed.
-            Next::Hold if facts.work == Work::Idle => Until::NextRequest,
             Next::Hold => {
                 session.note_wait(WaitReason::Leader);
-                hold(session).await?;
-                continue;
+                session.forget_need();
+                Until::Hold
             }
             Next::End(obstacle) => return Err(cause.ends(obstacle)),
             Next::PassOn => return Err(Ending::MemberLeft(driver.lost.take().and_then(|(_, last_words)| last_words))),
@@ -86,7 +85,9 @@ pub async fn drive(
             Halt::ClientLeft => return Err(Ending::ClientLeft),
             Halt::Withheld(why) => return Err(Ending::Withheld(why)),
             Halt::Protocol(why) => return Err(Ending::protocol(why)),
-            Halt::Tap | Halt::Replay { .. } => return Err(Ending::protocol("the gateway could not prepare the backend for this request; reconnect")),
+            Halt::Tap | Halt::Replay { .. } => {
+                return Err(Ending::protocol("the gateway could not prepare the backend for this request; reconnect"));
+            }
         }
     }
 }

@@ -24,9 +24,16 @@ type Restored = (Box<Backend>, Vec<u8>);
 
 impl Driver<'_> {
     /// Closes the old backend, and holds the client until a new one has the session's state.
-    pub async fn relocate(&mut self, session: &mut Session, backend: &mut Option<Box<Backend>>, cause: Cause) -> Result<(), Ending> {
+    pub async fn relocate(
+        &mut self,
+        session: &mut Session,
+        backend: &mut Option<Box<Backend>>,
+        cause: Cause,
+    ) -> Result<(), Ending> {
         let probed = self.probed.take();
-        let (Some(state), Some(old)) = (probed.as_ref().and_then(|probed| probed.state.as_ref()), backend.as_deref_mut()) else {
+        let (Some(state), Some(old)) =
+            (probed.as_ref().and_then(|probed| probed.state.as_ref()), backend.as_deref_mut())
+        else {
             return Err(cause.ends(Obstacle::UnknownState));
         };
         let listens = !state.channels.is_empty();
@@ -55,7 +62,11 @@ impl Driver<'_> {
     }
 
     /// Moves a read-only session from the leader to a standby, if one takes it. The session keeps its backend otherwise.
-    pub async fn try_return(&mut self, session: &mut Session, backend: &mut Option<Box<Backend>>) -> Result<(), Ending> {
+    pub async fn try_return(
+        &mut self,
+        session: &mut Session,
+        backend: &mut Option<Box<Backend>>,
+    ) -> Result<(), Ending> {
         let Some(state) = self.probed.as_ref().and_then(|probed| probed.state.as_ref()) else { return Ok(()) };
         let wish = self.wish(session, state, Past { epoch: self.epoch, has_weak_commits: false });
         let login = session.login.clone();
@@ -77,7 +88,11 @@ impl Driver<'_> {
     fn wish(&self, session: &mut Session, state: &SessionState, past: Past) -> Wish {
         let (listens, has_request) = (!state.channels.is_empty(), session.relay.has_request());
         let max_lag = session.choices.max_lag.filter(|_| self.access == Access::ReadOnly);
-        let need = if has_request { *session.held().need.get_or_insert_with(|| Need::within(max_lag)) } else { Need::within(max_lag) };
+        let need = if has_request {
+            *session.held().need.get_or_insert_with(|| Need::within(max_lag))
+        } else {
+            Need::within(max_lag)
+        };
         Wish {
             // A standby refuses LISTEN.
             access: if listens { Access::ReadWrite } else { self.access },
@@ -100,7 +115,8 @@ impl Driver<'_> {
             self.reset_return_pause();
             self.put_off_return(Tick::now());
         }
-        let (cluster, from, member) = (&session.cluster.route.name, session.login.from, new.target.member.endpoint.member);
+        let (cluster, from, member) =
+            (&session.cluster.route.name, session.login.from, new.target.member.endpoint.member);
         tracing::debug!(%cluster, %from, %member, "moved a session");
         release(backend.replace(new));
         // The new backend may come from later routes than the session has read.
@@ -166,9 +182,10 @@ async fn restore(
         Ok(()) => Ok(()),
         Err(RestoreError::Lost) => return Ok(None),
         // The member's message may quote the value of a setting.
-        Err(RestoreError::Refused(why)) => {
-            Err(NoBackend { obstacle: Obstacle::RestoreFailed, detail: why.map(|why| format!("SQLSTATE {}", why.code())) })
-        }
+        Err(RestoreError::Refused(why)) => Err(NoBackend {
+            obstacle: Obstacle::RestoreFailed,
+            detail: why.map(|why| format!("SQLSTATE {}", why.code())),
+        }),
     };
     if let Some(snapshot) = snapshot.filter(|_| result.is_ok()) {
         result = listeners::prove(&mut backend, snapshot, &mut to_client).await.map_err(NoBackend::from);

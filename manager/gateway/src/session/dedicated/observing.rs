@@ -36,15 +36,22 @@ impl Driver<'_> {
             self.quiet_since = (forwarded, now);
         }
         let cluster = &session.cluster;
-        self.probed.take_if(|probed| probed.forwarded != forwarded || (member == Member::Serves && is_outdated(probed, cluster)));
-        let probe = self.probed.as_deref().map_or(Probe::None, |probed| match (&probed.state, probed.obstacles().first()) {
-            (_, Some(obstacle)) => Probe::Blocked(*obstacle),
-            (Some(state), None) => Probe::Movable { listens: !state.channels.is_empty(), has_weak_commits: state.weak_commits },
-            (None, None) => Probe::None,
+        self.probed.take_if(|probed| {
+            probed.forwarded != forwarded || (member == Member::Serves && is_outdated(probed, cluster))
         });
+        let probe =
+            self.probed.as_deref().map_or(Probe::None, |probed| match (&probed.state, probed.obstacles().first()) {
+                (_, Some(obstacle)) => Probe::Blocked(*obstacle),
+                (Some(state), None) => {
+                    Probe::Movable { listens: !state.channels.is_empty(), has_weak_commits: state.weak_commits }
+                }
+                (None, None) => Probe::None,
+            });
         let role = match backend.target.leads {
             Some(epoch) => Role::Leader { phase: cluster.phase(now), is_superseded: cluster.route.epoch > epoch },
-            None => Role::Standby { is_leaving: cluster.is_leaving(&backend.target) && !shares_snapshot(session, backend, work) },
+            None => Role::Standby {
+                is_leaving: cluster.is_leaving(&backend.target) && !shares_snapshot(session, backend, work),
+            },
         };
         let keeping = session.keeping();
         let has_max_lag = self.access == Access::ReadOnly && session.choices.max_lag.is_some();
@@ -75,7 +82,9 @@ impl Driver<'_> {
             // The session must notice the end of a long transaction, or a planned change would wait for its next alarm.
             Work::Busy => is_quiet || (is_announced(role) && is_long(session, now)),
             Work::Idle if is_quiet && is_announced(role) => true,
-            Work::Idle if is_quiet => *self.probe_turn.get_or_insert_with(|| session.entry.reserve_idle_probe(now)) <= now,
+            Work::Idle if is_quiet => {
+                *self.probe_turn.get_or_insert_with(|| session.entry.reserve_idle_probe(now)) <= now
+            }
             _ => false,
         }
     }

@@ -46,7 +46,8 @@ impl Driver<'_> {
             self.epoch = cluster.route.epoch;
         }
         let probed = Probed { forwarded: session.relay.messages_forwarded(), state, cluster };
-        let is_tied = !probed.obstacles().is_empty() || probed.state.as_ref().is_some_and(|state| !state.channels.is_empty());
+        let is_tied =
+            !probed.obstacles().is_empty() || probed.state.as_ref().is_some_and(|state| !state.channels.is_empty());
         let now = Tick::now();
         if is_tied && self.is_read_only && self.return_at <= now {
             self.put_off_return(now);
