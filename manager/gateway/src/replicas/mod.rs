@@ -170,10 +170,12 @@ impl Replicas {
         let waiting = async {
             loop {
                 let learned = ledger.learned.notified();
-                if !ledger.state().is_worth_waiting(cluster, standbys, need) {
+                // The routes may change during the wait. A sampler for a member that they have dropped would end at once.
+                let Some(cluster) = ledger.routed(&self.routes) else { return };
+                if !ledger.state().is_worth_waiting(&cluster, standbys, need) {
                     return;
                 }
-                if !sampler::ensure_running(&ledger, &self.routes, cluster, need, Some(until)) {
+                if !sampler::ensure_running(&ledger, &self.routes, &cluster, need, Some(until)) {
                     return;
                 }
                 learned.await;
