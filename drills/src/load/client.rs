@@ -9,8 +9,10 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio_postgres::config::{ChannelBinding, SslMode, TargetSessionAttrs};
-use tokio_postgres::{Client, Config, NoTls};
+use tokio_postgres::{AsyncMessage, Client, Config, NoTls};
 use tokio_postgres_rustls::MakeRustlsConnect;
+
+type Payloads = tokio::sync::mpsc::UnboundedReceiver<Result<String, tokio_postgres::Error>>;
 
 /// A host that answers nothing must not hold up the next one for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -153,6 +155,23 @@ impl Target {
             None => client.cancel_token().cancel_query(NoTls).await?,
         }
         Ok(())
+    }
+
+    /// A session, with the payloads of its notifications. An error is the last item, and says why the session has ended.
+    pub async fn connect_listening(&self) -> Result<(Client, Payloads), TargetError> {
+        let tls = self.tls.clone().ok_or_else(|| TargetError::Ca("a listener needs the cluster's CA".into()))?;
+        let (client, mut connection) = self.config.connect(tls).await?;
+        let (sender, payloads) = tokio::sync::mpsc::unbounded_channel();
+        tokio::spawn(async move {
+            while let Some(message) = std::future::poll_fn(|context| connection.poll_message(context)).await {
+                match message {
+                    Ok(AsyncMessage::Notification(one)) => drop(sender.send(Ok(one.payload().to_string()))),
+                    Ok(_) => {}
+                    Err(error) => return drop(sender.send(Err(error))),
+                }
+            }
+        });
+        Ok((client, payloads))
     }
 
     /// Does something in a session, and again in another one where none can be had or where it ends: what may be done twice.

@@ -1,4 +1,5 @@
 //! Sessions that outlive their Postgres or their gateway process, on real nodes.
 
 mod gateway_upgrade;
+mod planned_changes;
 mod replicas;
