@@ -134,3 +134,20 @@ async fn a_server_that_hangs_up_gets_no_write() {
     client(&[&rude, &good], &ca).restart_cluster("app", None).await.expect("the next server does it");
     assert_eq!(client(&[&rude, &good], &ca).nodes().await.unwrap().len(), 3, "a read goes on to the next server");
 }
+
+#[tokio::test]
+async fn only_a_change_that_begins_at_once_can_skip_the_wait_for_transactions() {
+    let ca = ca();
+    let now = crate::SwitchoverBody { now: true, ..Default::default() };
+    for is_restart in [true, false] {
+        let fake = Fake::new(1);
+        let client = client(&[&serve(&fake, &ca).await], &ca);
+        let scheduled = crate::SwitchoverBody { in_window: true, ..now.clone() };
+        assert_eq!(client.switchover("app", &scheduled, None).await.unwrap_err().code(), Some(Code::Invalid));
+        let begun = match is_restart {
+            true => client.restart_cluster_now("app").await,
+            false => client.switchover("app", &now, None).await,
+        };
+        assert_eq!(fake.state().without_patience, Some(begun.unwrap().operation));
+    }
+}
