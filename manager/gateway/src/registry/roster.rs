@@ -79,15 +79,19 @@ impl Roster {
 
     /// `None` means that the cluster is gone.
     pub fn on_route(&mut self, route: Option<&ClusterRoute>) {
-        self.change = route.and_then(|route| route.sessions.change.clone()).map(|change| {
+        self.set_change(route.and_then(|route| route.sessions.change.clone()));
+        let members = route.into_iter().flat_map(|route| route.leader.iter().chain(&route.replicas));
+        self.gates.retain_members(&members.map(|endpoint| endpoint.member).collect::<Vec<_>>());
+    }
+
+    pub fn set_change(&mut self, change: Option<PlannedChange>) {
+        self.change = change.map(|change| {
             let mut sum = ParkReport { step: change.step, ..ParkReport::default() };
             for row in self.rows.values() {
                 combine(&mut sum, row.standing.calc_share(&change), u32::saturating_add);
             }
             (change, sum)
         });
-        let members = route.into_iter().flat_map(|route| route.leader.iter().chain(&route.replicas));
-        self.gates.retain_members(&members.map(|endpoint| endpoint.member).collect::<Vec<_>>());
     }
 
     pub fn report(&self) -> Option<ParkReport> {

@@ -1,0 +1,83 @@
+//! The phases before the drain: what the gateway holds, what it reports, and in which order its sessions come back.
+
+use crate::pair::Pair;
+use crate::raw::{PROTOCOL_3_0, Raw};
+use crate::world::eventually;
+use pgstead_types::Tick;
+use pgstead_types::routes::sessions::LeaderPhase;
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_long_transaction_is_reported_and_commits_with_the_help_of_a_second_connection() {
+    let mut pair = Pair::start().await;
+    let (mut long, mut helper, mut preparing) = (pair.raw().await, pair.raw().await, pair.raw().await);
+    long.value("begin; create table made (id int)").await;
+    // asyncpg prepares a statement without a Sync, which leaves a transaction open.
+    preparing.say(&[(b'P', b"one\0select 1\0\0\0"), (b'H', b"")]).await;
+    assert_eq!(preparing.hear().await.unwrap().kind, b'1');
+    pair.set_phase(Some(LeaderPhase::Announced), |_| {}).await;
+    long.value("select pg_sleep(0.3)").await;
+    pair.until_report("the transaction is long", |report| report.long_transactions > 0).await;
+    assert_eq!(helper.value("select 1").await, "1", "an announcement holds no request");
+
+    pair.set_phase(Some(LeaderPhase::Parking), |_| {}).await;
+    helper.say(&[(b'Q', b"select pg_advisory_lock(7)\0")]).await;
+    assert_eq!(
+        long.value("select count(*) from pg_locks where locktype = 'advisory'").await,
+        "0",
+        "the request is held"
+    );
+    pair.until_report("the transaction is still open", |report| report.unparked > 0).await;
+    pair.set_phase(Some(LeaderPhase::Announced), |_| {}).await;
+    assert!(helper.hear_until_ready().await.iter().any(|message| message.kind == b'D'));
+    long.value("commit").await;
+    pair.until_report("no transaction is long", |report| report.long_transactions == 0).await;
+    pair.move_sessions().await;
+    assert_eq!(long.value("select count(*) from made").await, "0");
+    assert_eq!(preparing.value("execute one").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn parking_holds_requests_and_new_connections_for_two_seconds_if_the_routes_stand_still() {
+    let mut pair = Pair::start().await;
+    let mut held = pair.raw().await;
+    let backend = held.value("select pg_backend_pid()").await;
+    let mut stalled = Raw::start(&pair.world, &pair.world.read_write(), PROTOCOL_3_0, &[("user", "app")]).await;
+    assert_eq!(stalled.hear().await.unwrap().kind, b'R', "this login never goes on, and must not block the parking");
+    let began = Tick::now();
+    pair.park().await;
+    let request = async { (held.value("select pg_backend_pid()").await, Tick::now()) };
+    let connection = async { (pair.raw().await, Tick::now()) };
+    let ((same_backend, answered_at), (_new, connected_at)) = tokio::join!(request, connection);
+    assert_eq!(same_backend, backend);
+    assert!(answered_at.min(connected_at).since(began) >= Duration::from_secs(2));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_held_request_can_be_cancelled_and_gets_its_backend_before_the_idle_sessions() {
+    let mut pair = Pair::start().await;
+    let mut idle = Vec::new();
+    for _ in 0..20 {
+        idle.push(pair.raw().await);
+    }
+    let mut waiting = pair.raw().await;
+    let parked = pair.park().await;
+    pair.drain(parked).await;
+    waiting.say(&[(b'Q', b"create table never (id int)\0")]).await;
+    waiting.cancel().await;
+    assert!(waiting.hear_until_ready().await[0].is_error("57014"));
+    waiting.say(&[(b'Q', b"select pg_backend_pid(), to_regclass('never')\0")]).await;
+    let drained_at = pair.leader.sql("select now()").await;
+    pair.publish(parked).await;
+    let row = waiting.hear_until_ready().await.into_iter().find(|message| message.kind == b'D').unwrap();
+    assert!(row.body.ends_with(&(-1_i32).to_be_bytes()), "the cancelled request was never sent");
+    let backends = format!("from pg_stat_activity where usename = 'app' and backend_start > '{drained_at}'");
+    eventually("all sessions have a backend", async || {
+        pair.leader.sql(&format!("select count(*) {backends}")).await == "21"
+    })
+    .await;
+    assert_eq!(
+        pair.leader.sql(&format!("select pid {backends} order by backend_start limit 1")).await,
+        row.first_value()
+    );
+}
