@@ -129,7 +129,7 @@ async fn compare(seeds: std::ops::Range<u64>, rounds: usize) {
     for seed in seeds {
         let mut random = Random(seed);
         let pipelines: Vec<_> = (0..rounds).map(|_| pipeline(&mut random)).collect();
-        let mut direct = Raw::connect(&pair.world, &postgres).await;
+        let mut direct = pair.raw_at(&postgres, "").await;
         direct.value("delete from t").await;
         let mut expected = Vec::new();
         for pipeline in &pipelines {
