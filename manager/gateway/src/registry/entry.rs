@@ -85,6 +85,11 @@ impl Entry {
         async move { probes.acquire_owned().await.ok() }
     }
 
+    /// The cluster's sessions and logins at this gateway.
+    pub fn count_sessions(&self) -> usize {
+        self.presence.with(|roster| roster.len())
+    }
+
     /// Whether a waiting list has asked for a probe.
     pub fn is_probe_asked(&self) -> bool {
         let serial = self.presence.serial;

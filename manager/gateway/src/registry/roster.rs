@@ -50,6 +50,10 @@ pub struct Roster {
 }
 
 impl Roster {
+    pub fn len(&self) -> usize {
+        self.rows.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.rows.is_empty()
     }

@@ -111,9 +111,18 @@ impl<'a> Attach<'a> {
         let cluster = self.read_routes()?;
         let mut targets = self.login.shared.replicas.choose(&cluster, self.wish.access, self.wish.need).await;
         targets.retain(|target| !is_held(&cluster, target, self.wish.listens));
+        let has_targets = !targets.is_empty();
+        // An idle session needs no backend on a leader that is about to stop, unless that change does not come.
+        let now = Tick::now();
+        if self.wish.urgency == Urgency::Idle
+            && cluster.phase(now) == Some(LeaderPhase::Announced)
+            && now.since(self.began) < self.login.shared.options.hold
+        {
+            targets.retain(|target| target.leads.is_none());
+        }
         // A standby can become fresh without a change of the routes.
         let may_catch_up = self.wish.access == Access::ReadOnly && !cluster.route.replicas.is_empty();
-        self.last_round = Some((cluster.clone(), may_catch_up || !targets.is_empty()));
+        self.last_round = Some((cluster.clone(), may_catch_up || has_targets));
         Ok((cluster, targets))
     }
 

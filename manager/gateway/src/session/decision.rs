@@ -71,6 +71,8 @@ pub struct Facts {
     pub wants_probe: bool,
     /// The session came to the leader from a standby, and a standby may serve it again.
     pub may_return: bool,
+    /// The session is one of many, and has long been idle. Their backends would make the leader's shutdown slow.
+    pub may_release: bool,
     /// A rate limit, a freshness check or a pool must see every transaction.
     pub is_checked: bool,
     pub is_stopping: bool,
@@ -149,6 +151,11 @@ fn decide_on_serving(facts: &Facts) -> Next {
         _ if holds => Next::Hold,
         (_, Probe::Movable { listens: false, .. }) if is_leaving => Next::Move,
         (_, Probe::Movable { listens: false, .. }) if facts.may_return => Next::Return,
+        (Work::Idle, Probe::Movable { listens: false, has_weak_commits: false })
+            if facts.may_release && phase == Some(LeaderPhase::Announced) =>
+        {
+            Next::Move
+        }
         // The next transaction may remove the obstacle.
         (Work::Requested, _) if is_leaving => Next::Relay(Until::SafePoint),
         (Work::Requested, _) => as_usual,

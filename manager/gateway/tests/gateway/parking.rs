@@ -81,3 +81,67 @@ async fn a_held_request_can_be_cancelled_and_gets_its_backend_before_the_idle_se
         row.first_value()
     );
 }
+
+async fn open_idle_sessions(pair: &Pair, count: usize) -> Vec<Raw> {
+    let mut sessions = Vec::new();
+    for number in 0..count {
+        let mut raw = pair.raw().await;
+        raw.value(&format!("set app.number = {number}")).await;
+        sessions.push(raw);
+    }
+    let unprobed =
+        "select count(*) from pg_stat_activity where usename = 'app' and state_change < backend_start + '1 s'";
+    eventually("the idle sessions are probed", async || pair.leader.sql(unprobed).await == "0").await;
+    sessions
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_idle_sessions_leave_the_leader_before_the_pause() {
+    let mut pair = Pair::start().await;
+    let mut sessions = open_idle_sessions(&pair, 40).await;
+    let backends = "select count(*) from pg_stat_activity where usename = 'app'";
+    pair.announce().await;
+    eventually("the backends have exited", async || pair.leader.sql(backends).await == "0").await;
+    assert_eq!(sessions[7].value("show app.number").await, "7", "a request gets a backend on the old leader");
+    pair.world.push(|route| route.sessions.change = None).await;
+    eventually("all sessions are back", async || pair.leader.sql(backends).await == "40").await;
+    pair.move_sessions().await;
+    for (number, raw) in sessions.iter_mut().enumerate() {
+        assert_eq!(raw.value("show app.number").await, number.to_string());
+    }
+}
+
+mod long {
+    use super::*;
+
+    /// The shortest of several pauses of one request, from the parking to its answer.
+    async fn measure_pause(idle_sessions: usize) -> Duration {
+        let mut pair = Pair::start_with(&["max_connections=600"], |_| {}).await;
+        let _idle = open_idle_sessions(&pair, idle_sessions).await;
+        let (mut raw, mut pauses) = (pair.raw().await, Vec::new());
+        let backends = "select count(*) from pg_stat_activity where usename = 'app'";
+        for _ in 0..5 {
+            eventually("all are attached", async || pair.leader.sql(backends).await == (idle_sessions + 1).to_string())
+                .await;
+            raw.value("select 1").await;
+            pair.announce().await;
+            let began = Tick::now();
+            let parked = pair.park().await;
+            raw.say(&[(b'Q', b"select 1\0")]).await;
+            pair.drain(parked).await;
+            pair.swap_servers(rustix::process::Signal::INT).await;
+            pair.publish(parked).await;
+            assert!(raw.hear_until_ready().await.iter().any(|message| message.kind == b'D'));
+            pauses.push(Tick::now().since(began));
+            pair.start_standby().await;
+        }
+        pauses.into_iter().min().unwrap()
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "measures times, so it needs a quiet machine"]
+    async fn five_hundred_idle_sessions_add_at_most_a_tenth_to_the_pause() {
+        let (alone, crowded) = (measure_pause(0).await, measure_pause(500).await);
+        assert!(crowded <= alone.mul_f32(1.1), "{crowded:?} with 500 idle sessions, {alone:?} without");
+    }
+}

@@ -22,6 +22,7 @@ fn facts(role: Role, member: Member, work: Work, probe: Probe) -> Facts {
         probe,
         wants_probe: false,
         may_return: false,
+        may_release: false,
         is_checked: false,
         is_stopping: false,
     }
@@ -48,6 +49,7 @@ fn every_case() -> Vec<(Facts, Next)> {
     all = vary(all, &[Work::Busy, Work::Probing, Work::Idle, Work::Requested], |facts, work| Facts { work, ..facts });
     all = vary(all, &[false, true], |facts, wants_probe| Facts { wants_probe, ..facts });
     all = vary(all, &[false, true], |facts, may_return| Facts { may_return, ..facts });
+    all = vary(all, &[false, true], |facts, may_release| Facts { may_release, ..facts });
     all = vary(all, &[false, true], |facts, is_checked| Facts { is_checked, ..facts });
     all = vary(all, &[false, true], |facts, is_stopping| Facts { is_stopping, ..facts });
     all.into_iter().map(|facts| (facts, decide(&facts))).collect()
@@ -139,6 +141,17 @@ fn a_switchover_parks_probes_holds_and_moves() {
         assert_eq!(next(Draining, Member::Dropped, Work::Requested, probe), Next::Move);
     }
     assert_eq!(next(ListenersFirst, Member::Serves, Work::Requested, LISTENER), Next::Hold);
+}
+
+#[test]
+fn an_announcement_releases_only_idle_backends_that_a_crash_could_not_harm() {
+    let next = |role, work, probe| decide(&Facts { may_release: true, ..facts(role, Member::Serves, work, probe) });
+    assert_eq!(next(leader(Announced), Work::Idle, MOVABLE), Next::Move);
+    assert_eq!(next(leader(Announced), Work::Requested, MOVABLE), Next::Relay(Until::Signal));
+    assert_eq!(next(leader(None), Work::Idle, MOVABLE), Next::Relay(Until::NextRequest));
+    for probe in [LISTENER, WEAK, LOCKED] {
+        assert_eq!(next(leader(Announced), Work::Idle, probe), Next::Relay(Until::NextRequest));
+    }
 }
 
 #[test]

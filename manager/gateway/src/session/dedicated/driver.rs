@@ -57,6 +57,8 @@ pub struct Driver<'a> {
     pub probe_turn: Option<Tick>,
     /// The step of a planned change in which a probe has found an obstacle. That step does not wait for the session.
     pub blocked_in: Option<u64>,
+    /// The step in which the session has given up its idle backend early. It does so only once in a step.
+    pub released_in: Option<u64>,
     /// The session must stay read-only on the leader, and returns to a standby when it can.
     pub is_read_only: bool,
     pub return_at: Tick,
@@ -86,6 +88,7 @@ impl<'a> Driver<'a> {
             quiet_since: (0, now),
             probe_turn: None,
             blocked_in: None,
+            released_in: None,
             is_read_only: access == Access::ReadOnly && (backend.target.leads.is_none() || refuses_writes),
             return_at: now + RETURN_PAUSE_FIRST,
             return_pause: RETURN_PAUSE_FIRST,

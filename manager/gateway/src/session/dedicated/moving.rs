@@ -14,6 +14,7 @@ use crate::session::member_search::until_not;
 use crate::state::{self, RestoreError, SessionState, Tracker, listeners};
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::{Obstacle, WaitReason};
+use pgstead_types::routes::sessions::LeaderPhase;
 use std::time::Duration;
 
 /// A request waits at most this long for a return to a standby, because the leader could serve it at once.
@@ -39,10 +40,18 @@ impl Driver<'_> {
         let listens = !state.channels.is_empty();
         let past = Past { epoch: self.epoch, has_weak_commits: state.weak_commits && old.target.leads.is_some() };
         let snapshot = if listens { Some(take_last_snapshot(session, old).await?) } else { None };
-        release(backend.take());
+        let is_early = old.target.leads.is_some() && session.cluster.phase(Tick::now()) == Some(LeaderPhase::Announced);
+        match backend.take() {
+            Some(old) if is_early && self.lost.is_none() => {
+                self.released_in = session.cluster.step();
+                release_in_turn(session, old).await?;
+            }
+            old => release(old),
+        }
         self.lost = None;
         session.entry.report(Standing { listens, ..Standing::default() });
         let login = session.login.clone();
+        session.answer_list(None, &[]);
         let restored = loop {
             let wish = self.wish(session, state, past);
             session.note_wait(WaitReason::Leader);
@@ -129,6 +138,17 @@ fn release(backend: Option<Box<Backend>>) {
     if let Some(backend) = backend {
         tokio::spawn(backend.close());
     }
+}
+
+/// Closes a backend while the leader still serves other sessions. Returns when it has exited, or the session has something else to do.
+async fn release_in_turn(session: &mut Session, backend: Box<Backend>) -> Result<(), Ending> {
+    let turn = session.entry.probe_turn();
+    let closed = tokio::spawn(async move {
+        let _turn = turn.await;
+        backend.close().await;
+    });
+    let goes_on = |_: &mut Session, woken: Woken| woken != Woken::Request && !woken.has(Signal::Routes);
+    session.hold_while(closed, goes_on).await.map(drop)
 }
 
 /// A listener's last step on the old leader. The client gets every notification that the snapshot covers.

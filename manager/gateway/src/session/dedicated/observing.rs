@@ -17,6 +17,9 @@ const QUIET_ANNOUNCED: Duration = Duration::from_millis(100);
 /// A planned change does not hold all other clients for a transaction of this age.
 const LONG_TRANSACTION: Duration = Duration::from_millis(250);
 
+/// A shutdown waits for each backend to exit. Up to this many add only a few milliseconds to it.
+const FEW_SESSIONS: usize = 32;
+
 impl Driver<'_> {
     pub fn observe(&mut self, session: &mut Session, backend: &Backend, now: Tick) -> Facts {
         let work = match (backend.is_calling(), session.relay.is_safe(), session.relay.has_request()) {
@@ -63,6 +66,10 @@ impl Driver<'_> {
             probe,
             wants_probe: keeping == Keeping::On && probe == Probe::None && self.wants_probe(session, role, work, now),
             may_return: self.is_away(cluster, backend) && self.return_at <= now,
+            may_release: is_announced(role)
+                && now.since(self.quiet_since.1) >= QUIET
+                && self.released_in != cluster.step()
+                && session.entry.count_sessions() > FEW_SESSIONS,
             is_checked: has_max_lag || session.has_rate_limit() || self.is_pooled(),
             is_stopping: session.is_stopping,
         }
@@ -115,7 +122,9 @@ impl Driver<'_> {
         Standing {
             place,
             step,
-            is_long: phase.is_some() && is_long(session, now),
+            // The parking also waits for the release of idle backends, so that it is no part of the pause.
+            is_long: phase.is_some()
+                && (is_long(session, now) || (facts.may_release && matches!(next, Next::Probe | Next::Move))),
             is_parked: matches!(next, Next::Hold | Next::Settle),
             listens: matches!(facts.probe, Probe::Movable { listens: true, .. }) && !is_attached,
             is_logging_in: false,
