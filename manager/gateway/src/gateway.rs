@@ -52,6 +52,7 @@ impl Gateway {
             cancels,
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
+            catalogs: Default::default(),
             trusted_logins: Default::default(),
             wrong_passwords: Default::default(),
             distrusting: watch::Sender::default(),

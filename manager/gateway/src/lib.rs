@@ -22,6 +22,7 @@ mod routes_feed;
 mod routing_table;
 mod session;
 mod shared;
+mod state;
 mod state_dir;
 mod tls;
 

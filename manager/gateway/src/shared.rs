@@ -11,6 +11,7 @@ use crate::pool::RateLimits;
 use crate::registry::Registry;
 use crate::replicas::Replicas;
 use crate::routing_table::{Cluster, RouteTable};
+use crate::state::Catalogs;
 use crate::tls::distrust::note_distrust;
 use pgstead_types::routes::Distrusting;
 use pgstead_types::{ClusterId, WallTime};
@@ -37,6 +38,7 @@ pub struct Shared {
     pub registry: Registry,
     pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
+    pub catalogs: Catalogs,
     pub trusted_logins: TrustedLogins,
     pub wrong_passwords: WrongPasswords,
     pub replicas: Replicas,
@@ -66,6 +68,7 @@ impl Shared {
         self.replicas.retain_clusters(table);
         self.rate_limits.retain_clusters(|id| table.clusters.contains_key(&id));
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
+        self.catalogs.retain_clusters(|id| table.clusters.contains_key(&id));
         self.trusted_logins.retain_clusters(|id| table.clusters.contains_key(&id));
         self.distrusting.send_modify(|lists| lists.retain(|id, _| table.clusters.contains_key(id)));
     }

@@ -1,0 +1,30 @@
+//! Knows the state of a session, and gives it to another backend. A scanner of words decides what to ask, and Postgres' answer decides
+//! what is true. In doubt, the state is unknown. What users are promised: `docs/setup/sessions.md`.
+//!
+//! On the wire: `lexer`, `scanner` and `tracker`. At a safe point: `probe`, `restore` and `listeners`. Per database: `catalogs`.
+
+mod ask;
+mod catalog;
+mod catalogs;
+mod effects;
+mod lexer;
+pub mod listeners;
+mod probe;
+mod restore;
+mod scanner;
+mod session_state;
+mod settings;
+mod statements;
+mod tracker;
+mod unnamed;
+mod watched;
+mod words;
+
+pub use ask::{ProbeError, own_statement, settle};
+pub use catalog::Catalog;
+pub use catalogs::Catalogs;
+pub use probe::{Depth, Probing, probe};
+pub use restore::{RestoreError, restore};
+pub use session_state::SessionState;
+pub use settings::Settings;
+pub use tracker::Tracker;

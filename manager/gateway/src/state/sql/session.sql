@@ -1,0 +1,30 @@
+-- The state of this session. convert_to(.., 'SQL_ASCII') gives the server's bytes, and textsend gives the client's.
+SELECT CASE WHEN source OPERATOR(pg_catalog.=) 'session' THEN 'setting' ELSE 'default' END,
+       pg_catalog.convert_to(name, 'SQL_ASCII'), pg_catalog.convert_to(setting, 'SQL_ASCII'),
+       CASE WHEN name OPERATOR(pg_catalog.=) 'synchronous_commit' THEN reset_val END
+  FROM pg_catalog.pg_settings
+ WHERE source OPERATOR(pg_catalog.=) 'session' OR name OPERATOR(pg_catalog.~~) '%.%'
+    OR name OPERATOR(pg_catalog.=) 'synchronous_commit'
+UNION ALL
+SELECT 'custom', name, pg_catalog.convert_to(value, 'SQL_ASCII'), NULL
+  FROM (SELECT name, pg_catalog.current_setting(pg_catalog.convert_from(name, 'SQL_ASCII'), true)
+          FROM (SELECT pg_catalog.decode(pg_catalog.unnest('{%NAMES%}'::pg_catalog.text[]), 'hex')) AS asked (name)) AS custom (name, value)
+ WHERE value IS NOT NULL
+UNION ALL
+SELECT 'users', pg_catalog.convert_to(SESSION_USER, 'SQL_ASCII'),
+       CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.=) 'none' THEN 'none'
+            ELSE pg_catalog.convert_to(CURRENT_USER, 'SQL_ASCII') END, NULL
+UNION ALL
+SELECT 'channel', pg_catalog.textsend(channel), NULL, NULL FROM pg_catalog.pg_listening_channels() AS channel
+UNION ALL
+SELECT 'locks', NULL, NULL, NULL
+ WHERE EXISTS (SELECT FROM pg_catalog.pg_locks
+                WHERE locktype OPERATOR(pg_catalog.=) 'advisory' AND pid OPERATOR(pg_catalog.=) pg_catalog.pg_backend_pid())
+UNION ALL
+SELECT 'cursors', NULL, NULL, NULL WHERE EXISTS (SELECT FROM pg_catalog.pg_cursors WHERE is_holdable)
+UNION ALL
+-- 2615 is pg_namespace.
+SELECT 'temporary', NULL, NULL, NULL
+ WHERE pg_catalog.pg_my_temp_schema() OPERATOR(pg_catalog.<>) '0'
+   AND EXISTS (SELECT FROM pg_catalog.pg_depend
+                WHERE refclassid OPERATOR(pg_catalog.=) '2615' AND refobjid OPERATOR(pg_catalog.=) pg_catalog.pg_my_temp_schema())

@@ -1,0 +1,316 @@
+//! Watches a session's messages for the facts that no probe can ask for, and for the moments when a probe is needed.
+//! It sees every statement. A plain one costs one pass over its text, and no allocation.
+
+use super::ask::{SET_CONFIG, Way};
+use super::catalog::Catalog;
+use super::effects::{Effects, Findings, NAMES_MAX, Scope};
+use super::lexer::{Dialect, Encoding};
+use super::scanner::{Scanner, scan};
+use super::statements::Columns;
+use super::unnamed::Unnamed;
+use super::watched::{Key, Watched, read_bind};
+use super::words::{SeenWords, WordHash};
+use crate::protocol::messages::{Oid, Parameters, read_parameter, take_text};
+use crate::relay::{Answer, Check, Edit, Outcome, Reply, Request, Sent, Tap};
+use pgstead_types::routes::session_list::Obstacle;
+use std::sync::Arc;
+
+const SETSEED: Oid = 1599;
+const CURRVAL: Oid = 1575;
+const LASTVAL: Oid = 2559;
+const FIRST_USER_OID: Oid = 16384;
+
+/// What has happened since the session's named statements were prepared.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Doubts {
+    has_statements: bool,
+    has_styled_literals: bool,
+    /// The role or `search_path` has changed. A statement that fails now may still work when the client uses it.
+    pub context: bool,
+    /// A style has changed. Preparing a statement again could give its literals other values.
+    pub literals: bool,
+}
+
+impl Doubts {
+    pub fn on_no_styled_literals(&mut self) {
+        (self.has_styled_literals, self.literals) = (false, false);
+    }
+}
+
+/// A Query or Parse whose text has not ended yet.
+struct Reading {
+    scanner: Scanner,
+    /// The statement of a Parse.
+    statement: Option<Key>,
+    /// The effects of the routines that the text has named.
+    called: Effects,
+}
+
+pub struct Tracker {
+    pub(super) dialect: Dialect,
+    is_server_utf8: bool,
+    /// The lasting effects, and the others since the last probe.
+    pub(super) effects: Effects,
+    /// The custom settings that the session has named, in the server's encoding.
+    pub(super) names: Vec<Vec<u8>>,
+    pub(super) words: SeenWords,
+    catalog: Option<Arc<Catalog>>,
+    watched: Watched,
+    /// `None` if a pool keeps the statements.
+    pub(super) unnamed: Option<Unnamed>,
+    reading: Option<Box<Reading>>,
+    pub(super) doubts: Doubts,
+    /// The columns of the named statements on the current backend, sorted by the statements' identity.
+    pub(super) described: Vec<(u64, Columns)>,
+    /// A probe has seen a routine with computed names. Its settings stay when the routine is dropped.
+    pub(super) has_met_computed_names: bool,
+    /// The way that worked in the last probe.
+    pub(super) way: Way,
+}
+
+impl Tracker {
+    /// Tracks a session that has been told these parameters at its login.
+    pub fn new(parameters: &Parameters) -> Self {
+        Self { unnamed: Some(Unnamed::default()), ..Self::pooled(parameters) }
+    }
+
+    /// Like [`Self::new`], but it does not keep the unnamed statement.
+    pub fn pooled(parameters: &Parameters) -> Self {
+        Self {
+            dialect: Dialect::of(parameters),
+            is_server_utf8: parameters.get("server_encoding") == Some(b"UTF8".as_slice()),
+            effects: Effects::NONE,
+            names: Vec::new(),
+            words: SeenWords::default(),
+            catalog: None,
+            watched: Watched::default(),
+            unnamed: None,
+            reading: None,
+            doubts: Doubts::default(),
+            described: Vec::new(),
+            has_met_computed_names: false,
+            way: Way::Call,
+        }
+    }
+
+    /// Whether a statement since the last probe may have left or removed state.
+    pub fn may_have_changed(&self) -> bool {
+        self.effects.has(Effects::CHANGES)
+    }
+
+    /// Whether the session has ever used `currval` or `lastval`.
+    pub fn uses_sequence_values(&self) -> bool {
+        self.effects.has(Effects::SEQUENCE)
+    }
+
+    /// The reasons that tie the session to its backend for good, as far as its own words tell.
+    pub fn obstacles(&self) -> Vec<Obstacle> {
+        self.effects.obstacles()
+    }
+
+    /// From now on, the name of a routine, view or table has the effects that the catalog gives it.
+    pub fn set_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.catalog = Some(catalog);
+    }
+
+    /// Whether the session has sent DDL since the last call.
+    pub fn take_ddl(&mut self) -> bool {
+        let had_ddl = self.effects.has(Effects::DDL);
+        self.effects = self.effects.without(Effects::DDL);
+        had_ddl
+    }
+
+    /// Whether this SQL may tie the session to the backend that runs it.
+    pub fn would_pin(&self, sql: &[u8]) -> bool {
+        let mut called = Effects::NONE;
+        let mut on_word = |word| called |= self.catalog.as_ref().map_or(Effects::NONE, |known| known.effects_of(word));
+        let found = scan(sql, self.dialect, &mut on_word);
+        (found.effects | called).has(Effects::PINS | Effects::LASTING.without(Effects::WEAK_COMMIT))
+    }
+
+    /// Takes a name in the server's encoding.
+    pub(super) fn note_name(&mut self, name: Vec<u8>, scope: Scope) {
+        let room = if scope == Scope::Session { NAMES_MAX } else { NAMES_MAX / 2 };
+        if self.names.contains(&name) {
+            return;
+        }
+        if self.names.len() < room {
+            self.names.push(name);
+        } else if scope == Scope::Session {
+            self.effects |= Effects::COMPUTED;
+        }
+    }
+
+    fn note(&mut self, found: Findings) {
+        self.effects |= found.effects.only(Effects::LASTING | Effects::CHANGES | Effects::DDL);
+        self.doubts.context |= self.doubts.has_statements && found.effects.has(Effects::CONTEXT);
+        for (name, scope) in found.names {
+            let is_utf8 = self.is_server_utf8 && self.dialect.encoding == Encoding::Utf8;
+            if name.is_ascii() || (is_utf8 && std::str::from_utf8(&name).is_ok()) {
+                self.note_name(name, scope);
+            } else if scope == Scope::Session {
+                self.effects |= Effects::COMPUTED;
+            }
+        }
+    }
+
+    fn begin_text(&mut self, statement: Option<Key>, piece: &[u8]) {
+        let mut reading = Reading { scanner: Scanner::new(self.dialect), statement, called: Effects::NONE };
+        self.reading = if self.read_text(&mut reading, piece) { None } else { Some(Box::new(reading)) };
+    }
+
+    /// Returns whether the text has ended.
+    fn read_text(&mut self, reading: &mut Reading, piece: &[u8]) -> bool {
+        let end = std::ffi::CStr::from_bytes_until_nul(piece).ok().map(std::ffi::CStr::to_bytes);
+        let text = end.unwrap_or(piece);
+        if let (Some(Key::Unnamed), Some(unnamed)) = (reading.statement, &mut self.unnamed) {
+            unnamed.push(text);
+        }
+        let (words, catalog, called) = (&mut self.words, self.catalog.as_deref(), &mut reading.called);
+        let mut on_word = |word: WordHash| {
+            words.insert(word);
+            if let Some(catalog) = catalog {
+                *called |= catalog.effects_of(word);
+            }
+        };
+        reading.scanner.feed(text, &mut on_word);
+        if end.is_some() {
+            let mut found = reading.scanner.finish(&mut on_word);
+            found.effects |= reading.called;
+            self.on_text(reading.statement, found);
+        }
+        end.is_some()
+    }
+
+    fn on_text(&mut self, statement: Option<Key>, mut found: Findings) {
+        if found.effects.has(Effects::EXECUTE) {
+            let executed = self.watched.on_execute();
+            found.effects |= executed.effects;
+            found.names.extend(executed.names);
+        }
+        let (effects, calls) = (found.effects, std::mem::take(&mut found.bound_calls));
+        if matches!(statement, Some(Key::Named(_))) || effects.has(Effects::PREPARE) {
+            self.doubts.has_statements = true;
+            self.doubts.has_styled_literals |= effects.has(Effects::STYLED_LITERAL);
+        }
+        if let Some(key) = statement {
+            self.watched.add(key, effects.only(Effects::REPEATED | Effects::DDL), calls);
+        }
+        self.note(found);
+    }
+
+    /// Takes the start of a client's message.
+    fn on_message(&mut self, request: &Request<'_>) {
+        let mut body = request.head;
+        self.reading = None;
+        match request.kind {
+            b'Q' => {
+                self.forget_statement(Key::Unnamed);
+                self.begin_text(None, body);
+            }
+            b'P' => {
+                let Some(key) = take_text(&mut body).map(Key::of) else { return self.on_unreadable(request) };
+                if key == Key::Unnamed {
+                    self.watched.remove(key);
+                    self.unnamed.iter_mut().for_each(|unnamed| unnamed.begin(request.id));
+                }
+                self.begin_text(Some(key), body);
+            }
+            b'B' => {
+                let Some((key, rest)) = read_bind(body) else { return self.on_unreadable(request) };
+                if key == Key::Unnamed {
+                    self.unnamed.iter_mut().for_each(Unnamed::on_bind);
+                }
+                if !self.watched.is_empty() {
+                    self.note(self.watched.on_bind(key, rest));
+                }
+            }
+            b'C' if !request.is_skipping => {
+                if let [b'S', name @ .., 0] = body {
+                    self.forget_statement(Key::of(name));
+                }
+            }
+            b'F' => self.on_function_call(body.first_chunk().map_or(0, |oid| Oid::from_be_bytes(*oid))),
+            _ => {}
+        }
+    }
+
+    /// A name is longer than the message's head. Postgres refuses a whole message without a name.
+    fn on_unreadable(&mut self, request: &Request<'_>) {
+        if !request.is_whole() {
+            self.effects |= Effects::COMPUTED | Effects::CHANGES;
+        }
+    }
+
+    fn forget_statement(&mut self, key: Key) {
+        self.watched.remove(key);
+        if key == Key::Unnamed {
+            self.unnamed.iter_mut().for_each(Unnamed::forget);
+        }
+    }
+
+    fn on_function_call(&mut self, function: Oid) {
+        self.effects |= Effects::CHANGES;
+        match function {
+            SET_CONFIG => self.effects |= Effects::COMPUTED,
+            SETSEED => self.effects |= Effects::SEED,
+            CURRVAL | LASTVAL => self.effects |= Effects::SEQUENCE,
+            FIRST_USER_OID.. => self.words.insert_all(),
+            _ => {}
+        }
+    }
+
+    pub(super) fn on_parameter(&mut self, name: &[u8], value: &[u8]) {
+        self.dialect.note(name, value);
+        match name {
+            b"client_encoding" => self.unnamed.iter_mut().for_each(Unnamed::on_new_encoding),
+            b"DateStyle" | b"TimeZone" | b"IntervalStyle" | b"standard_conforming_strings" => {
+                self.doubts.literals |= self.doubts.has_styled_literals;
+            }
+            _ => {}
+        }
+    }
+}
+
+impl Tap for Tracker {
+    fn check(&mut self, request: &Request<'_>) -> Check {
+        let needs_values = request.kind == b'B'
+            && !request.is_whole()
+            && read_bind(request.head).is_some_and(|(key, _)| self.watched.needs_values(key));
+        if needs_values { Check::Gather } else { Check::Pass }
+    }
+
+    fn on_request(&mut self, request: &Request<'_>, _edit: &mut Edit<'_>) {
+        self.on_message(request);
+    }
+
+    fn on_body(&mut self, piece: &[u8], _left_bytes: usize) {
+        if let Some(mut reading) = self.reading.take()
+            && !self.read_text(&mut reading, piece)
+        {
+            self.reading = Some(reading);
+        }
+    }
+
+    fn on_answer(&mut self, answer: &Answer<'_>) -> Reply {
+        if answer.kind == b'S'
+            && let Some((name, value)) = read_parameter(answer.body)
+        {
+            self.on_parameter(name, value);
+        }
+        Reply::Pass
+    }
+
+    fn on_outcome(&mut self, sent: Sent, outcome: Outcome) {
+        if outcome != Outcome::Done {
+            self.unnamed.iter_mut().for_each(|unnamed| unnamed.on_failure(sent.id));
+        }
+    }
+
+    fn on_idle(&mut self) {
+        self.unnamed.iter_mut().for_each(Unnamed::shrink);
+    }
+}
+
+#[cfg(test)]
+mod tests;
