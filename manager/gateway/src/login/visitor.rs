@@ -125,17 +125,6 @@ impl Visitor {
         }
     }
 
-    /// Sends the start-up packet to a member.
-    pub async fn greet(
-        &self,
-        cleared: Cleared,
-        cluster: &Cluster,
-        member: &Member,
-        rejection: Rejection,
-    ) -> Result<Greeted, ConnectError> {
-        greet_as(self.subject(cleared), &self.startup, cluster, member, rejection).await
-    }
-
     /// The name of this client in the gateway's certificate.
     pub fn subject(&self, cleared: Cleared) -> Subject {
         match cleared.0 {

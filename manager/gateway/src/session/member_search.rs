@@ -3,7 +3,7 @@
 use super::ending::stopped;
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
-use crate::login::visitor::{Cleared, Visitor};
+use crate::login::visitor::{Cleared, Visitor, greet_as};
 use crate::protocol::wire::Fatal;
 use crate::registry::{LoginUnderWay, Place};
 use crate::replicas::{Need, Outcome};
@@ -115,7 +115,7 @@ pub async fn search(
                 }
                 let greeting = async {
                     visitor.prefetch(cleared, &shared.verifiers, &cluster, &target.member).await;
-                    let greeting = visitor.greet_with(&startup, cleared, &cluster, &target.member, rejection);
+                    let greeting = greet_as(visitor.subject(cleared), &startup, &cluster, &target.member, rejection);
                     tokio::time::timeout(left(), greeting).await.unwrap_or_else(|_| Err(member::silent(&target.member)))
                 };
                 (shared.replicas.watch_connect(&cluster, &target, greeting, Outcome::of).await, under_way)
