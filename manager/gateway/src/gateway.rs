@@ -6,12 +6,13 @@ use crate::connections::cancel::CancelKeys;
 use crate::handover::TakeOverError;
 use crate::login::lookup::Verifiers;
 use crate::options::GatewayOptions;
-use crate::pool::RateLimits;
+use crate::pool::{Pools, RateLimits};
 use crate::processes::Siblings;
 use crate::registry::Registry;
 use crate::replicas::Replicas;
 use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
+use crate::state::Catalogs;
 use crate::state_dir::{StateDir, StateDirError};
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,11 +40,13 @@ impl Gateway {
         let (alive, all_gone) = mpsc::channel(1);
         let stopping = watch::Sender::new(Stopping::No);
         let routes = watch::Sender::new(Arc::default());
+        let catalogs = Arc::<Catalogs>::default();
         let shared = Arc::new(Shared {
             admission: Admission::new(options.connections_max),
             // Refusals and cancels need a start-up too, also when all places are taken.
             startups: Arc::new(Semaphore::new(options.connections_max.max(16))),
             options,
+            pools: Pools::new(routes.subscribe(), catalogs.clone()),
             replicas: Replicas::new(routes.subscribe()),
             routes,
             registry: Registry::start(stopping.subscribe()),
@@ -52,7 +55,7 @@ impl Gateway {
             cancels,
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
-            catalogs: Default::default(),
+            catalogs,
             trusted_logins: Default::default(),
             wrong_passwords: Default::default(),
             distrusting: watch::Sender::default(),

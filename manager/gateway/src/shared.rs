@@ -7,7 +7,7 @@ use crate::login::lookup::Verifiers;
 use crate::login::trusted::TrustedLogins;
 use crate::login::wrong_passwords::WrongPasswords;
 use crate::options::GatewayOptions;
-use crate::pool::RateLimits;
+use crate::pool::{Pools, RateLimits};
 use crate::registry::Registry;
 use crate::replicas::Replicas;
 use crate::routing_table::{Cluster, RouteTable};
@@ -36,9 +36,10 @@ pub struct Shared {
     pub snapshots: SharedSnapshots,
     pub admission: Admission,
     pub registry: Registry,
+    pub pools: Pools,
     pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
-    pub catalogs: Catalogs,
+    pub catalogs: Arc<Catalogs>,
     pub trusted_logins: TrustedLogins,
     pub wrong_passwords: WrongPasswords,
     pub replicas: Replicas,

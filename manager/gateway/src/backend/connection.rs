@@ -20,7 +20,7 @@ const READ_BYTES: usize = 8 * 1024;
 /// How a backend is opened. The default repeats the client's own login.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Way {
-    /// The backend is for a pool. It gets neither the client's `application_name` nor its address, and uses the member's Unix socket
+    /// The backend is for a pool. Its certificate names no client's address, and it uses the member's Unix socket
     /// where the routes allow it. No other backend may be shared: a member ends a backend when new rules refuse the address that it names.
     pub socket: bool,
     /// Adds `default_transaction_read_only=on`, for a session of the read-only port on the leader.

@@ -68,7 +68,6 @@ pub async fn log_in(
     let (mut startup, mut subject) = (visitor.startup.clone(), visitor.subject(cleared));
     if way.socket {
         subject = Subject::Pool((cleared.method() == Method::Cert).then(|| startup.user.clone()));
-        startup.packet = startup.pool_key();
     }
     if way.read_only {
         startup.packet = startup.edit(b"default_transaction_read_only", Some(b"on"));

@@ -222,7 +222,9 @@ impl Ledger {
     }
 
     fn finish(&mut self, did: Unsynced, tap: &mut impl Tap) {
-        self.unsynced = self.unsynced.max(did);
+        // A Sync may commit what the gateway itself has run.
+        let is_hidden = self.oldest().is_some_and(|sent| sent.is_hidden);
+        self.unsynced = self.unsynced.max(if is_hidden { Unsynced::Described } else { did });
         self.pop(Outcome::Done, tap);
     }
 

@@ -205,6 +205,11 @@ impl<'a> Attach<'a> {
         Ok(None)
     }
 
+    /// Whether a member has had no free connection slot since the last call.
+    pub fn take_put_off(&mut self) -> bool {
+        self.put_off_since.take().is_some()
+    }
+
     /// `None` if the member took too long.
     async fn log_in(&mut self, cluster: &Cluster, target: &Target) -> Option<Result<Backend, LoginError>> {
         let Login { shared, visitor, credential, cluster: id, .. } = self.login;

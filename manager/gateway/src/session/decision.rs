@@ -6,6 +6,10 @@ use crate::relay::Until;
 use pgstead_types::Epoch;
 use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::routes::sessions::{Continuity, LeaderPhase};
+use std::time::Duration;
+
+/// A planned change does not hold all other clients for a transaction of this age.
+pub const LONG_TRANSACTION: Duration = Duration::from_millis(250);
 
 /// Whether the gateway may give this session another backend.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

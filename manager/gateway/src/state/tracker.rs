@@ -103,6 +103,11 @@ impl Tracker {
         self.effects.has(Effects::SEQUENCE)
     }
 
+    /// Whether the session has ever asked for a commit that does not wait for a standby.
+    pub fn has_weak_commits(&self) -> bool {
+        self.effects.has(Effects::WEAK_COMMIT)
+    }
+
     /// The reasons that tie the session to its backend for good, as far as its own words tell.
     pub fn obstacles(&self) -> Vec<Obstacle> {
         self.effects.obstacles()

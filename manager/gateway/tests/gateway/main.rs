@@ -17,6 +17,7 @@ mod pair;
 mod parking;
 mod pipelines;
 mod pooled_logins;
+mod pooling;
 mod postgres;
 mod programs;
 mod raw;

@@ -5,7 +5,7 @@ use crate::backend::Backend;
 use crate::registry::{Place, Standing};
 use crate::routing_table::{Access, Cluster};
 use crate::session::client::Session;
-use crate::session::decision::{Facts, Keeping, Member, Next, Probe, Role, Work};
+use crate::session::decision::{Facts, Keeping, LONG_TRANSACTION, Member, Next, Probe, Role, Work};
 use pgstead_types::Tick;
 use pgstead_types::routes::sessions::LeaderPhase;
 use std::time::Duration;
@@ -14,8 +14,6 @@ use std::time::Duration;
 const QUIET: Duration = Duration::from_secs(1);
 /// Before a planned change, probes that are done early keep the pause short.
 const QUIET_ANNOUNCED: Duration = Duration::from_millis(100);
-/// A planned change does not hold all other clients for a transaction of this age.
-const LONG_TRANSACTION: Duration = Duration::from_millis(250);
 
 /// A shutdown waits for each backend to exit. Up to this many add only a few milliseconds to it.
 const FEW_SESSIONS: usize = 32;

@@ -1,0 +1,65 @@
+//! Decides which requests of a `pgstead.writes=forward` session go to the leader: at once, or after a standby has refused them.
+
+use super::statements::Names;
+use super::words::is_for_leader;
+use crate::protocol::messages::{each_message, take_text};
+use crate::relay::{Answer, Reply, Tap};
+
+/// Judges the request at the start of `held`. `would_pin` says whether a text may leave state on its backend.
+/// A standby grants advisory locks that exclude no client of the leader, so any doubt is for the leader.
+pub fn goes_to_leader(held: &[u8], names: &Names, would_pin: impl Fn(&[u8]) -> bool) -> bool {
+    let mut parsed = Vec::new();
+    for (kind, mut body) in each_message(held) {
+        let (first, second) = (take_text(&mut body).unwrap_or_default(), take_text(&mut body).unwrap_or_default());
+        let sql = match kind {
+            b'Q' => Some(first),
+            b'P' => {
+                parsed.push(first);
+                Some(second)
+            }
+            b'B' if !parsed.contains(&second) => names.text(second),
+            // Large objects use FunctionCall, and it names no routine that could be judged.
+            b'F' => return true,
+            _ => None,
+        };
+        if sql.is_some_and(|sql| is_for_leader(sql) || would_pin(sql)) {
+            return true;
+        }
+        if matches!(kind, b'Q' | b'S' | b'H') {
+            return false;
+        }
+    }
+    true
+}
+
+/// Takes a recorded request back when a standby refuses it. A standby commits nothing, so the leader runs it for the first time.
+pub struct ReplayWrites;
+
+impl Tap for ReplayWrites {
+    fn on_answer(&mut self, answer: &Answer<'_>) -> Reply {
+        let is_refusal = match answer.error_field(b'C') {
+            Some(b"25006") => true,
+            // The other source of this code is a stale statement, which the driver prepares again.
+            Some(b"0A000") => answer.error_field(b'R') != Some(b"RevalidateCachedQuery".as_slice()),
+            _ => false,
+        };
+        if is_refusal && answer.can_replay { Reply::Replay } else { Reply::Pass }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::protocol::messages::{SYNC, query, statement};
+
+    #[test]
+    fn only_a_whole_request_without_writes_and_locks_starts_on_a_standby() {
+        let goes = |held: &[u8]| goes_to_leader(held, &Names::default(), |sql| sql.ends_with(b"lock(1)"));
+        let read = statement("select 1", &[]);
+        assert!(!goes(&[query("select 1"), query("begin")].concat()));
+        assert!(!goes(&[&read[..], SYNC].concat()));
+        assert!(goes(&read));
+        assert!(goes(&[&read[..], &statement("delete from t", &[]), SYNC].concat()));
+        assert!(goes(&query("select pg_advisory_lock(1)")));
+    }
+}

@@ -1,0 +1,83 @@
+//! The settings of a pooled client, in the forms that a change of client needs. They are worked out once, after a probe.
+
+use super::statements::{Context, shorten};
+use crate::protocol::messages;
+use crate::state::Settings;
+use sha2::{Digest, Sha256};
+use std::sync::Arc;
+
+/// The prepared statement that sets one setting.
+pub const SET: &str = "pgstead_set";
+pub const APPLICATION_NAME: &[u8] = b"application_name";
+/// A timeout below this could cancel a reset on a busy host.
+const TIMEOUT_MS_MIN: u64 = 1000;
+
+/// The users that a session has after a reset.
+#[derive(Clone)]
+pub struct LoginUsers {
+    pub session_user: Arc<str>,
+    /// The login has switched to another role, for example by `ALTER ROLE … SET role`.
+    pub has_role: bool,
+}
+
+impl LoginUsers {
+    fn is_reset_to(&self, name: &[u8], value: &[u8]) -> bool {
+        match name {
+            b"session_authorization" => value == self.session_user.as_bytes(),
+            b"role" => value == b"none" && !self.has_role,
+            _ => false,
+        }
+    }
+}
+
+pub struct Setup {
+    pub settings: Settings,
+    /// Binds and Executes of [`SET`]. `None` if setting or resetting these settings can fail, and so must be awaited.
+    pub quick: Option<Vec<u8>>,
+    pub context: Context,
+    pub has_application_name: bool,
+}
+
+impl Setup {
+    pub fn new(settings: Settings, users: &LoginUsers) -> Self {
+        let needed = || settings.pairs().filter(|(name, value)| !users.is_reset_to(name, value));
+        let is_quick = needed().all(|(name, value)| is_harmless(name, value));
+        let quick = is_quick.then(|| needed().flat_map(|(name, value)| set(name, value)).collect());
+        let mut digest = Sha256::new();
+        for (name, value) in needed().filter(|(name, _)| is_built_in(name)) {
+            digest.update([name, b"\0", value, b"\0"].concat());
+        }
+        let has_application_name = settings.pairs().any(|(name, _)| name == APPLICATION_NAME);
+        Self { settings, quick, context: Context::Settings(shorten(digest)), has_application_name }
+    }
+
+    /// Whether both have the same built-in settings. A probe finds custom settings only by the names that it was given.
+    pub fn agrees_with(&self, other: &Self) -> bool {
+        self.context == other.context
+    }
+}
+
+/// The Bind and Execute that set one setting.
+pub fn set(name: &[u8], value: &[u8]) -> Vec<u8> {
+    [messages::bind(SET, &[name, value]), messages::execute()].concat()
+}
+
+fn is_built_in(name: &[u8]) -> bool {
+    !name.contains(&b'.') && name != APPLICATION_NAME
+}
+
+fn is_harmless(name: &[u8], value: &[u8]) -> bool {
+    let milliseconds = || std::str::from_utf8(value).ok()?.parse::<u64>().ok();
+    match name {
+        // Other characters depend on the client's encoding.
+        _ if !name.is_ascii() || !value.is_ascii() => false,
+        b"session_authorization" | b"temp_buffers" => false,
+        b"default_transaction_isolation" | b"default_transaction_deferrable" => {
+            !matches!(value, b"serializable" | b"on")
+        }
+        b"statement_timeout" | b"transaction_timeout" => {
+            milliseconds().is_some_and(|ms| ms == 0 || ms >= TIMEOUT_MS_MIN)
+        }
+        _ => true,
+    }
+}

@@ -1,0 +1,169 @@
+//! Drives a session that shares backends. For each transaction it leases a backend, resets it, relays, and gives it back.
+//! Between two transactions the session has all its state here, so a change of leader only makes its next request wait.
+
+mod driver;
+mod leasing;
+mod pinning;
+mod probing;
+mod transaction;
+
+use super::client::{Session, Start, Woken};
+use super::ending::Ending;
+use crate::backend::Backend;
+use crate::pool::{Reset, ResetError, SharedBackend, goes_to_leader};
+use crate::protocol::messages::Parameters;
+use crate::routing_table::Access;
+use driver::Driver;
+use leasing::{Lease, Search};
+use pgstead_types::Tick;
+use pgstead_types::routes::session_list::Obstacle;
+use transaction::{Ran, not_prepared};
+
+/// A request gives up after this many backends that could not be prepared for it. A member that fails them all is broken.
+const UNFIT_BACKENDS_MAX: u32 = 32;
+
+/// Serves the session until it ends. `own` is the backend that [`Session::finish`] must close, if there is one.
+pub async fn drive(session: &mut Session, own: &mut Option<Box<Backend>>, told: Parameters) -> Ending {
+    let mut driver = Driver::new(session, told);
+    loop {
+        if let Err(ending) = driver.serve_request(session, own).await {
+            return ending;
+        }
+    }
+}
+
+impl Driver {
+    async fn serve_request(&mut self, session: &mut Session, own: &mut Option<Box<Backend>>) -> Result<(), Ending> {
+        self.look(session)?;
+        let waited = session.relay.wait_for_request(&mut session.stream).await;
+        if session.on_waited(waited)? != Woken::Request {
+            return Ok(());
+        }
+        let now = Tick::now();
+        match session.try_start(now) {
+            Start::Now => {}
+            Start::Refused => return Ok(()),
+            Start::At(turn) => {
+                session.entry.set_alarm(now, turn);
+                let waited = session.relay.hold(&mut session.stream).await;
+                return session.on_waited(waited).map(drop);
+            }
+        }
+        let mut search = Search::new(self.access_for(session), now);
+        let mut unfit = 0;
+        while let Some(Lease { slot, mut shared }) = self.lease(session, &mut search).await? {
+            let now = Tick::now();
+            transaction::report(session, &shared.backend.target, now);
+            let mut reset = match self.prepare(session, &mut shared, now).await {
+                Ok(reset) => reset,
+                Err(why) => {
+                    // A backend that no client has used leaves no doubt whose settings are at fault.
+                    let is_final = matches!(why, ResetError::Refused) && shared.is_new();
+                    slot.abandon(shared.backend);
+                    unfit += 1;
+                    if is_final || unfit == UNFIT_BACKENDS_MAX {
+                        return Err(not_prepared());
+                    }
+                    continue;
+                }
+            };
+            // A catalog that was read just now may show that the request takes a lock.
+            if search.access == Access::ReadOnly
+                && session.choices.forward
+                && self.access_for(session) == Access::ReadWrite
+            {
+                shared.end_reset(reset, &mut self.tenant);
+                slot.give_back(shared, now);
+                search = Search::new(Access::ReadWrite, now);
+                continue;
+            }
+            let forwarded = session.relay.messages_forwarded();
+            let ran = match self.transact(session, &mut shared, &mut reset, now).await {
+                Ok(ran) => ran,
+                Err(ending @ (Ending::RulesChanged(_) | Ending::ByOperator)) => {
+                    *own = Some(Box::new(shared.backend));
+                    return Err(ending);
+                }
+                Err(ending) => {
+                    slot.abandon(shared.backend);
+                    return Err(ending);
+                }
+            };
+            let Ran::TakenBack { is_backend_clean } = ran else {
+                if search.access != session.login.access && session.relay.messages_forwarded() != forwarded {
+                    session.count(|counters| counters.forwarded_writes += 1);
+                }
+                return self.release(session, Lease { slot, shared }, reset, ran, own).await;
+            };
+            self.statements.roll_back();
+            self.told.clone_from(&shared.backend.parameters);
+            if is_backend_clean {
+                shared.note_taken_back();
+                slot.give_back(shared, Tick::now());
+            } else {
+                slot.abandon(shared.backend);
+            }
+            search = Search::new(Access::ReadWrite, Tick::now());
+        }
+        Ok(())
+    }
+
+    /// The members that may serve the held request.
+    fn access_for(&self, session: &Session) -> Access {
+        let would_pin = |sql: &[u8]| self.tracker.would_pin(sql);
+        if session.choices.forward && goes_to_leader(session.relay.held_bytes(), &self.statements.names, would_pin) {
+            return Access::ReadWrite;
+        }
+        session.login.access
+    }
+
+    /// Returns the reset that must travel with the request. It awaits nothing, unless the catalog is due or the reset is unusual.
+    async fn prepare(
+        &mut self,
+        session: &mut Session,
+        shared: &mut SharedBackend,
+        now: Tick,
+    ) -> Result<Reset, ResetError> {
+        if self.is_catalog_due(session, now) {
+            Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
+        }
+        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told) {
+            return Ok(reset);
+        }
+        Box::pin(shared.reset(&mut self.tenant)).await?;
+        session.relay.say(&shared.backend.parameters.changes_since(&self.told));
+        self.told.clone_from(&shared.backend.parameters);
+        Ok(Reset::Done)
+    }
+
+    /// Ends a lease at a safe point. It awaits nothing, unless the backend must be probed.
+    async fn release(
+        &mut self,
+        session: &mut Session,
+        lease: Lease,
+        reset: Reset,
+        ran: Ran,
+        own: &mut Option<Box<Backend>>,
+    ) -> Result<(), Ending> {
+        let Lease { slot, mut shared } = lease;
+        let (now, is_ours) = (Tick::now(), shared.end_reset(reset, &mut self.tenant));
+        self.statements.names.unmark();
+        if is_ours {
+            self.note_ran(&session.cluster, &shared.backend.target, shared.has_weak_commits, now);
+            self.note_ddl(session);
+            if self.told != shared.backend.parameters {
+                self.told.clone_from(&shared.backend.parameters);
+            }
+        }
+        let has_left_state = is_ours && self.may_have_left_state();
+        if let Ran::Gone(cause) = ran {
+            slot.abandon(shared.backend);
+            return if has_left_state { Err(cause.ends(Obstacle::UnknownState)) } else { Ok(()) };
+        }
+        if has_left_state || (is_ours && (self.pool.is_suspect() || shared.is_audit_due(now))) {
+            return Box::pin(self.examine(session, Lease { slot, shared }, own)).await;
+        }
+        slot.give_back(shared, now);
+        Ok(())
+    }
+}

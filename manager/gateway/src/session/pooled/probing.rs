@@ -1,0 +1,74 @@
+//! Asks a pooled session's backend for the session's state, and for the routines that can change it.
+
+use super::driver::Driver;
+use crate::backend::Backend;
+use crate::session::client::Session;
+use crate::state::{self, Depth, ProbeError, Probing, SessionState};
+use pgstead_types::Tick;
+use std::time::Duration;
+
+/// A session asks this often whether the catalog has been read again.
+const CATALOG_CHECK: Duration = Duration::from_secs(1);
+/// A backend that does not finish a slow probe within this time is given up.
+const SETTLE_MAX: Duration = Duration::from_secs(10);
+
+/// The backend is unusable.
+pub struct Lost;
+
+/// Turns a failed or slow probe into `None`, with a backend that is ready again.
+pub async fn recover<T>(
+    backend: &mut Backend,
+    probed: Result<T, ProbeError>,
+    to_client: &mut Vec<u8>,
+) -> Result<Option<T>, Lost> {
+    match probed {
+        Ok(found) => Ok(Some(found)),
+        Err(ProbeError::Unknown) => Ok(None),
+        Err(ProbeError::Slow) => state::settle(backend, SETTLE_MAX, to_client).await.map(|()| None).map_err(|_| Lost),
+        Err(ProbeError::Lost(_)) => Err(Lost),
+    }
+}
+
+impl Driver {
+    /// `None` if the state is unknown. The signals stay raised meanwhile, so the caller must look at the routes before it goes on.
+    pub async fn probe(&mut self, session: &mut Session, backend: &mut Backend) -> Result<Option<SessionState>, Lost> {
+        let (login, mut to_client) = (&session.login, Vec::new());
+        let (catalogs, database) = (&login.shared.catalogs, &login.visitor.startup.database);
+        let probing = Probing { catalogs, cluster: &session.cluster, database, depth: Depth::Pool };
+        let probed = state::probe(backend, &mut self.tracker, probing, &mut to_client).await;
+        let state = recover(backend, probed, &mut to_client).await;
+        session.relay.say(&to_client);
+        state
+    }
+
+    /// Makes all sessions of the database read its catalog again, if the last transaction had DDL.
+    pub fn note_ddl(&mut self, session: &Session) {
+        if self.tracker.take_ddl() {
+            let login = &session.login;
+            login.shared.catalogs.expire(login.cluster, &login.visitor.startup.database);
+            login.shared.pools.note_schema_change();
+        }
+    }
+
+    pub fn is_catalog_due(&self, session: &Session, now: Tick) -> bool {
+        let changes = session.login.shared.pools.schema_changes();
+        self.catalog_read.is_none_or(|(at, seen)| seen != changes || now.since(at) >= CATALOG_CHECK)
+    }
+
+    /// Gives the tracker the present catalog. The backend may still have another client's state, and the client sees nothing of this.
+    pub async fn read_catalog(&mut self, session: &Session, backend: &mut Backend) -> Result<(), Lost> {
+        let (login, mut unseen) = (&session.login, Vec::new());
+        self.catalog_read = Some((Tick::now(), login.shared.pools.schema_changes()));
+        self.lacks_catalog = true;
+        let read = login
+            .shared
+            .catalogs
+            .current(backend, &session.cluster, &login.visitor.startup.database, &mut unseen)
+            .await;
+        if let Some(catalog) = recover(backend, read, &mut unseen).await? {
+            self.tracker.set_catalog(catalog);
+            self.lacks_catalog = false;
+        }
+        Ok(())
+    }
+}

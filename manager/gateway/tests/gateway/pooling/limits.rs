@@ -1,0 +1,88 @@
+//! A full pool and a flooding role delay requests within their bounds, and no other role.
+
+use super::{PID, client, client_with, failure, pooled, send, until};
+use crate::postgres::PASSWORD;
+use pgstead_types::Tick;
+use pgstead_types::spec::gateway::RoleLimits;
+use pgstead_types::wait::Wait;
+use std::time::Duration;
+use tokio::task::JoinSet;
+
+const BACKENDS: &str = "select count(*) from pg_stat_activity where usename = 'app'";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_pool_fails_the_request_and_keeps_the_session() {
+    let mut cluster = pooled(1, "create table writes (n int)").await;
+    let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    ann.value("begin").await;
+    send(&mut bob, "insert into writes values (1)").await;
+    bob.cancel().await;
+    assert_eq!(failure(&bob.hear_until_ready().await), "57014");
+    cluster.world.push(|route| route.sessions.spec.pool_wait = Wait(Duration::from_millis(50))).await;
+    assert_eq!(failure(&bob.query("insert into writes values (2)").await), "53300");
+    assert_eq!(ann.value("select count(*) from writes").await, "0", "the cancel did not hit this client");
+
+    cluster.world.push(|route| route.sessions.spec.pool_wait = Wait(Duration::from_secs(100))).await;
+    send(&mut bob, "insert into writes values (3)").await;
+    cluster.world.push(|route| route.sessions.spec.pool_size = 2).await;
+    assert_eq!(failure(&bob.hear_until_ready().await), "");
+    assert_eq!(ann.value("commit; select sum(n) from writes").await, "3");
+    cluster.world.push(|route| route.sessions.spec.pool_size = 1).await;
+    until(&cluster, BACKENDS, "1").await;
+
+    // Postgres would refuse a second backend, so each kind of client must take the one slot in its turn.
+    let (mut varied, mut clients) = (JoinSet::new(), Vec::new());
+    for size in 1..=6 {
+        clients.push((size, client_with(&cluster, &[("work_mem", &format!("{size}MB"))]).await));
+    }
+    for (size, mut raw) in clients {
+        varied.spawn(async move {
+            for _ in 0..3 {
+                assert_eq!(raw.value("show work_mem").await, format!("{size}MB"));
+                assert_eq!(raw.value(BACKENDS).await, "1");
+            }
+        });
+    }
+    varied.join_all().await;
+
+    // A pool that is larger than the role's limit in Postgres queues for the backends that it has.
+    let pid = ann.value(&format!("begin; {PID}")).await;
+    cluster.postgres.sql("alter role app connection limit 1").await;
+    cluster.world.push(|route| route.sessions.spec.pool_size = 5).await;
+    send(&mut bob, PID).await;
+    let is_refused = async || cluster.postgres.logged().contains("too many connections for role");
+    crate::world::eventually("Postgres has refused a login", is_refused).await;
+    ann.value("commit").await;
+    assert_eq!(bob.hear_until_ready().await[1].first_value(), pid);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flooding_role_is_held_to_its_limits_and_another_role_is_served() {
+    const RATE: u32 = 20;
+    let mut cluster = pooled(4, "").await;
+    cluster.postgres.sql(&format!("create role calm login password '{PASSWORD}'")).await;
+    let limits = RoleLimits { pool: None, pool_size: Some(2), transactions_per_second: Some(RATE) };
+    cluster.world.push(|route| route.sessions.roles.extend([("app".to_string(), limits)])).await;
+    let mut calm = client_with(&cluster, &[("user", "calm")]).await;
+    calm.value("select pg_advisory_lock(1)").await;
+    let mut clients = Vec::new();
+    for _ in 0..10 {
+        clients.push(client(&cluster).await);
+    }
+    let (began, mut flood) = (Tick::now(), JoinSet::new());
+    for mut raw in clients {
+        flood.spawn(async move {
+            for _ in 0..4 {
+                raw.value("select pg_advisory_xact_lock_shared(1)").await;
+            }
+        });
+    }
+    // The flood is stuck on all its backends, with more requests in its queue.
+    until(&cluster, "select count(*) from pg_locks where not granted", "2").await;
+    let mut newcomer = client_with(&cluster, &[("user", "calm")]).await;
+    assert_eq!(newcomer.value(BACKENDS).await, "2");
+    calm.value("select pg_advisory_unlock(1)").await;
+    flood.join_all().await;
+    let took = Tick::now().since(began);
+    assert!(took >= Duration::from_secs(1), "{RATE} transactions at once and {RATE} more took {took:?}");
+}
