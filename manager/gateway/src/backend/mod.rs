@@ -4,7 +4,6 @@ mod answer;
 mod connection;
 mod opening;
 
-pub use crate::connections::member_stream::MemberStream;
 pub use answer::{Answer, CallError};
 pub use connection::{Backend, Way};
 pub use opening::{LoginError, leader_is_standby, log_in};
