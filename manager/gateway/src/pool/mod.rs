@@ -21,7 +21,7 @@ pub use reset::Reset;
 pub use setup::Setup;
 pub use shared_backend::{Audit, ResetError, SharedBackend, Tally};
 pub use slots::{Granted, Pool, PoolName, Slot};
-pub use statements::{Context, Statements, Translator};
+pub use statements::{Context, Shelf, Statements, Translator};
 pub use tenant::Tenant;
 
 use crate::backend::Way;
