@@ -4,6 +4,7 @@ use super::ask::{Asker, ProbeError, Row, Way, hex_list, one_line};
 use super::catalog::Catalog;
 use super::catalogs::{Catalogs, READ_LIMIT, read_versions, routine_versions_sql};
 use super::effects::{Effects, is_setting_name};
+use super::lexer::Dialect;
 use super::scanner::scan;
 use super::session_state::SessionState;
 use super::statements::{Statement, find_prepare, is_statement_error, read_descriptions};
@@ -98,6 +99,8 @@ pub async fn probe(
         reasons.dedup();
     }
     state.parameters = asker.backend.parameters.clone();
+    // A reload of the configuration may have taken effect during the probe.
+    tracker.dialect = Dialect::of(&state.parameters);
     tracker.effects = tracker.effects.without(Effects::CHANGES);
     Ok(state)
 }

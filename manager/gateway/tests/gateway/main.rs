@@ -25,6 +25,7 @@ mod read_moves;
 mod rebinding;
 mod replicas;
 mod restarts;
+mod session_state;
 mod sessions;
 mod shared_snapshots;
 mod switchovers;
