@@ -21,7 +21,6 @@ mod watched;
 mod words;
 
 pub use ask::{ProbeError, own_statement, settle};
-pub use catalog::Catalog;
 pub use catalogs::Catalogs;
 pub use probe::{Depth, Probing, probe};
 pub use restore::{RestoreError, restore};
