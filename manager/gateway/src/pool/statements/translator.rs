@@ -70,6 +70,8 @@ pub struct Statements {
     deallocating: Option<Vec<u8>>,
     /// The statement of the waiting message has other columns now.
     is_stale: bool,
+    /// Postgres has been asked for the answers to all messages so far. The relay asks about a waiting message many times.
+    is_flushed: bool,
     spare: Vec<u8>,
 }
 
@@ -335,15 +337,18 @@ impl Tap for Translator<'_> {
                 }
                 self.push(id, Step::RepeatUnnamed);
             }
+            _ if self.statements.is_flushed => return,
             _ => {}
         }
         edit.insert(FLUSH);
+        self.statements.is_flushed = true;
     }
 
     fn on_request(&mut self, request: &Request<'_>, edit: &mut Edit<'_>) {
         if matches!(request.kind, b'P' | b'B' | b'D' | b'E' | b'C' | b'S' | b'Q' | b'F') {
             self.statements.unanswered = Some(request.id);
         }
+        self.statements.is_flushed = false;
         if request.kind == b'S' {
             self.statements.last_sync = request.id;
         }

@@ -127,6 +127,10 @@ impl Driver {
         if self.is_catalog_due(session, now) {
             Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
         }
+        // A forwarding session changes members all the time. Its client need not hear of that.
+        if session.choices.forward && self.told.is_standby() != shared.backend.parameters.is_standby() {
+            self.told.set(b"in_hot_standby", if self.told.is_standby() { b"off" } else { b"on" });
+        }
         if let Some(reset) = shared.plan_reset(&self.tenant, &self.told) {
             return Ok(reset);
         }
