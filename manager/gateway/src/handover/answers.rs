@@ -57,7 +57,13 @@ async fn answer(mut stream: UnixStream, succession: Arc<Succession>) -> io::Resu
             reply(stream, page).await
         }
         Request::EndSession { cluster, id } => reply(stream, shared.registry.end(cluster, id)).await,
-        Request::CountSessions => reply(stream, shared.registry.counters()).await,
+        Request::CountSessions => {
+            let mut counters = shared.registry.counters();
+            for (cluster, counted) in &mut counters {
+                counted.breakers_opened = shared.replicas.breakers_opened(*cluster);
+            }
+            reply(stream, counters).await
+        }
         Request::HandOver => succession
             .hand_over(&mut stream)
             .await
