@@ -52,8 +52,6 @@ pub struct Asker<'a> {
     to_client: &'a mut Vec<u8>,
     pub way: Way,
     pub until: Tick,
-    /// The last call failed because of the size of its answer.
-    pub was_too_large: bool,
 }
 
 impl<'a> Asker<'a> {
@@ -61,18 +59,15 @@ impl<'a> Asker<'a> {
         // Only a read-only transaction can be deferred, and a FunctionCall takes its snapshot before it does anything else.
         let is_read_only = backend.parameters.get("default_transaction_read_only") == Some(b"on".as_slice());
         let way = if is_read_only { Way::Statement } else { Way::Call };
-        Self { backend, to_client, way, until: Tick::now() + limit, was_too_large: false }
+        Self { backend, to_client, way, until: Tick::now() + limit }
     }
 
     pub async fn call(&mut self, request: &[u8], readies: usize) -> Result<Answer, ProbeError> {
         let left = self.until.since(Tick::now());
-        self.was_too_large = false;
         if left.is_zero() {
             return Err(ProbeError::Unknown);
         }
-        let result = self.backend.call(request, readies, left).await;
-        self.was_too_large = matches!(result, Err(CallError::TooLarge(_)));
-        accept(result, self.to_client)
+        accept(self.backend.call(request, readies, left).await, self.to_client)
     }
 
     pub async fn rows(&mut self, sql: &str) -> Result<Vec<Row>, ProbeError> {

@@ -12,11 +12,10 @@ use tokio::sync::watch;
 
 /// After this time, one query checks whether a catalog has changed.
 const AGE_MAX: Duration = Duration::from_secs(10);
-/// Reading takes about a second for 10 MiB of routines.
+/// The sessions of a database cannot move if its routines take longer to read.
 pub const READ_LIMIT: Duration = Duration::from_secs(5);
 /// Per cluster. One more drops the catalog that was checked longest ago.
 const DATABASES_MAX: usize = 1024;
-const PAGE_ROWS: usize = 256;
 
 /// A system catalog that holds the user's code.
 struct Source {
@@ -66,7 +65,7 @@ const SOURCES: [Source; 5] = [
 ];
 
 impl Source {
-    fn page_sql(&self, after: u32, rows: usize) -> String {
+    fn page_sql(&self, after: u32) -> String {
         let columns = self
             .columns
             .replace("%TABLE%", "'pg_catalog.pg_class'::pg_catalog.regclass::pg_catalog.oid")
@@ -78,7 +77,6 @@ impl Source {
             )
             .replace("%PRINT%", self.print)
             .replace("%AFTER%", &after.to_string())
-            .replace("%ROWS%", &rows.to_string())
     }
 }
 
@@ -220,15 +218,9 @@ async fn read_sources(asker: &mut Asker<'_>, versions: &[String]) -> Result<Cata
     let mut builder = CatalogBuilder::default();
     for (source, version) in SOURCES.iter().zip(versions) {
         // A version starts with the number of rows.
-        let (mut after, mut page_rows, mut has_more) = (16383, PAGE_ROWS, !version.starts_with("0 "));
+        let (mut after, mut has_more) = (16383, !version.starts_with("0 "));
         while has_more {
-            let mut rows = match asker.rows(&source.page_sql(after, page_rows)).await {
-                Err(_) if asker.was_too_large && page_rows > 1 => {
-                    page_rows /= 4;
-                    continue;
-                }
-                rows => rows?,
-            };
+            let mut rows = asker.rows(&source.page_sql(after)).await?;
             rows.retain(|row| row.kind != "timeout");
             for row in &rows {
                 builder.add(&row.name, if row.kind == "sql" { Language::Sql } else { Language::Other }, &row.value);
@@ -237,7 +229,7 @@ async fn read_sources(asker: &mut Asker<'_>, versions: &[String]) -> Result<Cata
             if builder.is_too_large() {
                 return Err(ProbeError::Unknown);
             }
-            has_more = rows.len() == page_rows;
+            has_more = !rows.is_empty();
         }
     }
     Ok(builder)

@@ -35,6 +35,10 @@ impl Effects {
     pub const EXECUTE: Self = Self(1 << 12);
     /// The value of a literal may depend on `DateStyle`, `TimeZone`, `IntervalStyle` or `standard_conforming_strings`.
     pub const STYLED_LITERAL: Self = Self(1 << 13);
+    /// `RESET` changes the context only in a session that has set one.
+    pub const RESET: Self = Self(1 << 14);
+    /// A replication origin or a base backup lives in the backend's memory.
+    pub const UNSEEN: Self = Self(1 << 15);
 
     /// The effects that no probe can see or rule out. They hold for the rest of the session.
     pub const LASTING: Self = Self(
@@ -42,12 +46,13 @@ impl Effects {
             | Self::SEED.0
             | Self::LOAD.0
             | Self::DBLINK.0
+            | Self::UNSEEN.0
             | Self::COMPUTED.0
             | Self::COMPUTED_IN_ROUTINE.0
             | Self::WEAK_COMMIT.0,
     );
     /// The effects that each call of a routine, or each use of a prepared statement, has again.
-    pub const REPEATED: Self = Self(Self::LASTING.0 | Self::CHANGES.0 | Self::PINS.0 | Self::CONTEXT.0);
+    pub const REPEATED: Self = Self(Self::LASTING.0 | Self::CHANGES.0 | Self::PINS.0 | Self::CONTEXT.0 | Self::RESET.0);
 
     /// Whether any of these flags is set.
     pub fn has(self, any: Self) -> bool {
@@ -68,6 +73,7 @@ impl Effects {
             (Self::SEED, Obstacle::RandomSeed),
             (Self::LOAD, Obstacle::LoadedLibrary),
             (Self::DBLINK, Obstacle::RemoteConnection),
+            (Self::UNSEEN, Obstacle::UnknownState),
             (Self::COMPUTED, Obstacle::ComputedSetting),
         ];
         reasons.into_iter().filter(|(effect, _)| self.has(*effect)).map(|(_, obstacle)| obstacle).collect()

@@ -240,7 +240,9 @@ impl Lexer {
                 emit(sink, Token::Sign(sign))
             }
             State::LineComment if matches!(byte, b'\n' | b'\r') => (State::Between, 1),
-            State::LineComment => (State::LineComment, 1),
+            State::LineComment => {
+                (State::LineComment, rest.iter().position(|byte| matches!(byte, b'\n' | b'\r')).unwrap_or(rest.len()))
+            }
             State::BlockComment { depth, last } => match (last, byte) {
                 (b'*', b'/') if depth == 1 => (State::Between, 1),
                 (b'*', b'/') => (State::BlockComment { depth: depth - 1, last: 0 }, 1),

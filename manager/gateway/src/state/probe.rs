@@ -8,7 +8,7 @@ use super::lexer::Dialect;
 use super::scanner::scan;
 use super::session_state::SessionState;
 use super::statements::{Statement, find_prepare, is_statement_error, read_descriptions};
-use super::tracker::{Doubts, Tracker};
+use super::tracker::Tracker;
 use crate::backend::Backend;
 use crate::protocol::messages::describe_statement;
 use crate::routing_table::Cluster;
@@ -76,7 +76,7 @@ pub async fn probe(
     // A pool's tracker has the catalog, and so has seen each call of a routine.
     if depth == Depth::Move {
         called = catalog.effects_among(&tracker.words);
-        tracker.effects |= called.only(Effects::SEED | Effects::LOAD | Effects::DBLINK | Effects::WEAK_COMMIT);
+        tracker.effects |= called.only(Effects::LASTING.without(Effects::SEQUENCE | Effects::COMPUTED_IN_ROUTINE));
         tracker.has_met_computed_names |= !catalog.computing.is_empty();
         computes_names |= tracker.has_met_computed_names;
     }
@@ -88,7 +88,7 @@ pub async fn probe(
 
     if depth == Depth::Move && state.obstacles.is_empty() {
         if state.statements.is_empty() {
-            tracker.doubts = Doubts::default();
+            tracker.doubts.on_no_statements();
         }
         state.needs_every_statement = tracker.doubts.context || called.has(Effects::CONTEXT);
         let obstacle = complete_statements(&mut asker, tracker, &mut state).await?;

@@ -247,7 +247,7 @@ impl Matcher {
                 self.command = Command::Prepare;
             }
             b"listen" => self.changes(Effects::PINS),
-            b"reset" => self.changes(Effects::CONTEXT),
+            b"reset" => self.changes(Effects::RESET),
             b"discard" | b"unlisten" | b"deallocate" => self.changes(Effects::NONE),
             b"close" if self.depth == 0 => self.changes(Effects::NONE),
             b"grant" | b"revoke" => self.command = Command::Grant,
@@ -263,6 +263,7 @@ impl Matcher {
             b"setseed" => return After::Function(Effects::SEED),
             b"currval" | b"lastval" => return After::Function(Effects::SEQUENCE),
             b"dblink_connect" | b"dblink_connect_u" => return After::Function(Effects::DBLINK),
+            b"pg_replication_origin_session_setup" | b"pg_backup_start" => return After::Function(Effects::UNSEEN),
             b"pg_advisory_lock"
             | b"pg_advisory_lock_shared"
             | b"pg_try_advisory_lock"

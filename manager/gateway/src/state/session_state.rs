@@ -57,6 +57,7 @@ impl SessionState {
                 "locks" => state.obstacles.push(Obstacle::AdvisoryLocks),
                 "cursors" => state.obstacles.push(Obstacle::HeldCursors),
                 "temporary" => state.obstacles.push(Obstacle::TemporaryObjects),
+                "unknown" => state.obstacles.push(Obstacle::UnknownState),
                 "prepares" => state.pins.push(Obstacle::SqlPrepare),
                 "statement" if row.name == OWN_NAME => {}
                 "statement" | "sql_statement" => statements.push(Statement::from_row(row)?),

@@ -23,6 +23,7 @@ const FIRST_USER_OID: Oid = 16384;
 /// What has happened since the session's named statements were prepared.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Doubts {
+    has_set_context: bool,
     has_statements: bool,
     has_styled_literals: bool,
     /// The role or `search_path` has changed. A statement that fails now may still work when the client uses it.
@@ -32,6 +33,15 @@ pub(super) struct Doubts {
 }
 
 impl Doubts {
+    fn note(&mut self, effects: Effects) {
+        self.has_set_context |= effects.has(Effects::CONTEXT);
+        self.context |= self.has_statements && self.has_set_context && effects.has(Effects::CONTEXT | Effects::RESET);
+    }
+
+    pub fn on_no_statements(&mut self) {
+        *self = Self { has_set_context: self.has_set_context, ..Self::default() };
+    }
+
     pub fn on_no_styled_literals(&mut self) {
         (self.has_styled_literals, self.literals) = (false, false);
     }
@@ -148,7 +158,7 @@ impl Tracker {
 
     fn note(&mut self, found: Findings) {
         self.effects |= found.effects.only(Effects::LASTING | Effects::CHANGES | Effects::DDL);
-        self.doubts.context |= self.doubts.has_statements && found.effects.has(Effects::CONTEXT);
+        self.doubts.note(found.effects);
         for (name, scope) in found.names {
             let is_utf8 = self.is_server_utf8 && self.dialect.encoding == Encoding::Utf8;
             if name.is_ascii() || (is_utf8 && std::str::from_utf8(&name).is_ok()) {

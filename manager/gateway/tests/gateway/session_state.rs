@@ -87,7 +87,11 @@ async fn settings_roles_and_custom_settings_move() {
 
     let odd = "set app.name = 'é'; set client_encoding = latin1; set standard_conforming_strings = off; \
                set session characteristics as transaction isolation level serializable, read only, deferrable";
-    let mut odd = session_after(&pair, &[odd]).await;
+    pair.leader.sql("create database unicode encoding 'UTF8' template template0").await;
+    let mut latin =
+        Raw::log_in(&pair.world, &pair.world.read_write(), &[("user", "app"), ("database", "unicode")]).await;
+    prepare(&mut latin, "accent", "select ascii('é')").await;
+    latin.value(odd).await;
     let mut admin =
         Raw::log_in(&pair.world, &pair.world.read_write(), &[("user", "postgres"), ("database", "postgres")]).await;
     admin.value("set session_replication_role = replica; set session authorization app; set role clerk").await;
@@ -110,7 +114,8 @@ async fn settings_roles_and_custom_settings_move() {
     }
     assert_eq!(raw.value("reset role; reset all; select current_user || current_setting('work_mem')").await, "app4MB");
     let shown = "select concat_ws(' ', ascii(current_setting('app.name')), pg_client_encoding(), current_setting('transaction_deferrable'))";
-    assert_eq!(odd.value(shown).await, "233 LATIN1 on");
+    assert_eq!(latin.value(shown).await, "233 LATIN1 on");
+    assert_eq!(run(&mut latin, "accent", &[]).await.first_value(), "233");
     let users = "select concat_ws(' ', session_user, current_user, current_setting('session_replication_role'))";
     assert_eq!(admin.value(users).await, "app clerk replica");
 }
@@ -214,13 +219,13 @@ async fn prepared_statements_keep_their_types_or_fail_as_in_postgres() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_probe_leaves_no_trace_and_waits_for_no_lock() {
     let mut pair = Pair::start().await;
-    // The routines need several pages, and the first page is too large for one answer.
+    // The routines need several pages, by their size and by their number.
     pair.leader
         .sql(
             "create table items (); grant all on items to app;
              do $$ begin for n in 1..300 loop
                  execute format('create function f%s() returns void language sql as %L',
-                                n, format('set app.f%s = 1 -- %s', n, repeat('x', case when n < 4 then 800000 end)));
+                                n, format('set app.f%s = 1 -- %s', n, repeat('x', case when n < 4 then 200000 end)));
              end loop; end $$",
         )
         .await;

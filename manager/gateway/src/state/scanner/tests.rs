@@ -106,6 +106,7 @@ fn each_kind_of_state_has_its_effect() {
         ("LOAD 'auto_explain'", Effects::LOAD),
         ("set dynamic_library_path = ''", Effects::LOAD),
         ("select dblink_connect('a', 'b')", Effects::DBLINK),
+        ("select pg_replication_origin_session_setup('a')", Effects::UNSEEN),
         ("select lastval()", Effects::SEQUENCE),
         ("select pg_try_advisory_lock(1)", Effects::PINS),
         ("create global temporary table t ()", Effects::PINS),

@@ -16,5 +16,9 @@ SELECT language, pg_catalog.convert_to(name, 'SQL_ASCII'),
                  FROM pg_catalog.regexp_matches(tree, ':(func|rel)id ([0-9]+)', 'g') AS found)
        END, 'SQL_ASCII'),
        id::pg_catalog.text
-  FROM (SELECT * FROM (%SOURCE%) AS source (id, class, owner, name, language, body, tree)
-         WHERE id OPERATOR(pg_catalog.>) '%AFTER%' ORDER BY id LIMIT %ROWS%) AS page
+  FROM (SELECT *, pg_catalog.sum(pg_catalog.octet_length(body)) OVER (ORDER BY id ROWS BETWEEN UNBOUNDED PRECEDING AND 1 PRECEDING)
+          FROM (SELECT * FROM (%SOURCE%) AS source (id, class, owner, name, language, body, tree)
+                 WHERE id OPERATOR(pg_catalog.>) '%AFTER%' ORDER BY id LIMIT 256) AS next)
+       AS page (id, class, owner, name, language, body, tree, bytes_before)
+-- The gateway serves no other session while it scans a page.
+ WHERE COALESCE(bytes_before, 0) OPERATOR(pg_catalog.<) 262144

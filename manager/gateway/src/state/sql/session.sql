@@ -15,6 +15,10 @@ SELECT 'users', pg_catalog.convert_to(SESSION_USER, 'SQL_ASCII'),
        CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.=) 'none' THEN 'none'
             ELSE pg_catalog.convert_to(CURRENT_USER, 'SQL_ASCII') END, NULL
 UNION ALL
+-- An extension has changed the user without SET ROLE.
+SELECT 'unknown', NULL, NULL, NULL
+ WHERE pg_catalog.current_setting('role') OPERATOR(pg_catalog.=) 'none' AND CURRENT_USER OPERATOR(pg_catalog.<>) SESSION_USER
+UNION ALL
 SELECT 'channel', pg_catalog.textsend(channel), NULL, NULL FROM pg_catalog.pg_listening_channels() AS channel
 UNION ALL
 SELECT 'locks', NULL, NULL, NULL

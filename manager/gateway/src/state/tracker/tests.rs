@@ -117,6 +117,18 @@ fn a_change_of_style_casts_doubt_only_on_earlier_literals() {
 }
 
 #[test]
+fn a_reset_casts_doubt_only_after_a_change_of_role_or_path() {
+    for (first, is_in_doubt) in [("set work_mem = '1MB'", false), ("set search_path = a", true)] {
+        let mut tracker = tracker();
+        send(&mut tracker, &query(first));
+        send(&mut tracker, &parse("s", "table items", &[]));
+        assert!(!tracker.doubts.context);
+        send(&mut tracker, &query("reset all"));
+        assert_eq!(tracker.doubts.context, is_in_doubt);
+    }
+}
+
+#[test]
 fn the_catalog_gives_names_their_effects() {
     let mut builder = CatalogBuilder::default();
     builder.add(b"take_lock", Language::Sql, b"select pg_advisory_lock(1)");
