@@ -17,16 +17,6 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 const CLOSE_DEADLINE: Duration = Duration::from_secs(1);
 const READ_BYTES: usize = 8 * 1024;
 
-/// How a backend is opened. The default repeats the client's own login.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Way {
-    /// The backend is for a pool. Its certificate names no client's address, and it uses the member's Unix socket
-    /// where the routes allow it. No other backend may be shared: a member ends a backend when new rules refuse the address that it names.
-    pub socket: bool,
-    /// Adds `default_transaction_read_only=on`, for a session of the read-only port on the leader.
-    pub read_only: bool,
-}
-
 /// A logged-in connection.
 pub struct Backend {
     pub stream: MemberStream,
@@ -38,7 +28,6 @@ pub struct Backend {
     /// The member's cancel key. No client ever sees it.
     pub key: CancelKey,
     pub parameters: Parameters,
-    pub way: Way,
     call: Option<Box<Call>>,
 }
 
@@ -55,7 +44,7 @@ impl Backend {
     pub fn new(stream: MemberStream, mut unread: Vec<u8>, target: Target, epoch: Epoch, greeting: &Greeting) -> Self {
         unread.shrink_to_fit();
         let (key, parameters) = (greeting.key.clone(), greeting.parameters.clone());
-        Self { stream, unread, target, epoch, key, parameters, way: Way::default(), call: None }
+        Self { stream, unread, target, epoch, key, parameters, call: None }
     }
 
     /// Sends the gateway's own messages, and reads up to the `readies`-th ReadyForQuery. No other request may be under way.

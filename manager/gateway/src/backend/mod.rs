@@ -5,5 +5,5 @@ mod connection;
 mod opening;
 
 pub use answer::{Answer, CallError};
-pub use connection::{Backend, Way};
-pub use opening::{LoginError, leader_is_standby, log_in};
+pub use connection::Backend;
+pub use opening::{LoginError, Way, leader_is_standby, log_in};

@@ -1,6 +1,6 @@
 //! Opens a backend without the client's help, and tells a refusal from a member that may accept a later attempt.
 
-use super::connection::{Backend, Way};
+use super::connection::Backend;
 use crate::connections::member::{self, ConnectError, Greeted, Member, Rejection};
 use crate::connections::member_socket;
 use crate::connections::member_stream::MemberStream;
@@ -18,6 +18,16 @@ use std::time::Duration;
 
 /// Bounds the login after the member's first answer. A login trigger or a lock on the database can delay it.
 const LOGIN_DEADLINE: Duration = Duration::from_secs(10);
+
+/// How a backend is opened. The default repeats the client's own login.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Way {
+    /// The backend is for a pool. Its certificate names no client's address, and it uses the member's Unix socket
+    /// where the routes allow it. No other backend may be shared: a member ends a backend when new rules refuse the address that it names.
+    pub socket: bool,
+    /// Adds `default_transaction_read_only=on`, for a session of the read-only port on the leader.
+    pub read_only: bool,
+}
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoginError {
@@ -88,8 +98,7 @@ pub async fn log_in(
         .map_err(|_| LoginError::Unreachable(member::silent(member)))?
         .map_err(|why| LoginError::of_login(why, member))?;
     let expects_primary = target.leads.is_some();
-    let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
-    backend.way = way;
+    let backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
     if expects_primary && backend.parameters.is_standby() {
         backend.close().await;
         return Err(LoginError::NotNow(leader_is_standby(cluster).into()));

@@ -15,6 +15,7 @@ pub const AUTHENTICATION_OK: &[u8] = b"R\0\0\0\x08\0\0\0\0";
 pub const READY_IDLE: &[u8] = b"Z\0\0\0\x05I";
 
 /// A Query. It destroys the unnamed statement, and is answered up to one ReadyForQuery.
+#[cfg(test)]
 pub fn query(sql: impl AsRef<[u8]>) -> Vec<u8> {
     encode_message(b'Q', &[sql.as_ref(), b"\0"])
 }
@@ -35,6 +36,7 @@ pub fn execute() -> Vec<u8> {
 }
 
 /// Parse, Bind and Execute of the unnamed statement, without Sync.
+#[cfg(test)]
 pub fn statement(sql: impl AsRef<[u8]>, values: &[&[u8]]) -> Vec<u8> {
     [parse("", sql, &[]), bind("", values), execute()].concat()
 }

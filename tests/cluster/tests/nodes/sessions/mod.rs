@@ -2,4 +2,5 @@
 
 mod gateway_upgrade;
 mod planned_changes;
+mod pool_socket;
 mod replicas;
