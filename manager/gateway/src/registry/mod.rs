@@ -27,8 +27,6 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 /// How long a list waits for the sessions' answers. A probe may take 1 s.
 const LIST_DEADLINE: Duration = Duration::from_secs(2);
-/// How long a planned change waits for a login. A client that is slower gets an error if its member stops, but delays no other client.
-const LOGIN_PATIENCE: Duration = Duration::from_millis(200);
 
 pub struct LoginUnderWay {
     _under_way: oneshot::Sender<()>,
@@ -61,13 +59,22 @@ impl Registry {
         Entry::new(&self.0, cluster, Listed { signals, seen, began: Tick::now(), asked: Vec::new() })
     }
 
-    /// Makes a planned change wait for a login that is under way, until the result is dropped or the login takes too long.
-    pub fn note_login(&self, cluster: ClusterId, place: Place) -> LoginUnderWay {
+    /// Makes a planned change wait for a login that is under way, until the result is dropped or `patience` ends.
+    pub fn note_login(
+        &self,
+        cluster: ClusterId,
+        place: Place,
+        patience: impl Future<Output = ()> + Send + 'static,
+    ) -> LoginUnderWay {
         let standing = Standing { place: Some(place), is_logging_in: true, ..Standing::default() };
         let presence = Presence::new(&self.0, cluster, standing, None);
         let (under_way, ended) = oneshot::channel();
         tokio::spawn(async move {
-            let _ = tokio::time::timeout(LOGIN_PATIENCE, ended).await;
+            tokio::select! {
+                biased;
+                _ = ended => {}
+                () = patience => {}
+            }
             drop(presence);
         });
         LoginUnderWay { _under_way: under_way }

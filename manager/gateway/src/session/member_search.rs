@@ -26,6 +26,11 @@ pub const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 /// rules later than the gateway. After that, the client gets the member's error.
 const REJECTED_MAX: Duration = Duration::from_secs(2);
 
+/// How long a planned change waits for a login: in all, and while it holds the other clients. The second is shorter than one attempt
+/// to park, so a stalled login cannot block the change. Its client gets an error when the member stops.
+const LOGIN_PATIENCE: Duration = Duration::from_secs(2);
+const LOGIN_PATIENCE_PARKED: Duration = Duration::from_millis(150);
+
 /// A member that has answered a client's start-up packet.
 pub struct Found {
     pub cleared: Cleared,
@@ -108,7 +113,7 @@ pub async fn search(
                     goes_first = cluster.opening.turn().await;
                 }
                 let place = if leads { Place::Leader } else { Place::Standby(target.member.endpoint.member) };
-                let under_way = shared.registry.note_login(id, place);
+                let under_way = shared.registry.note_login(id, place, login_patience(shared, id, target.clone()));
                 let mut startup = visitor.startup.clone();
                 if leads && is_read_only {
                     startup.packet = startup.edit(b"default_transaction_read_only", Some(b"on"));
@@ -162,6 +167,17 @@ pub async fn search(
             }
         }
     }
+}
+
+/// Returns when a planned change should no longer wait for a login at this member.
+fn login_patience(shared: &Shared, id: ClusterId, target: Target) -> impl Future<Output = ()> + use<> {
+    let mut routes = shared.routes.subscribe();
+    let parked = async move {
+        let holds = |cluster: &Arc<Cluster>| cluster.holds(&target, Tick::now());
+        let _ = routes.wait_for(|table| table.clusters.get(&id).is_some_and(holds)).await;
+        tokio::time::sleep(LOGIN_PATIENCE_PARKED).await;
+    };
+    async move { drop(tokio::time::timeout(LOGIN_PATIENCE, parked).await) }
 }
 
 /// How long the present phase still holds the leader's clients. `None` if the routes have no such phase.

@@ -25,7 +25,7 @@ async fn a_session_is_probed_once_it_is_idle_and_then_survives_a_failover() {
     let asked_at = idle.value("select now()").await;
     let is_probed = format!(
         "select count(*) from pg_stat_activity where usename = 'app' and state = 'idle' \
-         and state_change > '{asked_at}'::timestamptz + '0.9 s'"
+         and state_change > '{asked_at}'::timestamptz + '0.9 s' and state_change < now() - interval '0.3 s'"
     );
     eventually("the idle session is probed", async || pair.leader.sql(&is_probed).await == "1").await;
     pair.fail_over().await;

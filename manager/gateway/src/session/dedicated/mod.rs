@@ -70,7 +70,13 @@ pub async fn drive(
                 session.forget_need();
                 Until::Hold
             }
-            Next::End(obstacle) => return Err(cause.ends(obstacle)),
+            Next::End(obstacle) => {
+                // The answers before a member's last words are true, unlike those of a deposed leader.
+                if driver.lost.is_some() {
+                    Box::pin(session.relay.write_passed(&mut session.stream)).await;
+                }
+                return Err(cause.ends(obstacle));
+            }
             Next::PassOn => return Err(Ending::MemberLeft(driver.lost.take().and_then(|(_, last_words)| last_words))),
             // The rare steps are boxed, so that an idle session's future stays small.
             Next::Probe | Next::Settle | Next::Move | Next::Return => {
