@@ -1,10 +1,9 @@
 //! How other tasks reach a session: flags that wake it, and the cancel requests that wait for it.
 //! The relay reads one atomic word per step. Locks are taken only to raise a flag or to go to sleep for the first time.
 
-use std::future::poll_fn;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use tokio::sync::oneshot;
 
 /// More cancel requests than this for one session add nothing, and are dropped.
@@ -41,13 +40,6 @@ impl Raised {
     }
 }
 
-/// What a session's relay did, as of its last step.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Activity {
-    pub messages_forwarded: u64,
-    pub is_safe: bool,
-}
-
 /// Dropped when the cancel request has been dealt with. The client's cancel connection stays open until then.
 pub type CancelReceipt = oneshot::Sender<()>;
 
@@ -55,8 +47,6 @@ pub type CancelReceipt = oneshot::Sender<()>;
 #[derive(Debug, Default)]
 pub struct Signals {
     flags: AtomicU32,
-    /// Twice the forwarded messages, plus one outside a safe point.
-    activity: AtomicU64,
     waiting: Mutex<Waiting>,
 }
 
@@ -93,8 +83,10 @@ impl Signals {
     }
 
     /// Returns when a signal is raised, and leaves it raised.
+    #[cfg(test)]
     pub async fn raised(&self) {
-        poll_fn(|context| {
+        use std::task::Poll;
+        std::future::poll_fn(|context| {
             self.register(context.waker());
             if self.peek().is_empty() { Poll::Pending } else { Poll::Ready(()) }
         })
@@ -104,15 +96,6 @@ impl Signals {
     /// Makes every later signal wake this task.
     pub fn register(&self, waker: &Waker) {
         self.waiting().session = Some(waker.clone());
-    }
-
-    pub fn activity(&self) -> Activity {
-        let word = self.activity.load(Ordering::Relaxed);
-        Activity { messages_forwarded: word >> 1, is_safe: word & 1 == 0 }
-    }
-
-    pub fn publish(&self, activity: Activity) {
-        self.activity.store((activity.messages_forwarded << 1) | u64::from(!activity.is_safe), Ordering::Relaxed);
     }
 
     /// Asks the session to cancel its request. The result resolves when that is done. Dropping it withdraws a request that still waits.

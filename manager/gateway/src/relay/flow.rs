@@ -11,7 +11,6 @@ use super::tap::{HEAD_BYTES, Request, RequestId, Sent};
 use crate::checks::commit_watch::{CommitWatch, NoticeScan};
 use crate::protocol::messages::READY_IDLE;
 use pgstead_types::Tick;
-use std::collections::VecDeque;
 
 /// Type byte and length word.
 const HEADER_BYTES: usize = 5;
@@ -38,10 +37,8 @@ pub struct Flow {
     notice: Option<NoticeScan>,
     /// Hidden messages that follow the client's current one.
     appended: Vec<(Sent, Vec<u8>)>,
-    /// The answers that taps gave, oldest first.
-    substitutes: VecDeque<(RequestId, Vec<u8>)>,
-    /// The last message whose answers must be hidden or replaced.
-    last_edited: RequestId,
+    /// A hidden message was sent since everything was answered last.
+    has_hidden: bool,
     recording: Option<Box<Recording>>,
     last_id: u64,
     forwarded: u64,
@@ -52,16 +49,7 @@ pub struct Flow {
 #[derive(Default)]
 struct Rest {
     bytes: usize,
-    fate: Fate,
-}
-
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
-enum Fate {
-    #[default]
-    Passed,
-    /// Taps see it, but the other side does not.
-    Replaced,
-    Dropped,
+    is_dropped: bool,
 }
 
 /// The type and the whole length of the message at the front. `None` until five bytes are there.
@@ -75,10 +63,6 @@ fn header(bytes: &[u8]) -> Result<Option<(u8, usize)>, Violation> {
 }
 
 impl Flow {
-    pub fn status(&self) -> u8 {
-        self.ledger.status()
-    }
-
     pub fn messages_forwarded(&self) -> u64 {
         self.forwarded
     }
@@ -93,17 +77,12 @@ impl Flow {
             && !self.watch.has_cancel()
             && self.to_member.is_empty()
             && self.answer.bytes == 0
-            && (self.request.bytes == 0 || self.request.fate == Fate::Dropped)
-    }
-
-    pub fn lacks_only_sync(&self) -> bool {
-        self.ledger.lacks_only_sync() && self.request.bytes == 0
+            && (self.request.bytes == 0 || self.request.is_dropped)
     }
 
     /// The client has been given whole messages only, and no part of another.
     pub fn is_between_messages(&self) -> bool {
-        self.to_client.is_empty()
-            && (self.answer.bytes == 0 || self.answer.fate != Fate::Passed || self.recording.is_some())
+        self.to_client.is_empty() && (self.answer.bytes == 0 || self.answer.is_dropped || self.recording.is_some())
     }
 
     /// The client's next message, if its head has arrived.
@@ -159,7 +138,7 @@ impl Flow {
         self.to_client.extend_from_slice(error);
         if matches!(kind, b'Q' | b'F') {
             self.to_client.extend_from_slice(READY_IDLE);
-            self.request = Rest { bytes: total, fate: Fate::Dropped };
+            self.request = Rest { bytes: total, is_dropped: true };
         } else {
             self.is_refusing = true;
         }

@@ -12,17 +12,8 @@ const ENTRIES_MAX: usize = 16 * 1024;
 /// The room that an idle session keeps.
 const ENTRIES_KEPT: usize = 16;
 
-#[derive(Clone, Copy, Debug)]
-struct Entry {
-    sent: Sent,
-    /// The type that Postgres got. It differs from the client's if a tap answers the message.
-    wire: u8,
-}
-
-impl Entry {
-    fn ends_copy(&self) -> bool {
-        matches!(self.wire, b'c' | b'f')
-    }
+fn ends_copy(sent: &Sent) -> bool {
+    matches!(sent.kind, b'c' | b'f')
 }
 
 /// What Postgres has done since its last ReadyForQuery.
@@ -38,7 +29,7 @@ enum Unsynced {
 
 #[derive(Debug)]
 pub struct Ledger {
-    entries: VecDeque<Entry>,
+    entries: VecDeque<Sent>,
     /// Of the last ReadyForQuery.
     status: u8,
     unsynced: Unsynced,
@@ -66,12 +57,8 @@ impl Default for Ledger {
 }
 
 impl Ledger {
-    pub fn status(&self) -> u8 {
-        self.status
-    }
-
     pub fn oldest(&self) -> Option<Sent> {
-        self.entries.front().map(|entry| entry.sent)
+        self.entries.front().copied()
     }
 
     pub fn is_lost(&self) -> bool {
@@ -107,34 +94,32 @@ impl Ledger {
 
     /// Every entry will be answered without a further message, unless an error or a COPY changes that.
     pub fn awaits_ready(&self) -> bool {
-        let last = self.entries.iter().rev().find(|entry| !entry.ends_copy());
-        !self.is_copying && last.is_some_and(|entry| matches!(entry.wire, b'S' | b'Q' | b'F'))
+        let last = self.entries.iter().rev().find(|entry| !ends_copy(entry));
+        !self.is_copying && last.is_some_and(|entry| matches!(entry.kind, b'S' | b'Q' | b'F'))
     }
 
-    /// A message of type `wire` goes to Postgres.
-    pub fn on_sent(&mut self, sent: Sent, wire: u8, tap: &mut impl Tap) {
-        let entry = Entry { sent, wire };
-        match wire {
+    pub fn on_sent(&mut self, sent: Sent, tap: &mut impl Tap) {
+        match sent.kind {
             b'H' | b'd' => return,
             b'c' | b'f' if self.entries.is_empty() => return,
             b'c' | b'f' | b'P' | b'B' | b'D' | b'E' | b'C' | b'S' | b'Q' | b'F' => {}
             _ => return self.give_up(tap),
         }
-        if self.is_skipping() && wire != b'S' && self.doubtful_syncs > 0 {
+        if self.is_skipping() && sent.kind != b'S' && self.doubtful_syncs > 0 {
             self.give_up(tap);
         }
         if self.is_lost {
             return tap.on_outcome(sent, Outcome::Unknown);
         }
         if self.is_skipping() {
-            if wire != b'S' {
+            if sent.kind != b'S' {
                 return tap.on_outcome(sent, Outcome::Skipped);
             }
             self.unsynced = Unsynced::Executed;
         }
-        self.entries.push_back(entry);
+        self.entries.push_back(sent);
         // Postgres answers neither of these, so waiting for room could last for ever.
-        if self.is_full() && (self.is_copying || entry.ends_copy()) {
+        if self.is_full() && (self.is_copying || ends_copy(&sent)) {
             self.give_up(tap);
         }
     }
@@ -142,8 +127,8 @@ impl Ledger {
     /// A message came that is no notice, notification or ParameterStatus, and no ReadyForQuery.
     pub fn on_answer(&mut self, kind: u8, tap: &mut impl Tap) {
         self.doubtful_syncs = 0;
-        let Some(wire) = self.entries.front().map(|entry| entry.wire) else { return self.give_up(tap) };
-        match (wire, kind) {
+        let Some(request) = self.entries.front().map(|entry| entry.kind) else { return self.give_up(tap) };
+        match (request, kind) {
             (b'Q' | b'E', b'D' | b'd' | b'c' | b'H') | (b'Q', b'T' | b'I') | (b'D', b't') | (b'F', b'V') => {}
             (b'P', b'1') | (b'C', b'3') | (b'D', b'T' | b'n') => self.finish(Unsynced::Described, tap),
             (b'B', b'2') | (b'E', b'I' | b's') => self.finish(Unsynced::Executed, tap),
@@ -155,25 +140,25 @@ impl Ledger {
             }
             (b'Q' | b'E', b'C') => {
                 let syncs = self.end_copy();
-                if wire == b'E' {
+                if request == b'E' {
                     self.finish(Unsynced::Executed, tap);
                 }
                 syncs.into_iter().for_each(|sync| tap.on_outcome(sync, Outcome::Skipped));
             }
-            (_, b'E') => self.on_error(wire, tap),
+            (_, b'E') => self.on_error(request, tap),
             _ => self.give_up(tap),
         }
     }
 
     /// Whether a ReadyForQuery that comes now answers a doubtful Sync, not the oldest entry.
     pub fn is_ready_doubtful(&self) -> bool {
-        self.doubtful_syncs > 0 && !self.has_failed && self.entries.front().is_none_or(|entry| entry.wire != b'S')
+        self.doubtful_syncs > 0 && !self.has_failed && self.entries.front().is_none_or(|entry| entry.kind != b'S')
     }
 
     pub fn on_ready(&mut self, status: u8, tap: &mut impl Tap) {
         if self.is_ready_doubtful() {
             self.doubtful_syncs -= 1;
-        } else if self.entries.front().is_some_and(|entry| matches!(entry.wire, b'S' | b'Q' | b'F')) {
+        } else if self.entries.front().is_some_and(|entry| matches!(entry.kind, b'S' | b'Q' | b'F')) {
             let outcome = if std::mem::take(&mut self.has_failed) { Outcome::Failed } else { Outcome::Done };
             self.pop(outcome, tap);
         } else {
@@ -186,17 +171,17 @@ impl Ledger {
         }
     }
 
-    fn on_error(&mut self, wire: u8, tap: &mut impl Tap) {
+    fn on_error(&mut self, request: u8, tap: &mut impl Tap) {
         let syncs = self.end_copy();
         self.doubtful_syncs = syncs.len();
-        let skips = !matches!(wire, b'S' | b'Q' | b'F');
+        let skips = !matches!(request, b'S' | b'Q' | b'F');
         if skips {
             self.pop(Outcome::Failed, tap);
         } else {
             self.has_failed = true;
         }
         syncs.into_iter().for_each(|sync| tap.on_outcome(sync, Outcome::Skipped));
-        while skips && self.entries.front().is_some_and(|entry| entry.wire != b'S') {
+        while skips && self.entries.front().is_some_and(|entry| entry.kind != b'S') {
             if self.doubtful_syncs > 0 {
                 // A doubtful Sync may have ended the skipping, so Postgres may run this message or not.
                 return self.give_up(tap);
@@ -213,9 +198,9 @@ impl Ledger {
         if !std::mem::take(&mut self.is_copying) {
             return Vec::new();
         }
-        let count = self.entries.iter().skip(1).take_while(|entry| entry.wire == b'S').count();
-        let syncs = self.entries.drain(1..1 + count).map(|entry| entry.sent).collect();
-        if self.entries.get(1).is_some_and(Entry::ends_copy) {
+        let count = self.entries.iter().skip(1).take_while(|entry| entry.kind == b'S').count();
+        let syncs = self.entries.drain(1..1 + count).collect();
+        if self.entries.get(1).is_some_and(ends_copy) {
             self.entries.remove(1);
         }
         syncs
@@ -230,10 +215,10 @@ impl Ledger {
 
     fn pop(&mut self, outcome: Outcome, tap: &mut impl Tap) {
         if let Some(entry) = self.entries.pop_front() {
-            tap.on_outcome(entry.sent, outcome);
+            tap.on_outcome(entry, outcome);
         }
         // Postgres ignores these outside a COPY.
-        while self.entries.front().is_some_and(Entry::ends_copy) {
+        while self.entries.front().is_some_and(ends_copy) {
             self.entries.pop_front();
         }
     }
@@ -241,8 +226,8 @@ impl Ledger {
     fn give_up(&mut self, tap: &mut impl Tap) {
         let lost = Self { status: self.status, is_lost: true, ..Self::default() };
         let entries = std::mem::replace(self, lost).entries;
-        for entry in entries.iter().filter(|entry| !entry.ends_copy()) {
-            tap.on_outcome(entry.sent, Outcome::Unknown);
+        for entry in entries.iter().filter(|entry| !ends_copy(entry)) {
+            tap.on_outcome(*entry, Outcome::Unknown);
         }
     }
 }

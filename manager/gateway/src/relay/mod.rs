@@ -11,7 +11,7 @@ mod recording;
 mod tap;
 
 pub use crate::connections::signals::{Signal, Signals};
-pub use halt::{Halt, Until, Violation, Waited};
+pub use halt::{Halt, Until, Waited};
 pub use pump::{CLOSE_DEADLINE, Relay, error};
 pub use tap::{Answer, Check, Edit, Outcome, Reply, Request, RequestId, Sent, Tap};
 

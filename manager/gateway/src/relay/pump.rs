@@ -7,7 +7,7 @@ use super::halt::{Halt, Until, Violation, Waited};
 use super::tap::{Request, Tap};
 use crate::backend::Backend;
 use crate::connections::cancel::{self, Connecting};
-use crate::connections::signals::{Activity, Signals};
+use crate::connections::signals::Signals;
 use crate::protocol::buffer;
 use crate::protocol::messages::Parameters;
 use crate::protocol::wire::encode_message;
@@ -80,11 +80,6 @@ impl Relay {
         self.flow.is_safe() && !self.is_member_unflushed && self.ended.is_none()
     }
 
-    /// The client has only prepared statements, and sent no Sync. A run until a safe point sends one.
-    pub fn lacks_only_sync(&self) -> bool {
-        self.flow.lacks_only_sync()
-    }
-
     /// Nothing runs and no transaction is open. Unlike a safe point, this ignores cancel requests.
     pub fn is_idle(&self) -> bool {
         self.flow.watch.is_idle()
@@ -93,11 +88,6 @@ impl Relay {
     /// The client has been given whole messages only, and no part of another.
     pub fn is_between_messages(&self) -> bool {
         self.flow.is_between_messages()
-    }
-
-    /// The transaction status of the last ReadyForQuery.
-    pub fn status(&self) -> u8 {
-        self.flow.status()
     }
 
     /// Counts the messages to all of the session's backends, hidden ones too.
@@ -369,7 +359,6 @@ impl Relay {
         for buffer in [&mut self.flow.from_client, &mut self.flow.to_client, &mut self.flow.to_member] {
             buffer::give_back(buffer);
         }
-        self.signals.publish(Activity { messages_forwarded: self.messages_forwarded(), is_safe: self.is_safe() });
     }
 
     fn read_client(&mut self, context: &mut Context<'_>, client: &mut impl Stream) -> Poll<()> {

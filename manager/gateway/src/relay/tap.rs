@@ -71,7 +71,6 @@ pub struct Answer<'a> {
     pub kind: u8,
     /// Whole, unless it is longer than [`WHOLE_BYTES_MAX`].
     pub body: &'a [u8],
-    pub is_whole: bool,
     /// The oldest unanswered message. Notices, notifications and ParameterStatus may have other causes.
     pub to: Option<Sent>,
     /// The request is recorded, and the client has seen nothing of its answer.
@@ -105,7 +104,6 @@ pub struct Edit<'a> {
     pub(super) hidden: &'a mut Vec<Sent>,
     pub(super) to_member: &'a mut Vec<u8>,
     pub(super) head: Option<(usize, Vec<u8>)>,
-    pub(super) answer: Option<Vec<u8>>,
     pub(super) appended: Vec<(Sent, Vec<u8>)>,
 }
 
@@ -137,12 +135,6 @@ impl Edit<'_> {
     /// Replaces the first `old_bytes` of the head. The relay corrects the length. Other taps still see the client's bytes.
     pub fn replace_head(&mut self, old_bytes: usize, new: Vec<u8>) {
         self.head = Some((old_bytes, new));
-    }
-
-    /// Keeps the message from Postgres, and gives the client these whole messages in its turn. After an earlier error, the message is
-    /// skipped as usual. For a Query, the relay adds the ReadyForQuery. An error in `messages` does not abort the transaction.
-    pub fn answer(&mut self, messages: Vec<u8>) {
-        self.answer = Some(messages);
     }
 }
 

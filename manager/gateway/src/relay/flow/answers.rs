@@ -1,6 +1,6 @@
 //! Walks the member's messages. Rows stream through; all others are collected, judged, and shown to the taps.
 
-use super::{Fate, Flow, HEADER_BYTES, Rest, header};
+use super::{Flow, HEADER_BYTES, Rest, header};
 use crate::checks::commit_watch::NoticeScan;
 use crate::protocol::buffer;
 use crate::protocol::messages::Parameters;
@@ -54,7 +54,7 @@ impl Flow {
             if let Some(scan) = &mut self.notice {
                 scan.feed(piece)?;
             }
-            if self.answer.fate == Fate::Passed {
+            if !self.answer.is_dropped {
                 self.give(piece);
             }
             self.answer.bytes -= piece.len();
@@ -89,10 +89,10 @@ impl Flow {
         self.watch_answer(kind, body, is_hidden, parameters)?;
         *used += arrived.len();
         let can_replay = self.recording.as_ref().is_some_and(|recording| !recording.request.is_empty());
-        let reply = if streams { Reply::Pass } else { tap.on_answer(&Answer { kind, body, is_whole, to, can_replay }) };
+        let reply = if streams { Reply::Pass } else { tap.on_answer(&Answer { kind, body, to, can_replay }) };
         let halts = matches!(reply, Reply::Halt);
-        let fate = self.reply(arrived, to, reply, can_replay);
-        self.answer = Rest { bytes: total - arrived.len(), fate };
+        let is_dropped = !self.reply(arrived, to, reply, can_replay);
+        self.answer = Rest { bytes: total - arrived.len(), is_dropped };
         match kind {
             b'N' | b'A' | b'S' => {}
             b'Z' => self.on_ready(body.first().copied().unwrap_or(0), tap),
@@ -128,18 +128,18 @@ impl Flow {
         Ok(())
     }
 
-    /// Gives the client its share of a message, and returns the fate of the rest.
-    fn reply(&mut self, arrived: &[u8], to: Option<Sent>, reply: Reply, can_replay: bool) -> Fate {
+    /// Gives the client its share of a message, and returns whether that is the message itself.
+    fn reply(&mut self, arrived: &[u8], to: Option<Sent>, reply: Reply, can_replay: bool) -> bool {
         let kind = arrived[0];
         match reply {
-            Reply::Halt => return Fate::Dropped,
+            Reply::Halt => return false,
             Reply::Replay if can_replay => {
                 self.recording.iter_mut().for_each(|recording| recording.is_taken_back = true)
             }
             Reply::Replace(messages) => {
                 self.give(&messages);
                 self.release_recording_at(kind);
-                return Fate::Replaced;
+                return false;
             }
             Reply::Pass | Reply::Replay => {}
         }
@@ -148,26 +148,14 @@ impl Flow {
             if kind == b'S' {
                 self.to_client.extend_from_slice(arrived);
             }
-            return Fate::Dropped;
+            return false;
         }
         if to.is_some_and(|to| to.is_hidden) && !matches!(kind, b'E' | b'A' | b'S') {
-            return Fate::Dropped;
-        }
-        if let Some(to) = to.filter(|to| !to.is_hidden && matches!(kind, b'3' | b'I')) {
-            // Older substitutes belong to skipped messages.
-            while let Some((id, messages)) = self.substitutes.pop_front() {
-                if id == to.id {
-                    self.give(&messages);
-                    return Fate::Replaced;
-                } else if id > to.id {
-                    self.substitutes.push_front((id, messages));
-                    break;
-                }
-            }
+            return false;
         }
         self.give(arrived);
         self.release_recording_at(kind);
-        Fate::Passed
+        true
     }
 
     /// The client has to react to an error, and to the start of a COPY.

@@ -1,22 +1,19 @@
 //! Walks the client's messages: holds back those that must wait, shows the others to the taps, and enters them in the ledger.
 
-use super::{Fate, Flow, HEADER_BYTES, Rest, header};
+use super::{Flow, HEADER_BYTES, Rest, header};
 use crate::protocol::buffer;
 use crate::protocol::messages::{READY_IDLE, SYNC};
 use crate::relay::halt::{Halt, Until, Violation};
 use crate::relay::recording::RECORDED_BYTES_MAX;
-use crate::relay::tap::{Check, Edit, HEAD_BYTES, Request, RequestId, Sent, Tap, WHOLE_BYTES_MAX};
+use crate::relay::tap::{Check, Edit, HEAD_BYTES, Request, Sent, Tap, WHOLE_BYTES_MAX};
 use pgstead_types::Tick;
 
-/// Closes a portal that does not exist. Postgres answers it in any state, and skips it after an error like any other message.
+/// Closes a portal that does not exist. Postgres answers it in any state.
 const CLOSE_NOTHING: &[u8] = b"C\0\0\0\x15Ppgstead nothing\0";
-/// Stands in for a Query that a tap answers.
-const EMPTY_QUERY: &[u8] = b"Q\0\0\0\x05\0";
 
 /// The changes of all taps to one message.
 struct Edited {
     head: Option<(usize, Vec<u8>)>,
-    answer: Option<Vec<u8>>,
     appended: Vec<(Sent, Vec<u8>)>,
 }
 
@@ -68,9 +65,9 @@ impl Flow {
                 self.is_refusing = false;
                 self.to_client.extend_from_slice(READY_IDLE);
             }
-            self.request = Rest { bytes: total, fate: Fate::Dropped };
+            self.request = Rest { bytes: total, is_dropped: true };
         }
-        let length = if self.request.fate == Fate::Dropped { self.request.bytes.min(bytes.len()) } else { 0 };
+        let length = if self.request.is_dropped { self.request.bytes.min(bytes.len()) } else { 0 };
         self.request.bytes -= length;
         Ok(length)
     }
@@ -80,9 +77,7 @@ impl Flow {
             let piece = &bytes[..self.request.bytes.min(bytes.len())];
             self.request.bytes -= piece.len();
             tap.on_body(piece, self.request.bytes);
-            if self.request.fate == Fate::Passed {
-                self.to_member.extend_from_slice(piece);
-            }
+            self.to_member.extend_from_slice(piece);
             self.on_request_bytes(piece, tap);
             return Ok(piece.len());
         }
@@ -138,21 +133,8 @@ impl Flow {
         self.last_id = id.0;
         self.is_admitted = false;
         let edited = self.edit(tap, |tap, edit| tap.on_request(request, edit));
-        let stand_in = match kind {
-            b'Q' | b'F' => Some(EMPTY_QUERY),
-            b'P' | b'B' | b'D' | b'E' | b'C' => Some(CLOSE_NOTHING),
-            _ => None,
-        };
-        self.request = Rest { bytes: body_bytes - head.len(), fate: Fate::Passed };
-        let mut wire = kind;
-        if let Some((answer, stand_in)) = edited.answer.zip(stand_in) {
-            self.to_member.extend_from_slice(stand_in);
-            (wire, self.request.fate) = (stand_in[0], Fate::Replaced);
-            self.last_edited = self.last_edited.max(id);
-            if !self.ledger.is_skipping() {
-                self.substitutes.push_back((id, answer));
-            }
-        } else if let Some((old_bytes, new)) = edited.head {
+        self.request = Rest { bytes: body_bytes - head.len(), is_dropped: false };
+        if let Some((old_bytes, new)) = edited.head {
             let kept = head.get(old_bytes..).ok_or(Violation::OutOfStep)?;
             let length = u32::try_from(4 + body_bytes - old_bytes + new.len()).map_err(|_| Violation::OutOfStep)?;
             for part in [&[kind][..], &length.to_be_bytes(), &new, kept] {
@@ -161,7 +143,7 @@ impl Flow {
         } else {
             self.to_member.extend_from_slice(arrived);
         }
-        self.enter(Sent { id, kind, is_hidden: false }, wire, tap);
+        self.enter(Sent { id, kind, is_hidden: false }, tap);
         self.appended = edited.appended;
         if let Some(recording) = &mut self.recording {
             recording.on_request(id, kind);
@@ -180,7 +162,7 @@ impl Flow {
         if self.request.bytes == 0 && !self.appended.is_empty() {
             for (sent, message) in std::mem::take(&mut self.appended) {
                 self.to_member.extend_from_slice(&message);
-                self.enter(sent, sent.kind, tap);
+                self.enter(sent, tap);
             }
         }
     }
@@ -193,15 +175,14 @@ impl Flow {
             hidden: &mut hidden,
             to_member: &mut self.to_member,
             head: None,
-            answer: None,
             appended: Vec::new(),
         };
         call(tap, &mut edit);
-        let Edit { head, answer, appended, .. } = edit;
+        let Edit { head, appended, .. } = edit;
         for sent in hidden {
-            self.enter(sent, sent.kind, tap);
+            self.enter(sent, tap);
         }
-        Edited { head, answer, appended }
+        Edited { head, appended }
     }
 
     /// Sends the messages of our own that a safe point or a replay needs.
@@ -224,16 +205,14 @@ impl Flow {
         });
     }
 
-    fn enter(&mut self, sent: Sent, wire: u8, tap: &mut impl Tap) {
+    fn enter(&mut self, sent: Sent, tap: &mut impl Tap) {
         if self.ledger.is_safe() {
             self.transaction_began = Some(Tick::now());
         }
-        if sent.is_hidden {
-            self.last_edited = self.last_edited.max(sent.id);
-        }
+        self.has_hidden |= sent.is_hidden;
         self.forwarded += 1;
-        self.watch.on_client_message(wire);
-        self.ledger.on_sent(sent, wire, tap);
+        self.watch.on_client_message(sent.kind);
+        self.ledger.on_sent(sent, tap);
         if self.ledger.is_ready() {
             self.on_ledger_ready();
         }
@@ -241,14 +220,13 @@ impl Flow {
 
     /// Without the ledger, the answers to hidden messages would reach the client.
     pub(super) fn check_step(&self) -> Result<(), Violation> {
-        let has_edits = self.last_edited != RequestId::default() || self.is_taking_back();
+        let has_edits = self.has_hidden || self.is_taking_back();
         if self.ledger.is_lost() && has_edits { Err(Violation::OutOfStep) } else { Ok(()) }
     }
 
     pub(super) fn on_ledger_ready(&mut self) {
         self.watch.on_all_answered();
-        self.last_edited = RequestId::default();
-        self.substitutes.clear();
+        self.has_hidden = false;
         if self.ledger.is_safe() {
             self.transaction_began = None;
         }

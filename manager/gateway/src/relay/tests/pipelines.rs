@@ -3,6 +3,7 @@
 
 use super::bench::Bench;
 use super::model::{Model, serial};
+use crate::protocol::messages::each_message;
 use crate::protocol::wire::encode_message;
 use crate::relay::halt::{Halt, Until, Violation};
 use crate::relay::tap::{Answer, Check, Edit, Outcome, Reply, Request, RequestId, Sent, Tap};
@@ -108,12 +109,7 @@ impl Tap for Meddler {
             (b'P' | b'B', 0) => drop(edit.insert(&encode_message(b'P', &[]))),
             (b'P' | b'B', 1) => drop(edit.append(&encode_message(b'D', &[]))),
             (b'P' | b'B', 2) if request.head.get(4) != Some(&b'e') => {
-                edit.replace_head(4, [&request.head[..4], b"longer"].concat());
-            }
-            (b'P', 3) if request.head.get(4) != Some(&b'e') => {
-                self.serials.remove(&request.id);
-                self.outcomes.remove(&serial(request.head));
-                edit.answer(encode_message(b'1', &[]));
+                edit.replace_head(4, [&request.head[..4], b" padding"].concat());
             }
             _ => {}
         }
@@ -130,6 +126,17 @@ impl Tap for Meddler {
             self.outcomes.insert(serial, outcome);
         }
     }
+}
+
+fn kinds(bytes: &[u8]) -> String {
+    let name = |(kind, body): (u8, &[u8])| {
+        format!(
+            "{}{}",
+            char::from(kind),
+            body.get(4..).map_or(&[][..], |rest| &rest[..rest.len().min(3)]).escape_ascii()
+        )
+    };
+    each_message(bytes).map(name).collect::<Vec<_>>().join(" ")
 }
 
 /// Returns how often the backend was replaced.
@@ -153,7 +160,13 @@ fn relay_script(seed: u64) -> usize {
             1 => {
                 let bytes = bench.client.take(piece);
                 heard.extend_from_slice(&bytes);
-                assert!(script.direct.output.starts_with(&heard), "seed {seed}: the answers differ");
+                let expected = script.direct.output.get(heard.len() - bytes.len()..heard.len());
+                assert!(
+                    expected == Some(&bytes),
+                    "seed {seed}: asked {}, heard {}",
+                    kinds(&script.bytes),
+                    kinds(&heard)
+                );
                 bytes.len()
             }
             // Postgres reads nothing while it cannot write.
@@ -193,7 +206,12 @@ fn relay_script(seed: u64) -> usize {
             _ => 0,
         };
         still_turns = if moved > 0 { 0 } else { still_turns + 1 };
-        assert!(still_turns < 1000, "seed {seed}: nothing moves at {until:?}");
+        assert!(
+            still_turns < 1000,
+            "seed {seed}: nothing moves at {until:?}; asked {}, heard {}",
+            kinds(&script.bytes),
+            kinds(&heard)
+        );
     }
     assert!(!(is_tame && tap.is_lost), "seed {seed}: the ledger gave up");
     assert_eq!(bench.relay.is_safe(), !tap.is_lost, "seed {seed}");
