@@ -30,7 +30,7 @@ async fn a_full_pool_fails_the_request_and_keeps_the_session() {
     cluster.world.push(|route| route.sessions.spec.pool_size = 1).await;
     until(&cluster, BACKENDS, "1").await;
 
-    // Postgres would refuse a second backend, so each kind of client must take the one slot in its turn.
+    // Clients with other start-up packets take the one slot in turn.
     let (mut varied, mut clients) = (JoinSet::new(), Vec::new());
     for size in 1..=6 {
         clients.push((size, client_with(&cluster, &[("work_mem", &format!("{size}MB"))]).await));
@@ -54,6 +54,13 @@ async fn a_full_pool_fails_the_request_and_keeps_the_session() {
     crate::world::eventually("Postgres has refused a login", is_refused).await;
     ann.value("commit").await;
     assert_eq!(bob.hear_until_ready().await[1].first_value(), pid);
+
+    // An open session outlives its password until it needs a new backend.
+    cluster.postgres.sql("alter role app connection limit -1 password 'another'").await;
+    assert_eq!(ann.value(&format!("begin; {PID}")).await, pid);
+    send(&mut bob, PID).await;
+    let end = bob.hear_end().await;
+    assert!(end.starts_with("57P01") && end.contains("28P01"), "{end}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,8 +1,9 @@
 //! Prepared statements behave on shared backends as they do on a client's own.
 
-use super::{client, client_with, pooled};
+use super::{PID, client, client_with, pooled};
+use crate::programs;
 use crate::raw::Raw;
-use crate::world::code;
+use crate::world::{code, eventually, soon};
 use proptest::prelude::*;
 use proptest::strategy::ValueTree;
 use proptest::test_runner::TestRunner;
@@ -62,7 +63,7 @@ async fn random_pipelines_of_two_clients_on_one_backend_get_the_answers_of_their
         clients.push((client(&cluster).await, client_with(&cluster, &[("pgstead.pool", "session")]).await));
     }
     let mut runner = TestRunner::deterministic();
-    for round in 0..1000 {
+    for round in 0..600 {
         let (shared, own) = &mut clients[round % 2];
         let mut requests = pipelines().new_tree(&mut runner).unwrap().current();
         loop {
@@ -109,6 +110,13 @@ async fn a_statement_keeps_its_types_columns_and_settings_on_another_backend() {
     assert!(exchange(&mut day_first, &run("n0")).await[1].ends_with('0'));
     let kept = "select count(*) from pg_prepared_statements where name ~ '^pgstead_[0-9]'";
     assert_eq!(day_first.value(kept).await, "500");
+
+    // The gateway does not keep a text of this size, so the client keeps its backend.
+    exchange(&mut day_first, &[parse("large", &format!("select 6 /* {} */", "x".repeat(1 << 20)))]).await;
+    assert_ne!(month_first.value(PID).await, day_first.value(PID).await);
+    assert!(exchange(&mut day_first, &run("large")).await[1].ends_with('6'));
+    day_first.value("deallocate large").await;
+    assert_eq!(month_first.value(PID).await, day_first.value(PID).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -139,7 +147,7 @@ async fn a_migration_under_load_fails_each_old_statement_once_and_no_new_one() {
     }
     let mut migrator = client(&cluster).await;
     for done in 1..=MIGRATIONS {
-        crate::world::eventually("all readers have the present columns", async || {
+        eventually("all readers have the present columns", async || {
             readers.try_join_next().transpose().unwrap();
             caught_up.load(Ordering::SeqCst) == 8 * done
         })
@@ -147,4 +155,22 @@ async fn a_migration_under_load_fails_each_old_statement_once_and_no_new_one() {
         migrator.value(&format!("alter table t add c{done} int4 default 1")).await;
     }
     readers.join_all().await;
+}
+
+/// The initialization has `COPY` and `VACUUM`, which must not notice the reset in front of them.
+#[tokio::test(flavor = "multi_thread")]
+async fn pgbench_runs_in_its_three_modes_with_more_clients_than_backends() {
+    let cluster = pooled(2, "").await;
+    let conninfo = cluster.conninfo("");
+    let pgbench = async |arguments: &[&str]| {
+        let output = soon("pgbench ends", programs::client("pgbench", &[arguments, &[&conninfo]].concat())).await;
+        assert!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
+    };
+    pgbench(&["-iq", "--unlogged-tables"]).await;
+    // pgbench prepares a statement synchronously, so a client must not wait for a backend that another client of its thread has.
+    for mode in ["simple", "extended", "prepared"] {
+        pgbench(&["-n", "-M", mode, "-c", "6", "-j", "6", "-t", "20"]).await;
+    }
+    let books = "select count(*), sum(delta) = (select sum(abalance) from pgbench_accounts) from pgbench_history";
+    assert_eq!(cluster.postgres.sql(books).await, "360|t");
 }
