@@ -225,7 +225,7 @@ impl Relay {
             self.flow.pass_requests(until, tap)?;
 
             let flow = &mut self.flow;
-            let unwritten_bytes = flow.to_client.len() + flow.to_member.len();
+            let (for_client, for_member) = (flow.to_client.len(), flow.to_member.len());
             // After a failed write, the member's last messages may still have to reach the client.
             let to_member = poll_write(context, member.stream, &mut flow.to_member, &mut self.is_member_unflushed);
             let is_member_written = matches!(to_member, Poll::Ready(Ok(())));
@@ -245,9 +245,9 @@ impl Relay {
             }
 
             // A write may have made way for a message that waits.
-            let has_written = flow.to_client.len() + flow.to_member.len() < unwritten_bytes;
-            let mut has_moved = has_written && !(member.unread.is_empty() && flow.from_client.is_empty());
-            if may_read_member && is_client_written && !has_moved {
+            let may_pass_answer = flow.to_client.len() < for_client && !member.unread.is_empty();
+            let mut has_moved = may_pass_answer || (flow.to_member.len() < for_member && !flow.from_client.is_empty());
+            if may_read_member && is_client_written && !may_pass_answer {
                 match poll_read(context, member.stream, member.unread) {
                     Poll::Ready(0) => return Err(Halt::MemberLost { last_words: None }),
                     Poll::Ready(_) => has_moved = true,

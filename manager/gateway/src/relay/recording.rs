@@ -35,6 +35,8 @@ impl Recording {
         } else {
             self.flush.is_some_and(|flush| ledger.oldest().is_none_or(|oldest| oldest.id > flush))
         };
-        !self.is_taken_back && (is_awaited || ledger.is_lost() || self.answer.len() > RECORDED_BYTES_MAX)
+        // A Sync of our own can end a request that the client has not completed.
+        let is_over = ledger.is_ready() && !self.request.is_empty();
+        !self.is_taken_back && (is_awaited || is_over || ledger.is_lost() || self.answer.len() > RECORDED_BYTES_MAX)
     }
 }

@@ -30,8 +30,9 @@ struct Running {
     statements: VecDeque<u8>,
 }
 
+/// 0 for a message of the gateway.
 pub fn serial(body: &[u8]) -> u32 {
-    body.first_chunk().map_or(0, |bytes| u32::from_be_bytes(*bytes))
+    body.first_chunk().filter(|bytes: &&[u8; 4]| bytes[0] == 0).map_or(0, |bytes| u32::from_be_bytes(*bytes))
 }
 
 impl Model {
