@@ -56,8 +56,8 @@ async fn a_full_pool_fails_the_request_and_keeps_the_session() {
     assert_eq!(bob.hear_until_ready().await[1].first_value(), pid);
 
     // An open session outlives its password until it needs a new backend.
-    cluster.postgres.sql("alter role app connection limit -1 password 'another'").await;
     assert_eq!(ann.value(&format!("begin; {PID}")).await, pid);
+    cluster.postgres.sql("alter role app connection limit -1 password 'another'").await;
     send(&mut bob, PID).await;
     let end = bob.hear_end().await;
     assert!(end.starts_with("57P01") && end.contains("28P01"), "{end}");
