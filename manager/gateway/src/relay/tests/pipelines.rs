@@ -184,8 +184,17 @@ fn relay_script(seed: u64) -> usize {
                 match &halt {
                     None => {}
                     Some(Halt::SafePoint | Halt::Request | Halt::Replay { .. }) => {
+                        // Flush and COPY messages may still be on their way. They must have no effect.
+                        model.input.extend(bench.member.take(usize::MAX));
+                        while model.step() {}
                         let is_clean = halt != Some(Halt::Replay { is_backend_clean: false });
-                        assert_eq!(model.is_replaceable(), is_clean, "seed {seed}: {halt:?}");
+                        assert_eq!(
+                            model.is_replaceable(),
+                            is_clean,
+                            "seed {seed}: {halt:?} after {} of {}",
+                            kinds(&heard),
+                            kinds(&script.bytes)
+                        );
                         assert!(bench.member.is_empty() && bench.unread.is_empty(), "seed {seed}");
                         model = model.successor();
                         replaced += 1;
