@@ -23,7 +23,11 @@ pub fn lend(buffer: &mut Vec<u8>) {
 
 /// Makes room for one read.
 pub fn make_room(buffer: &mut Vec<u8>) {
-    lend(buffer);
+    if buffer.capacity() < BUFFER_BYTES {
+        let small = std::mem::take(buffer);
+        lend(buffer);
+        buffer.extend_from_slice(&small);
+    }
     buffer.reserve(BUFFER_BYTES / 2);
 }
 
@@ -66,6 +70,9 @@ mod tests {
         assert_eq!(first, b"secret", "a buffer in use stays");
         shrink(&mut first);
         assert!(first == b"secret" && first.capacity() < 100);
+        make_room(&mut first);
+        assert!(first == b"secret" && first.as_ptr() == memory);
+        shrink(&mut first);
         lend(&mut second);
         assert!(second.is_empty() && second.as_ptr() == memory);
     }

@@ -197,6 +197,8 @@ impl Relay {
         }
         if halt.is_some() {
             self.flow.end_admission();
+        } else if self.flow.is_safe() {
+            buffer::shrink(&mut self.flow.from_client);
         }
         buffer::give_back(member.unread);
         self.end_poll();

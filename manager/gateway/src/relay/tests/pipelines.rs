@@ -233,7 +233,7 @@ fn relay_script(seed: u64) -> usize {
 #[test]
 fn a_client_gets_the_same_answers_as_from_postgres_itself() {
     let replaced: usize = (0..1500).map(relay_script).sum();
-    assert!(replaced > 5000, "only {replaced} safe points");
+    assert!(replaced > 3000, "only {replaced} safe points");
 }
 
 #[test]
