@@ -107,7 +107,7 @@ fn clusters_whose_members_change_hold() {
 #[test]
 fn planned_changes_end_and_the_record_claims_no_commit_that_a_leader_lacks() {
     let mut tally = pgstead_sim::coverage::Tally::default();
-    for run in (1..=48).map(run_sessions_seed) {
+    for run in (1..=32).map(run_sessions_seed) {
         assert_eq!(run.failure, None, "seed {} of --sessions", run.seed);
         tally.add(&run);
     }

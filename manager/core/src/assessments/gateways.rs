@@ -9,7 +9,7 @@ use pgstead_types::{Finding, NodeId};
 /// The gateways' answers to one step of a planned change.
 #[derive(Default)]
 pub(crate) struct Answers {
-    /// The sum over the gateways that have answered.
+    /// The sum over the gateways that have answered. A gateway reports only when a count becomes 0 or stops being 0, so no count is exact.
     pub sessions: ParkReport,
     /// The gateways that run and have not answered, each with the last step that it did answer.
     pub missing: Vec<Option<u64>>,

@@ -58,12 +58,10 @@ pub(crate) fn park_and_drain(
     }
     let has_failed = previous.is_some_and(|previous| previous.leader == Some(LeaderPhase::Parking));
     let (what, until) = match () {
-        () if sessions.long_transactions > 0 => {
-            (format!("{} open on the leader", count(sessions.long_transactions, "transaction")), gives_up)
-        }
+        () if sessions.long_transactions > 0 => ("open transactions".to_string(), gives_up),
         () if sessions.on_leaving > 0 => {
             let target = names(cluster, &BTreeSet::from([switchover.to]));
-            (format!("{} on {target}", count(sessions.on_leaving, "session")), gives_up)
+            (format!("the sessions on {target}"), gives_up)
         }
         () if has_failed => ("a moment without open transactions".to_string(), step.since + policy.parking_pause),
         () if !answers.missing.is_empty() => {
@@ -118,7 +116,7 @@ pub(crate) fn vacate_first(
     let (what, until): (String, Tick) = match answers.sessions.on_leaving {
         0 if answers.missing.is_empty() => return plan,
         0 => ("the gateways' answers".to_string(), gives_up.min(step.since + policy.gateway_patience)),
-        left => (format!("{} there", count(left, "session")), gives_up),
+        _ => ("the sessions there".to_string(), gives_up),
     };
     if observed.now >= until {
         return plan;
@@ -162,10 +160,6 @@ fn stopped_by(
 fn awaits(cluster: &ClusterRecord, subject: &str, what: &str, left: Duration) -> Finding {
     let text = format!("{subject} waits for {what}, for up to {} s more", left.as_millis().div_ceil(1000));
     Finding::info("awaiting_sessions", text).on_cluster(cluster.id)
-}
-
-fn count(number: u32, noun: &str) -> String {
-    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
 }
 
 fn names(cluster: &ClusterRecord, members: &BTreeSet<MemberId>) -> String {

@@ -22,6 +22,7 @@ use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
+use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::{ClusterId, MemberId, Step, Tick};
 use pgstead_volumes::{Left, Part, Volume, VolumeError};
 use std::path::PathBuf;
@@ -296,8 +297,8 @@ impl MemberTask {
         // Limit the member's free space to its pool's, because a thin volume may report free space that its pool does not have.
         let in_pool = volume.and_then(|volume| self.context.storage.free(volume));
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
-        if self.opens_next(cluster, &seen) {
-            // Clients wait for this leader, so the checks that log in to Postgres come after its next step.
+        if self.keeps_clients_waiting(cluster, &seen) {
+            // The checks that log in to Postgres come later.
             seen.slots = self.reports.get(self.member).and_then(|last| last.slots);
         } else {
             seen.slots = self.slots.look(&self.context, &self.instance, cluster, &seen, free, &mut self.notes).await;
@@ -371,11 +372,14 @@ impl MemberTask {
         true
     }
 
-    /// Whether this member is a leader whose next step is its first attempt to admit clients.
-    fn opens_next(&self, cluster: &ClusterRecord, seen: &MemberReport) -> bool {
-        seen.as_primary().is_some_and(|primary| primary.access == ClientAccess::Holding)
-            && seen.working.is_none()
-            && decide(cluster, self.member, seen).action == Some(Action::OpenClients)
+    /// Whether this member is a leader that is about to stop with parked sessions, or about to make its first attempt to admit clients.
+    fn keeps_clients_waiting(&self, cluster: &ClusterRecord, seen: &MemberReport) -> bool {
+        let Some(primary) = seen.as_primary() else { return false };
+        let phase = cluster.planned_change().and_then(|change| change.leader);
+        matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining))
+            || (primary.access == ClientAccess::Holding
+                && seen.working.is_none()
+                && decide(cluster, self.member, seen).action == Some(Action::OpenClients))
     }
 
     /// Stops a standby whose replay needs a restart. The agent's next decision starts it again.

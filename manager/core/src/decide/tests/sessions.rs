@@ -59,7 +59,7 @@ fn a_long_transaction_delays_the_hold_until_patience_ends() {
     let mut world = announced();
     answer(&mut world, &NAMES, ParkReport { long_transactions: 1, ..IDLE });
     let text = world.decide().findings.remove(0).message;
-    assert_eq!(text, "the leader's stop waits for 3 transactions open on the leader, for up to 10 s more");
+    assert_eq!(text, "the leader's stop waits for open transactions, for up to 10 s more");
     let mut world = world.later(Duration::from_secs(10));
     assert_eq!(next(&mut world), Some(ClusterChange::ParkSessions));
     answer(&mut world, &NAMES, ParkReport { unparked: 1, ..IDLE });

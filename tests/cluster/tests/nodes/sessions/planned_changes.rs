@@ -79,7 +79,7 @@ async fn sessions_on_both_ports_live_through_a_switchover_and_a_rolling_restart(
     slow.batch_execute("begin; insert into written values (-1, 0)").await?;
     let commit = async {
         let waits = async || match bed.finding("app", "awaiting_sessions").await {
-            Ok(text) if text.contains("1 transaction open on the leader") => Ok(()),
+            Ok(text) if text.contains("waits for open transactions") => Ok(()),
             other => Err(format!("{other:?}")),
         };
         bed.wait_for("the switchover waits for the transaction", SOON, waits).await?;
