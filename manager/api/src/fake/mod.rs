@@ -40,8 +40,7 @@ mod state;
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
 pub use sample::{APP, PASSWORD, TOKEN, member, node};
-pub use sample::{observations, orphan, record};
-pub use sessions::session;
+pub use sample::{observations, orphan, record, session};
 pub use state::State;
 
 /// A role's password that was set by SQL and is not in the record.

@@ -10,8 +10,10 @@ use pgstead_types::report::{
     ClientAccess, DataIdentity, DataSeen, MemberReport, PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen,
     StandbySeen, Upstream,
 };
+use pgstead_types::routes::session_list::{Activity, Obstacle, SessionSeen};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::gateway::PoolMode;
 use pgstead_types::storage::{Orphan, OrphanState, PoolSeen, PoolState, StorageSeen};
 use pgstead_types::{
     ClusterId, DeploymentId, Epoch, Incarnation, Lsn, MemberId, NodeId, OperationId, Position, Secret, Timeline,
@@ -289,4 +291,24 @@ pub const fn node(n: u128) -> NodeId {
 
 pub const fn member(n: u128) -> MemberId {
     MemberId::from_u128(10 + n)
+}
+
+/// An idle session on `member`.
+pub fn session(id: u32, member: MemberId, cannot_move: &[Obstacle]) -> SessionSeen {
+    SessionSeen {
+        id,
+        client: ([10, 0, 0, 9], 50000).into(),
+        role: "app".into(),
+        database: "app".into(),
+        application: "shop".into(),
+        read_only_port: false,
+        pool: PoolMode::Session,
+        activity: Activity::Idle,
+        age_ms: 60_000 - u64::from(id),
+        transaction_age_ms: None,
+        backend: Some((member, 4000 + id)),
+        pinned: Vec::new(),
+        cannot_move: cannot_move.to_vec(),
+        moves: 0,
+    }
 }

@@ -4,29 +4,7 @@ use super::{APP, Fake};
 use crate::backend::Rejected;
 use crate::sessions::{GatewaySessions, SessionService};
 use async_trait::async_trait;
-use pgstead_types::routes::session_list::{Activity, Obstacle, SessionSeen};
-use pgstead_types::spec::gateway::PoolMode;
-use pgstead_types::{ClusterId, MemberId, NodeId};
-
-/// An idle session on `member`.
-pub fn session(id: u32, member: MemberId, cannot_move: &[Obstacle]) -> SessionSeen {
-    SessionSeen {
-        id,
-        client: ([10, 0, 0, 9], 50000).into(),
-        role: "app".into(),
-        database: "app".into(),
-        application: "shop".into(),
-        read_only_port: false,
-        pool: PoolMode::Session,
-        activity: Activity::Idle,
-        age_ms: 60_000 - u64::from(id),
-        transaction_age_ms: None,
-        backend: Some((member, 4000 + id)),
-        pinned: Vec::new(),
-        cannot_move: cannot_move.to_vec(),
-        moves: 0,
-    }
-}
+use pgstead_types::{ClusterId, NodeId};
 
 #[async_trait]
 impl SessionService for Fake {
