@@ -79,9 +79,10 @@ pub fn render_hba(rules: &Rules) -> String {
         text.push_str(&format!("host     all          {CONSUMER_ROLE}    all  reject\n"));
     }
     if rules.socket && rules.access == ClientAccess::Open {
+        let consumer = if rules.consumers { String::new() } else { format!(",{CONSUMER_ROLE}") };
         text.push_str(&format!(
             "# The pools of this host's gateway. Only root and Postgres' OS user can open the socket.\n\
-             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},{CONSUMER_ROLE}  reject\n\
+             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE}{consumer}  reject\n\
              local    all          all  scram-sha-256\n"
         ));
     }
@@ -132,7 +133,7 @@ mod tests {
         let local = |rules: &Rules| -> Vec<String> {
             render_hba(rules).lines().filter(|line| line.starts_with("local")).map(str::to_string).collect()
         };
-        let lines = local(&open());
+        let lines = local(&Rules { consumers: false, ..open() });
         assert!(lines[0].contains("peer") && lines[1].ends_with("reject") && lines[2].ends_with("scram-sha-256"));
         for role in [SUPERUSER, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, GATEWAY_ROLE, CONSUMER_ROLE] {
             assert!(lines[..2].concat().split([' ', ',']).any(|word| word == role), "{role}");
