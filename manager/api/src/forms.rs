@@ -60,6 +60,10 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         ("CreateRole" | "CreateDatabase", "member_of" | "extensions") => Form::Each(OBJECT.into(), OBJECTS_MAX),
         (_, "connection_limit") => Form::Number(0, usize::from(u16::MAX)),
+        ("CreateRole" | "GatewaySpec", "pool") => Form::Text("(session|transaction)".into()),
+        ("CreateRole", "pool_size") => Form::Number(1, 10_000),
+        ("CreateRole", "transactions_per_second") => Form::Number(1, 1_000_000),
+        ("GatewaySpec", "sessions") => Form::Text("(keep|cut)".into()),
         ("PasswordBody", "present" | "new") | ("CreateRole", "password") => Form::Length(1, 1000),
         ("ClusterSpec", "postgres") => {
             Form::Number(usize::from(*POSTGRES_MAJORS.start()), usize::from(*POSTGRES_MAJORS.end()))
@@ -127,7 +131,7 @@ fn of_parameter(parameter: &str) -> Option<Form> {
 
 pub(crate) fn describe(api: &mut OpenApi) {
     let requests: Vec<String> = operations(api).filter_map(body_of).collect();
-    let nested = ["IoLimits".to_string()];
+    let nested = ["IoLimits".to_string(), "GatewaySpec".to_string()];
     for (name, schema) in api.components.iter_mut().flat_map(|components| &mut components.schemas) {
         let RefOr::T(Schema::Object(object)) = schema else { continue };
         if requests.contains(name) || nested.contains(name) {
