@@ -1,3 +1,5 @@
+//! Tests the queue of a pool.
+
 use super::*;
 use proptest::prelude::*;
 
