@@ -2,6 +2,7 @@
 
 use super::*;
 use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
 
 fn ask(queue: &mut Queue<u32>, client: u64, kind: u128, at_ms: u64) -> Option<Grant<u32>> {
     let since = Tick::from_millis(at_ms);
@@ -76,6 +77,8 @@ fn a_client_whose_login_found_no_connection_slot_keeps_its_place() {
 }
 
 proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
     /// A backend is its kind's number here.
     #[test]
     fn the_size_holds_and_no_client_waits_beside_a_free_backend(steps in prop::collection::vec((0..8u64, 0..4u8), 0..200)) {
