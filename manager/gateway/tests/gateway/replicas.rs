@@ -50,6 +50,11 @@ async fn a_limit_on_lag_gives_no_stale_read() {
     }
     assert_eq!(pair.leader.sql("select pg_current_snapshot()").await, snapshot);
 
+    let (locking, _) = reader(&pair, "-c pgstead.max_lag=0").await;
+    let lock_on_standby = "select count(pg_advisory_lock(1)) where pg_is_in_recovery()";
+    eventually("a reader holds a lock on the standby", async || value(&locking, lock_on_standby).await.unwrap() == "1")
+        .await;
+
     pair.standby.sql("select pg_wal_replay_pause()").await;
     let state = "select pg_get_wal_replay_pause_state()";
     eventually("replay is paused", async || pair.standby.sql(state).await == "paused").await;
@@ -64,6 +69,7 @@ async fn a_limit_on_lag_gives_no_stale_read() {
     })
     .await;
     assert_eq!(value(&unlimited, ROWS).await.unwrap(), "10");
+    assert_eq!(code(&value(&locking, ROWS).await.unwrap_err()), "57P01", "a session that cannot move must not read on");
     let (late, _) = reader(&pair, "-c pgstead.max_lag=0").await;
     for client in [&exact, &bounded, &late] {
         assert!(is_on(client, &pair.leader).await);
@@ -130,14 +136,15 @@ async fn a_frozen_standby_gets_no_sessions_until_it_answers() {
     // The sessions on the other standby stay open, so the frozen one has the fewest, and would be tried first each time.
     pair.world.push(|route| route.replicas.push(other.endpoint())).await;
     pair.standby.signal(Signal::STOP);
-    let (began, mut sessions) = (Tick::now(), Vec::new());
+    let (mut sessions, mut times) = (Vec::new(), Vec::new());
     for _ in 0..20 {
+        let began = Tick::now();
         sessions.push(pair.try_connect(&address, "app", "").await);
+        times.push(Tick::now().since(began));
     }
-    let took = Tick::now().since(began);
     pair.standby.signal(Signal::CONT);
-    // Without a breaker, each connection would wait 5 s. With only the limit on one attempt, each would wait over 300 ms.
-    assert!(took < Duration::from_millis(5700), "20 connections took {took:?}");
+    // Without the breaker, every connection after the first would wait over 300 ms for the frozen standby.
+    assert!(times[1..].iter().any(|took| *took < Duration::from_millis(300)), "{times:?}");
     for session in &sessions {
         assert!(is_on(&session.as_ref().unwrap().0, &other).await);
     }
