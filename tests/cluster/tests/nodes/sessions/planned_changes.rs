@@ -103,7 +103,7 @@ async fn sessions_on_both_ports_live_through_a_switchover_and_a_rolling_restart(
     ensure!(written.failures == 0, "{:?}", written.errors);
 
     // With `--now`, the open transaction ends long before the patience, and an idle session goes on.
-    bed.pgstead(&["cluster", "update", "app", "--gateway", "switchover_patience=60m"]).await?.output()?;
+    bed.pgstead(&["cluster", "update", "app", "--gateway", "switchover_patience=10m"]).await?.output()?;
     bed.wait_healthy("app", SOON).await?;
     let idle = session(&write).await?;
     slow.batch_execute("begin; insert into written values (-2, 0)").await?;
