@@ -73,6 +73,11 @@ impl CommitWatch {
         self.under_way > 0 || self.may_hit > 0
     }
 
+    /// A cancel request has ended with an unknown outcome. It may hit any later statement.
+    pub fn has_lost_cancel(&self) -> bool {
+        self.under_way == 0 && self.may_hit > 0
+    }
+
     /// Corrects the count when it is certain that no answer is outstanding. Postgres skips a Query after an error, for example.
     pub fn on_all_answered(&mut self) {
         self.sent = self.ready;

@@ -180,6 +180,10 @@ impl Flow {
         if self.is_taking_back() {
             return self.try_rewind();
         }
+        // No safe point will ever come, so the next request would be held for good.
+        if until != Until::Signal && self.watch.has_lost_cancel() && self.ledger.is_safe() {
+            return Some(Violation::LostCancel.into());
+        }
         if self.is_admitted || matches!(until, Until::Signal | Until::Hold) || !self.is_safe() {
             return None;
         }

@@ -57,6 +57,8 @@ pub enum Violation {
     NotAMessage { kind: u8, length: u32 },
     #[error("the gateway cannot match the server's answers to this session's requests; reconnect")]
     OutOfStep,
+    #[error("the server has not confirmed a cancel request, which could still hit a later statement; reconnect")]
+    LostCancel,
 }
 
 impl From<Withheld> for Halt {

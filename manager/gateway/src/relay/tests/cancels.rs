@@ -3,7 +3,7 @@
 use super::bench::{Bench, messages};
 use crate::checks::commit_watch::{Delivery, Withheld};
 use crate::protocol::wire::encode_message;
-use crate::relay::halt::{Halt, Until, Waited};
+use crate::relay::halt::{Halt, Until, Violation, Waited};
 use std::task::Poll;
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -47,7 +47,11 @@ fn a_backend_with_a_lost_cancel_is_never_safe() {
     let _asked = bench.signals.ask_cancel();
     bench.answer("EZ", Until::Signal);
     end_cancel(&mut bench, Delivery::Unknown);
-    assert_eq!(bench.run(Until::SafePoint), None);
+    assert_eq!(bench.run(Until::Signal), None);
+    assert!(!bench.relay.is_safe());
+    bench.client.send(&messages("Q"));
+    assert_eq!(bench.run(Until::SafePoint), Some(Halt::Protocol(Violation::LostCancel)), "the request must not hang");
+    assert_eq!(bench.member.kinds(), "");
 }
 
 #[test]
