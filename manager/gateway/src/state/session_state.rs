@@ -33,6 +33,11 @@ pub struct SessionState {
 }
 
 impl SessionState {
+    /// Call it after a restore. The client then knows the new backend's parameters, and a second move must start from those.
+    pub fn on_moved(&mut self, parameters: &Parameters) {
+        self.parameters.clone_from(parameters);
+    }
+
     /// Reads the answer of a probe. Returns `None` if it is incomplete or too large.
     pub(super) fn from_rows(rows: &[Row]) -> Option<Self> {
         if rows.iter().map(|row| row.name.len() + row.value.len()).sum::<usize>() > STATE_BYTES_MAX {

@@ -115,6 +115,9 @@ impl Driver<'_> {
 
     fn adopt(&mut self, session: &mut Session, backend: &mut Option<Box<Backend>>, (new, to_client): Restored) {
         session.relay.say(&to_client);
+        if let Some(state) = self.probed.as_mut().and_then(|probed| probed.state.as_mut()) {
+            state.on_moved(&new.parameters);
+        }
         session.held().found_stale = false;
         session.note_move();
         self.counted = session.login.shared.replicas.count(&session.cluster, &new.target);
