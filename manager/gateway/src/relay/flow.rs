@@ -131,6 +131,11 @@ impl Flow {
         is_over && self.to_member.is_empty()
     }
 
+    /// The client's next message is Terminate, and all earlier ones have left.
+    pub fn is_at_terminate(&self) -> bool {
+        self.to_member.is_empty() && self.next_message().is_some_and(|next| next.kind == b'X')
+    }
+
     /// Fails the held request as Postgres would. Does nothing outside a safe point, or without a request.
     pub fn refuse_request(&mut self, error: &[u8]) {
         let Some(next) = self.held_request().filter(|_| self.ledger.is_safe()) else { return };

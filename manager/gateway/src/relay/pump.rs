@@ -109,6 +109,11 @@ impl Relay {
         self.held_request().is_some()
     }
 
+    /// The client has said Terminate, and the backend has got every message before it.
+    pub fn is_at_terminate(&self) -> bool {
+        self.flow.is_at_terminate()
+    }
+
     /// All bytes of the client that have been read and not sent. The last message may be incomplete.
     pub fn held_bytes(&self) -> &[u8] {
         &self.flow.from_client

@@ -361,6 +361,8 @@ impl Session {
             Ending::MemberLeft(_) | Ending::Stopped | Ending::Withheld(_) | Ending::Told(_) => true,
         };
         let must_stop = !is_idle && matches!(ending, Ending::RulesChanged(_) | Ending::ByOperator);
+        // pg_dump ends within its transaction. Without its Terminate, Postgres would log a lost client.
+        let terminates = is_safe || (matches!(ending, Ending::ClientLeft) && self.relay.is_at_terminate());
         let Self { relay, stream, cluster, .. } = self;
         let farewell = async {
             if flushes {
@@ -380,7 +382,7 @@ impl Session {
             match backend {
                 // The relay has ended, so the client cannot see a success that follows a cancelled wait for standbys.
                 Some(backend) if must_stop => relay::stop_backend(*backend).await,
-                Some(backend) if is_safe => backend.close().await,
+                Some(backend) if terminates => backend.close().await,
                 // A Terminate could become the rest of a half-sent message.
                 Some(mut backend) => drop(tokio::time::timeout(relay::CLOSE_DEADLINE, backend.stream.shutdown()).await),
                 None => {}

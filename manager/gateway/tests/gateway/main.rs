@@ -16,6 +16,7 @@ mod packets;
 mod pair;
 mod parking;
 mod pipelines;
+mod plain_sessions;
 mod pooled_logins;
 mod pooling;
 mod postgres;
