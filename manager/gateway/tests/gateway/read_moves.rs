@@ -70,7 +70,9 @@ async fn an_idle_reader_outlives_a_standby_that_is_dropped_or_dies() {
 async fn a_reader_that_moves_twice_without_a_request_is_told_of_both_moves() {
     let mut pair = Pair::start().await;
     let mut idle = pair.raw_at(&pair.world.read_only(), "").await;
-    for (replicas, status) in [(Vec::new(), "in_hot_standby\0off\0"), (vec![pair.standby.endpoint()], "in_hot_standby\0on\0")] {
+    for (replicas, status) in
+        [(Vec::new(), "in_hot_standby\0off\0"), (vec![pair.standby.endpoint()], "in_hot_standby\0on\0")]
+    {
         pair.world.push(|route| route.replicas = replicas).await;
         while idle.hear().await.expect("the session goes on").body != status.as_bytes() {}
     }

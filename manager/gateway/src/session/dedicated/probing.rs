@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// A backend that does not finish a probe within this time is of no use to its client either.
 const SETTLE_MAX: Duration = Duration::from_secs(60);
+/// How long the request of a client that has left waits for the end of a probe.
+const LAST_REQUEST_MAX: Duration = Duration::from_secs(5);
 
 impl Driver<'_> {
     pub async fn probe(&mut self, session: &mut Session, backend: &mut Backend) -> Result<(), Ending> {
@@ -27,12 +29,17 @@ impl Driver<'_> {
         };
         // No answer of a deposed leader is used. The session then ends, because it has no probe.
         let is_trusted = |session: &Session| target.leads.is_none() || session.cluster.still_serves(&target);
-        let result = session.hold_while(work, |session, _| is_trusted(session)).await?;
-        session.take_signals()?;
-        let Some(result) = result.filter(|_| is_trusted(session)) else {
-            return Err(Cause::LeaderChanged.ends(Obstacle::UnknownState));
+        // A request voids the probe of an idle session, so it does not wait for the rest. Reading a catalog can take seconds.
+        let goes_on = |session: &mut Session, woken| {
+            is_trusted(session) && (woken != Woken::Request || session.cluster.step().is_some())
         };
+        let result = session.hold_while(work, goes_on).await?;
+        session.take_signals()?;
+        if !is_trusted(session) {
+            return Err(Cause::LeaderChanged.ends(Obstacle::UnknownState));
+        }
         session.relay.say(&to_client);
+        let Some(result) = result else { return Ok(()) };
         let state = match result {
             Ok(state) => Some(state),
             Err(ProbeError::Unknown | ProbeError::Slow) => None,
@@ -61,7 +68,15 @@ impl Driver<'_> {
     pub async fn settle(&mut self, session: &mut Session, backend: &mut Backend) -> Result<(), Ending> {
         let (cause, mut to_client) = (Cause::lost(&backend.target), Vec::new());
         let work = state::settle(backend, SETTLE_MAX, &mut to_client);
-        let result = session.hold_while(work, |_, woken| !matches!(woken, Woken::Signal(_))).await?;
+        let held = session.hold_while(work, |_, woken| !matches!(woken, Woken::Signal(_))).await;
+        let result = match held {
+            // Postgres runs the last request of a client that does not wait for the answer.
+            Err(Ending::ClientLeft) if session.relay.has_request() => {
+                state::settle(backend, LAST_REQUEST_MAX, &mut to_client).await.map_err(|_| Ending::ClientLeft)?;
+                None
+            }
+            held => held?,
+        };
         session.relay.say(&to_client);
         match result {
             Some(Err(ProbeError::Slow)) => return Err(cause.ends(Obstacle::UnknownState)),
