@@ -23,7 +23,7 @@ async fn a_terminate_within_a_transaction_reaches_postgres() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slow_probe_delays_no_other_session_and_loses_no_request() {
     let pair = Pair::start().await;
-    pair.leader.sql("create table last (id int); grant all on last to app; grant all on pg_policy to app").await;
+    pair.leader.sql("create table last (id int); alter role app superuser").await;
     let mut locker = pair.raw().await;
     locker.value("begin; lock table pg_catalog.pg_policy").await;
     let mut reading = pair.raw().await;

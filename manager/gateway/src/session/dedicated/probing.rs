@@ -31,7 +31,8 @@ impl Driver<'_> {
         let is_trusted = |session: &Session| target.leads.is_none() || session.cluster.still_serves(&target);
         // A request voids the probe of an idle session, so it does not wait for the rest. Reading a catalog can take seconds.
         let goes_on = |session: &mut Session, woken| {
-            is_trusted(session) && (woken != Woken::Request || session.cluster.step().is_some())
+            let must_move = session.cluster.step().is_some() || !session.cluster.still_serves(&target);
+            is_trusted(session) && (woken != Woken::Request || must_move)
         };
         let result = session.hold_while(work, goes_on).await?;
         session.take_signals()?;
