@@ -120,6 +120,24 @@ async fn a_statement_keeps_its_types_columns_and_settings_on_another_backend() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_parse_of_another_client_changes_no_literal() {
+    let cluster = pooled(1, "").await;
+    let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    let set = || parse("set", "select set_config('datestyle', 'ISO, DMY', true)");
+    let date = |name| parse(name, "select '01/02/2003'::date");
+    exchange(&mut ann, &[date("date")]).await;
+    for (name, first) in [("parsed_together", vec![set()]), ("parsed_before", Vec::new())] {
+        exchange(&mut bob, &[first, run("set"), vec![date(name)]].concat()).await;
+        assert!(exchange(&mut ann, &run("date")).await[1].ends_with("2003-01-02"), "{name}");
+    }
+
+    let now = || [vec![parse("now", "select 'now'::timestamptz")], run("now")].concat();
+    let (of_ann, of_bob) = (exchange(&mut ann, &now()).await, exchange(&mut bob, &now()).await);
+    assert_ne!(of_ann[2], of_bob[2]);
+    assert_eq!(exchange(&mut ann, &run("now")).await[1], of_ann[2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_under_load_fails_each_old_statement_once_and_no_new_one() {
     const MIGRATIONS: usize = 4;
     let cluster = pooled(3, "create table t as select 1 as c0").await;
