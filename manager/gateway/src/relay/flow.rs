@@ -26,6 +26,8 @@ pub struct Flow {
     /// The held request may start a transaction.
     pub is_admitted: bool,
     pub has_client_closed: bool,
+    /// The session must end if the ledger gives up.
+    pub needs_safe_points: bool,
     ledger: Ledger,
     request: Rest,
     answer: Rest,

@@ -1,6 +1,6 @@
 //! Which messages Postgres has still to answer, and so whether its session is at a safe point.
 //! After an error Postgres skips to the next Sync, and during COPY FROM it ignores Syncs. An answer that fits no request makes the
-//! ledger give up for good: the session is still relayed, but never safe again.
+//! ledger give up for good: the session is never safe again. It is still relayed, unless it needs safe points.
 //! The rules: <https://www.postgresql.org/docs/current/protocol-flow.html>.
 
 use super::tap::{Outcome, Sent, Tap};

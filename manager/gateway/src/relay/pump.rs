@@ -119,6 +119,11 @@ impl Relay {
         &self.flow.from_client
     }
 
+    /// With `true`, a run fails with [`Violation::OutOfStep`] once the relay can no longer tell where a transaction starts.
+    pub fn need_safe_points(&mut self, needs: bool) {
+        self.flow.needs_safe_points = needs;
+    }
+
     /// Lets the held request start a transaction in the next run.
     pub fn admit(&mut self) {
         self.flow.is_admitted = self.has_request();

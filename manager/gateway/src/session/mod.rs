@@ -41,6 +41,7 @@ pub async fn serve(
         let driven = Box::pin(dedicated::drive(session, backend, &mut tracker, &mut (), access, Leave::Never)).await;
         driven.err().unwrap_or(Ending::ClientLeft)
     } else {
+        session.relay.need_safe_points(true);
         Box::pin(pooled::drive(session, backend, parameters)).await
     };
     Box::pin(session.finish(ending, backend.take())).await;

@@ -11,6 +11,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 /// With more transactions in between, one has surely committed.
 const TRANSACTIONS_MAX: usize = 10_000;
 /// A committing backend signals the listeners just after its transaction becomes visible. No view shows that moment.
+/// A `NOTIFY` of our own would make the backend read its queue, but that commit would end every listener.
 const SIGNAL_TIME: Duration = Duration::from_millis(5);
 
 /// The transactions whose notifications the client has not received.

@@ -19,6 +19,7 @@ mod tracker;
 mod unnamed;
 mod watched;
 mod words;
+mod write_guard;
 
 pub use ask::{ProbeError, own_statement, settle};
 pub use catalogs::Catalogs;
@@ -27,3 +28,4 @@ pub use restore::{RestoreError, restore};
 pub use session_state::SessionState;
 pub use settings::Settings;
 pub use tracker::Tracker;
+pub use write_guard::WriteGuard;

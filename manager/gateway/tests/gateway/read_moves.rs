@@ -78,3 +78,33 @@ async fn a_reader_that_moves_twice_without_a_request_is_told_of_both_moves() {
     }
     assert!(is_on_standby(&mut idle).await);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reader_that_has_moved_to_the_leader_ends_instead_of_writing() {
+    const WRITE: &str = "create table never (id int)";
+    const LIFT: &str = "set default_transaction_read_only = off";
+    let mut pair = Pair::start().await;
+    let address = pair.world.read_only();
+    let mut sessions = Vec::new();
+    for (on_standby, on_leader) in [
+        ("select 1", format!("begin read write; {WRITE}; commit")),
+        ("select 1", format!("{LIFT}; commit; {WRITE}")),
+        (LIFT, WRITE.to_string()),
+    ] {
+        let mut raw = pair.raw_at(&address, "").await;
+        raw.value(on_standby).await;
+        sessions.push((raw, on_leader));
+    }
+    pair.world.push(|route| route.replicas.clear()).await;
+    let backends = "select count(*) from pg_stat_activity where usename = 'app'";
+    eventually("the sessions are on the leader", async || pair.leader.sql(backends).await == "3").await;
+    for (mut raw, sql) in sessions {
+        raw.say(&[(b'Q', format!("{sql}\0").as_bytes())]).await;
+        let end = raw.hear_end().await;
+        assert!(end.starts_with("57P01") && end.contains("must stay read-only"), "{sql}: {end}");
+    }
+    assert_eq!(pair.leader.sql("select to_regclass('never') is null").await, "t");
+
+    // Without a standby, a new connection may write.
+    pair.raw_at(&address, "").await.value("begin read write; create table allowed (id int); commit").await;
+}

@@ -218,10 +218,10 @@ impl Flow {
         }
     }
 
-    /// Without the ledger, the answers to hidden messages would reach the client.
+    /// Without the ledger, the answers to hidden messages would reach the client, and no limit would see the next transaction.
     pub(super) fn check_step(&self) -> Result<(), Violation> {
-        let has_edits = self.has_hidden || self.is_taking_back();
-        if self.ledger.is_lost() && has_edits { Err(Violation::OutOfStep) } else { Ok(()) }
+        let needs_ledger = self.needs_safe_points || self.has_hidden || self.is_taking_back();
+        if self.ledger.is_lost() && needs_ledger { Err(Violation::OutOfStep) } else { Ok(()) }
     }
 
     pub(super) fn on_ledger_ready(&mut self) {

@@ -43,6 +43,17 @@ fn an_answer_to_no_request_ends_the_safe_points_but_not_the_session() {
 }
 
 #[test]
+fn a_session_that_needs_safe_points_sends_nothing_once_they_have_ended() {
+    let mut bench = Bench::new();
+    bench.relay.need_safe_points(true);
+    assert_eq!(bench.ask("BESc", Until::Signal), "BESc");
+    assert_eq!(bench.answer("2GE", Until::Signal), ("2GE".into(), None));
+    bench.client.send(&messages("Q"));
+    assert_eq!(bench.run(Until::NextRequest), Some(Halt::Protocol(Violation::OutOfStep)));
+    assert_eq!(bench.member.kinds(), "");
+}
+
+#[test]
 fn a_pipeline_longer_than_the_ledger_waits_for_answers() {
     let mut bench = Bench::new();
     let sent = bench.ask(&"B".repeat(20_000), Until::Signal).len();

@@ -61,6 +61,8 @@ pub struct Driver<'a> {
     pub released_in: Option<u64>,
     /// The session must stay read-only on the leader, and returns to a standby when it can.
     pub is_read_only: bool,
+    /// A standby has served the session, so its client relies on writes to fail.
+    pub was_on_standby: bool,
     pub return_at: Tick,
     pub return_pause: Duration,
     pub counted: Counted,
@@ -90,6 +92,7 @@ impl<'a> Driver<'a> {
             blocked_in: None,
             released_in: None,
             is_read_only: access == Access::ReadOnly && (backend.target.leads.is_none() || refuses_writes),
+            was_on_standby: backend.target.leads.is_none(),
             return_at: now + RETURN_PAUSE_FIRST,
             return_pause: RETURN_PAUSE_FIRST,
             counted: login.shared.replicas.count(cluster, &backend.target),

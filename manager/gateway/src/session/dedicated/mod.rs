@@ -13,10 +13,11 @@ use super::decision::{Member, Next, Work, decide};
 use super::ending::{Cause, Ending, Loss, judge_loss};
 use crate::backend::Backend;
 use crate::checks::shared_snapshots::ExportScan;
+use crate::protocol::wire::Fatal;
 use crate::relay::{Halt, Signal, Tap, Until};
 use crate::replicas::Need;
 use crate::routing_table::Access;
-use crate::state::Tracker;
+use crate::state::{Tracker, WriteGuard};
 use driver::Driver;
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::WaitReason;
@@ -84,18 +85,30 @@ pub async fn drive(
                 continue;
             }
         };
-        let mut taps = (&mut *driver.tracker, exports.as_deref_mut(), &mut *extra);
+        // The relay does not follow the replication protocol, and its stream has no transactions to check.
+        let is_replication = session.login.visitor.startup.is_replication;
+        session.relay.need_safe_points((facts.is_checked || !session.pinned.is_empty()) && !is_replication);
+        let is_guarded = driver.was_on_standby && current.target.leads.is_some();
+        let mut guard = is_guarded.then(|| WriteGuard::new(&current.parameters));
+        let mut taps = ((guard.as_mut(), &mut *driver.tracker), exports.as_deref_mut(), &mut *extra);
         match session.relay.run(&mut session.stream, current, until, &mut taps).await {
             Halt::Signal | Halt::SafePoint | Halt::Request => {}
             Halt::MemberLost { last_words } => driver.lost = Some((judge_loss(last_words.as_deref()), last_words)),
             Halt::ClientLeft => return Err(Ending::ClientLeft),
             Halt::Withheld(why) => return Err(Ending::Withheld(why)),
             Halt::Protocol(why) => return Err(Ending::protocol(why)),
+            Halt::Tap if guard.as_ref().is_some_and(|guard| guard.has_halted) => return Err(write_refused()),
             Halt::Tap | Halt::Replay { .. } => {
                 return Err(Ending::protocol("the gateway could not prepare the backend for this request; reconnect"));
             }
         }
     }
+}
+
+fn write_refused() -> Ending {
+    let text = "this session of the read-only port has moved to the leader, and must stay read-only there; reconnect";
+    let hint = "Use the read-write port to write. On this port, do not ask for READ WRITE or turn default_transaction_read_only off.";
+    Ending::Told(Fatal::new("57P01", text).hint(hint))
 }
 
 async fn take_step(

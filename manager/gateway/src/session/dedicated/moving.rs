@@ -122,6 +122,7 @@ impl Driver<'_> {
         session.note_move();
         self.counted = session.login.shared.replicas.count(&session.cluster, &new.target);
         self.is_read_only |= new.target.leads.is_none();
+        self.was_on_standby |= new.target.leads.is_none();
         (self.epoch, self.has_changed) = (new.epoch, true);
         if self.is_read_only && new.target.leads.is_some() {
             self.reset_return_pause();

@@ -2,6 +2,7 @@
 
 use super::{PID, client, client_with, failure, pooled, send, until};
 use crate::postgres::PASSWORD;
+use crate::raw::Raw;
 use pgstead_types::Tick;
 use pgstead_types::spec::gateway::RoleLimits;
 use pgstead_types::wait::Wait;
@@ -92,4 +93,45 @@ async fn a_flooding_role_is_held_to_its_limits_and_another_role_is_served() {
     flood.join_all().await;
     let took = Tick::now().since(began);
     assert!(took >= Duration::from_secs(1), "{RATE} transactions at once and {RATE} more took {took:?}");
+}
+
+/// A COPY fails, and the client goes on without a Sync. The gateway cannot know whether Postgres runs the query.
+async fn lose_track(raw: &mut Raw) {
+    let messages: [(u8, &[u8]); 7] = [
+        (b'P', b"\0copy numbers from stdin\0\0\0"),
+        (b'B', b"\0\0\0\0\0\0\0\0"),
+        (b'E', b"\0\0\0\0\0"),
+        (b'S', b""),
+        (b'd', b"x\n"),
+        (b'c', b""),
+        (b'Q', b"select 1\0"),
+    ];
+    raw.say(&messages).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_with_a_pool_or_a_limit_ends_when_the_gateway_loses_track_of_its_answers() {
+    const END: &str = "08P01: the gateway cannot match the server's answers to this session's requests; reconnect";
+    let mut cluster = pooled(1, "create table numbers (n int)").await;
+    for sql in ["select 1", "select setseed(0)"] {
+        let mut raw = client(&cluster).await;
+        raw.value(sql).await;
+        raw.value("begin").await;
+        lose_track(&mut raw).await;
+        assert_eq!(raw.hear_end().await, END, "after {sql}");
+    }
+
+    let unpooled = [("options", "-c pgstead.pool=session")];
+    let mut plain = client_with(&cluster, &unpooled).await;
+    lose_track(&mut plain).await;
+    plain.say(&[(b'S', b"")]).await;
+    assert_eq!(failure(&plain.hear_until_ready().await), "22P02");
+    assert_eq!(plain.value("select 7").await, "7");
+
+    let limits = RoleLimits { pool: None, pool_size: None, transactions_per_second: Some(1000) };
+    cluster.world.push(|route| route.sessions.roles.extend([("app".to_string(), limits)])).await;
+    assert_eq!(plain.hear_end().await, END, "a new limit could not apply");
+    let mut limited = client_with(&cluster, &unpooled).await;
+    lose_track(&mut limited).await;
+    assert_eq!(limited.hear_end().await, END);
 }
