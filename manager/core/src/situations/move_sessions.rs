@@ -103,7 +103,8 @@ pub(crate) fn vacate_first(
     let Some(sessions) = cluster.sessions.as_ref().filter(|_| cluster.switchover.is_none()) else { return plan };
     let members = plan.change.as_ref().map(|change| stopped_by(cluster, observed, policy, primary, change));
     let members = members.unwrap_or_default();
-    if members.is_empty() && !plan.settled() {
+    // A restart may wait for reports under the revision that vacated its standby. Giving the standby back would outdate them for ever.
+    if members.is_empty() && (!plan.settled() || cluster.restart.is_some()) {
         return plan;
     }
     // An empty set gives the standbys back to their readers, if the change is not wanted any more.

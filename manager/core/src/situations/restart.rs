@@ -96,6 +96,8 @@ pub(crate) fn plan(
                 member.standing != Standing::Leaving,
                 !lacking.contains(&member.id),
                 neighbours.contains(&member.id),
+                // A standby that is being vacated stays the target, although the lags keep changing.
+                cluster.sessions.as_ref().is_some_and(|sessions| sessions.vacating.contains(&member.id)),
                 lag(member),
             )
         },

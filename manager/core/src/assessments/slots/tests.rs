@@ -1,9 +1,9 @@
 //! Tests of the findings about replication slots, and of restarts that wait for copies of logical slots.
 
 use crate::observed::testing::*;
-use pgstead_types::Bytes;
-use pgstead_types::record::ClusterChange;
+use pgstead_types::record::{ClusterChange, Command, Record};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen};
+use pgstead_types::{Bytes, Lsn, WallTime};
 
 fn slot(name: &str, kind: SlotKind, retained: u64) -> SlotSeen {
     SlotSeen {
@@ -178,6 +178,36 @@ fn a_restart_waits_for_slot_lists_that_include_a_slot_created_just_before() {
     assert_eq!(late.decide().change, again, "it was not recorded yet");
     let mut late = late.recorded(|record| record.members.get_mut(&target).unwrap().restarts += 1);
     assert!(hands_over(late.decide().change));
+}
+
+#[test]
+fn a_standby_stays_vacated_while_its_second_restart_waits_for_slot_lists() {
+    // Each node lists its slots under the current revision. Only the leader has the logical slot.
+    let listed = |world: World| {
+        let (revision, logical, version) = (world.record.revision, Some(true), Some(150_018));
+        let empty = SlotsSeen { revision, logical, version, ..SlotsSeen::default() };
+        let made = SlotSeen { failover: true, ..slot("made", SlotKind::Logical, 1) };
+        world
+            .report("a", |report| report.slots = Some(SlotsSeen { slots: vec![made], total: 1, ..empty.clone() }))
+            .report("b", |report| report.slots = Some(empty.clone()))
+            .report("c", |report| report.slots = Some(empty.clone()))
+    };
+    let mut world = listed(with(vec![]).restart(&["a"], None));
+    let id = world.record.id;
+    let mut record = Record { clusters: [(id, world.record.clone())].into(), ..Record::default() };
+    record.apply(&Command::KeepSessions { at: WallTime(0) }).unwrap();
+    world.record = record.clusters.remove(&id).unwrap();
+
+    let Some(ClusterChange::VacateStandbys { members }) = world.decide_and_apply().unwrap() else {
+        panic!("no standby is vacated")
+    };
+    assert_eq!(world.decide().change, None);
+    let target = members.first().copied();
+    let mut world = listed(world).with_primary(|primary| {
+        let sender = primary.senders.iter_mut().find(|sender| sender.incarnation.map(|one| one.member) == target);
+        sender.unwrap().flushed = Some(Lsn(END - 1));
+    });
+    assert_eq!(world.decide().change, Some(ClusterChange::RestartMember { member: target }));
 }
 
 #[test]
