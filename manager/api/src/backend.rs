@@ -260,6 +260,9 @@ pub struct JoinRequest {
     /// A self-signed CA certificate of the same key, which names the id that the host has chosen. Older builds send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub root_pem: Option<String>,
+    /// The newest format version of the record that the host's build reads. Builds before format version 6 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub record_form: Option<u32>,
 }
 
 /// The identity, certificates and peers that a joining node receives.

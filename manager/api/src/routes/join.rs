@@ -34,6 +34,8 @@ struct JoinRequestSchema {
     csr_pem: String,
     /// A self-signed CA certificate of the same key, with the common name `pgstead node ID`. A deployment with node keys requires it.
     root_pem: Option<String>,
+    /// The newest format version of the record that the host reads. A deployment that keeps sessions requires 6 or later.
+    record_form: Option<u32>,
 }
 
 /// The response to a join request. Mirrors `JoinAnswer`.

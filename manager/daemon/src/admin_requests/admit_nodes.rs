@@ -9,7 +9,7 @@ use crate::pki::presented::{NodeRoot, PublicKey};
 use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::tokens::AccessChange;
-use pgstead_types::record::{Command, JoinToken, NodeRecord, Record};
+use pgstead_types::record::{Command, JoinToken, NodeRecord, Record, SESSIONS};
 use pgstead_types::spec::check_name;
 use pgstead_types::trust::authority::Authorities;
 use pgstead_types::{AccessTokenId, NodeId, TokenId, WallTime};
@@ -83,6 +83,8 @@ impl NodeBackend {
         // Sign before the token is used up, so that an invalid signing request changes nothing.
         let cert_pem =
             node_leaf::sign(cas.signer(), node, &key, &[request.host.clone()].into(), lifetime).map_err(unusable)?;
+        // The record may have begun a newer format during the check of the address.
+        check_form(&self.consensus.record(), request.record_form)?;
         let joining = NodeRecord {
             id: node,
             name: request.name,
@@ -125,17 +127,25 @@ fn authorities(record: &Record) -> Result<Authorities<'_>, Rejected> {
     record.authorities().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })
 }
 
+fn older_build() -> Rejected {
+    let why = "this host runs an older version of pgstead, which cannot read the deployment's record. Install the version that the \
+               other hosts run, and join again with the same token";
+    Rejected::Invalid { why: why.into() }
+}
+
+/// Refuses a host whose daemon would stop at an entry or snapshot that the record has already.
+fn check_form(record: &Record, known: Option<u32>) -> Result<(), Rejected> {
+    let needed = if record.has_sessions_state() { record.form.max(SESSIONS) } else { 0 };
+    if known.unwrap_or(0) < needed { Err(older_build()) } else { Ok(()) }
+}
+
 /// The joining host's root. `None` while hosts of older builds may be in the deployment; the key is then recorded later.
 fn root_of(record: &Record, request: &JoinRequest, key: &PublicKey) -> Result<Option<NodeRoot>, Rejected> {
     if !record.knows_access() {
         return Ok(None);
     }
     let invalid = |why: String| Rejected::Invalid { why };
-    let root_pem = request.root_pem.as_deref().ok_or_else(|| {
-        let why = "this host runs an older version of pgstead, which cannot read the deployment's record. Install the version that the \
-                   other hosts run, and join again with the same token";
-        invalid(why.into())
-    })?;
+    let root_pem = request.root_pem.as_deref().ok_or_else(older_build)?;
     let root = NodeRoot::check(root_pem).map_err(|error| invalid(format!("root_pem is not usable: {error}")))?;
     if root.key != *key {
         return Err(invalid("root_pem and csr_pem have different keys; expected the node's own key in both".into()));
@@ -152,4 +162,18 @@ fn check_join(request: &JoinRequest) -> Result<(), Rejected> {
         return Err(Rejected::Invalid { why: "host and port must say where the new node can be reached".into() });
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_deployment_that_keeps_sessions_refuses_a_host_that_cannot_read_its_record() {
+        let check = |form, known| check_form(&Record { form, ..Record::default() }, known);
+        assert_eq!(check(SESSIONS - 1, None), Ok(()));
+        assert_eq!(check(SESSIONS, None), Err(older_build()));
+        assert_eq!(check(SESSIONS, Some(SESSIONS - 1)), Err(older_build()));
+        assert_eq!(check(SESSIONS, Some(SESSIONS)), Ok(()));
+    }
 }

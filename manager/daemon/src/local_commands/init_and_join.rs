@@ -20,7 +20,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
 use pgstead_api::backend::{JoinAnswer, JoinRequest};
 use pgstead_api::servers::authority;
-use pgstead_types::record::Deployment;
+use pgstead_types::record::{Deployment, FORM};
 use pgstead_types::{DeploymentId, NodeId, Secret, WallTime};
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
@@ -111,6 +111,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         pools: about.pools,
         csr_pem: node_leaf::make_request(&key_pem)?,
         root_pem: Some(signer.root_pem().to_string()),
+        record_form: Some(FORM),
     };
     let mut failures = Vec::new();
     for server in &body.servers {
@@ -164,14 +165,21 @@ enum Asked {
     Unreachable(String),
 }
 
-/// Asks to join. A controller of an older build refuses a request with a root, so the request is then repeated without it.
+/// Asks to join. A controller of an older build refuses a field that it does not know, so the request is then repeated without it.
 async fn ask_any_build(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {
-    match ask(server, ca_sha256, request).await {
-        Err(Asked::Refused(why)) if why.contains("unknown field `root_pem`") => {
-            ask(server, ca_sha256, &JoinRequest { root_pem: None, ..request.clone() }).await
+    let mut request = request.clone();
+    loop {
+        match ask(server, ca_sha256, &request).await {
+            Err(Asked::Refused(why)) if drop_unknown_field(&mut request, &why) => {}
+            answer => return answer,
         }
-        answer => answer,
     }
+}
+
+/// Removes the optional field that the refusal `why` calls unknown. Returns false if the request has no such field.
+fn drop_unknown_field(request: &mut JoinRequest, why: &str) -> bool {
+    (why.contains("unknown field `record_form`") && request.record_form.take().is_some())
+        || (why.contains("unknown field `root_pem`") && request.root_pem.take().is_some())
 }
 
 async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {
@@ -222,4 +230,22 @@ async fn exchange(server: &str, ca_sha256: &str, request: &JoinRequest) -> anyho
     let status = answer.status();
     let body = Limited::new(answer.into_body(), 1 << 20).collect().await.map_err(|error| anyhow::anyhow!("{error}"))?;
     Ok((status, body.to_bytes()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_field_that_an_older_controller_refuses_is_dropped_once() {
+        let sent = serde_json::json!({ "token": "t", "name": "n4", "host": "h", "port": 7480, "region": "r", "zone": "z",
+            "postgres_majors": [15], "pools": [], "csr_pem": "csr", "root_pem": "root", "record_form": FORM });
+        let mut request: JoinRequest = serde_json::from_value(sent).unwrap();
+        assert!(!drop_unknown_field(&mut request, "the token is unknown"));
+        let why = "unknown field `record_form`, expected one of `token`, `root_pem`";
+        assert!(drop_unknown_field(&mut request, why) && request.root_pem.is_some());
+        assert!(!drop_unknown_field(&mut request, why));
+        assert!(drop_unknown_field(&mut request, "unknown field `root_pem`"));
+        assert_eq!((request.root_pem, request.record_form), (None, None));
+    }
 }
