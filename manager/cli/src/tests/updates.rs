@@ -1,0 +1,48 @@
+//! `cluster update` can be repeated, and notices a spec that has changed meanwhile.
+
+use super::{APP, Backend, Exit, deployment};
+use pgstead_types::record::{ClusterChange, EpochReason};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{Epoch, OperationId};
+
+#[tokio::test]
+async fn an_update_from_a_file_is_refused_only_if_the_spec_has_changed_meanwhile() {
+    let meeting = async |change: fn(ClusterSpec) -> ClusterChange| {
+        let all = deployment().await;
+        all.fake.state().meanwhile = Some(change(all.fake.record().clusters[&APP].spec.clone()));
+        all.type_in("cluster update app --file - --no-wait", Some("durability = 'available'")).await
+    };
+    let electing = |_| ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
+    meeting(electing).await.result.unwrap();
+    let changed = meeting(|spec| ClusterChange::UpdateSpec {
+        operation: OperationId::from_u128(77),
+        spec: Box::new(ClusterSpec { sync_replicas: Some(2), ..spec }),
+        consumer_password: None,
+    })
+    .await;
+    assert!(format!("{:?}", changed.result).contains("changed meanwhile"), "{:?}", changed.result);
+}
+
+#[tokio::test]
+async fn an_update_can_be_repeated_and_can_create_its_cluster() {
+    let all = deployment().await;
+    let line = "cluster update shop --file - --members 1 --create --no-wait --output json";
+    for (file, changed) in [("owner = 'clerk'", true), ("owner = 'clerk'", false), ("replace_after = '1h'", true)] {
+        assert_eq!(all.type_in(line, Some(file)).await.json()["changed"], changed, "{file}");
+    }
+    let spec = all.fake.record().cluster_named("shop").unwrap().spec.clone();
+    assert_eq!((spec.members, spec.owner.as_str()), (1, "clerk"));
+
+    let said = all.run("cluster update app --unset wrok_mem").await;
+    assert!(said.result.is_ok() && said.out.starts_with("nothing changed"), "{}{:?}", said.out, said.result);
+    assert!(said.err.contains("\"wrok_mem\" has no effect"), "{}", said.err);
+    let empty = all.run("cluster update app").await.result.unwrap_err();
+    assert!(empty.exit == Exit::Usage && empty.message.len() < 200, "{empty}");
+    let missing = all.run("cluster update nope --members 1").await.result.unwrap_err();
+    assert!(missing.exit == Exit::NotFound && missing.message.contains("`pgstead cluster list`"), "{missing}");
+}
