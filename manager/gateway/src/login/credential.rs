@@ -19,7 +19,7 @@ pub struct ScramKeys {
 }
 
 impl Credential {
-    /// Differs for each password that a role has had, so also for a new role with an old name. It logs no client in.
+    /// Differs for each password that a role has had. It logs no client in.
     pub fn fingerprint(&self) -> [u8; 32] {
         match self {
             Self::Scram(keys) => keys.verifier.fingerprint(),

@@ -3,6 +3,7 @@
 
 use super::credential::Credential;
 use super::greeting::Greeting;
+use super::oids::Oids;
 use super::visitor::PoolKey;
 use crate::protocol::messages::Parameters;
 use crate::routing_table::Access;
@@ -20,6 +21,7 @@ const ENTRIES_MAX: usize = 2048;
 /// A login that Postgres has accepted.
 pub struct Trusted {
     pub credential: Credential,
+    pub oids: Oids,
     pub negotiation: Vec<u8>,
     pub parameters: Parameters,
     /// The length of the secret in a cancel key, which depends on the protocol's version.
@@ -29,10 +31,10 @@ pub struct Trusted {
 }
 
 impl Trusted {
-    pub fn new(credential: Credential, greeting: &Greeting, began_at: Tick) -> Self {
+    pub fn new(credential: Credential, oids: Oids, greeting: &Greeting, began_at: Tick) -> Self {
         let Greeting { negotiation, parameters, key, .. } = greeting;
         let (negotiation, parameters) = (negotiation.clone(), parameters.clone());
-        Self { credential, negotiation, parameters, secret_bytes: key.secret.len(), began_at }
+        Self { credential, oids, negotiation, parameters, secret_bytes: key.secret.len(), began_at }
     }
 
     pub fn is_fresh(&self, now: Tick) -> bool {
@@ -121,7 +123,8 @@ mod tests {
 
     fn login(began_ms: u64) -> Trusted {
         let (negotiation, parameters, began_at) = (Vec::new(), Parameters::default(), Tick::from_millis(began_ms));
-        Trusted { credential: Credential::Certificate, negotiation, parameters, secret_bytes: 4, began_at }
+        let oids = Oids { role: 10, database: 5 };
+        Trusted { credential: Credential::Certificate, oids, negotiation, parameters, secret_bytes: 4, began_at }
     }
 
     #[test]

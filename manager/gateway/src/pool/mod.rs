@@ -26,6 +26,7 @@ pub use tenant::Tenant;
 
 use crate::backend::Way;
 use crate::login::credential::Credential;
+use crate::login::oids::Oids;
 use crate::protocol::startup::Startup;
 use crate::routing_table::{Cluster, RouteTable, Target};
 use crate::state::Catalogs;
@@ -82,11 +83,13 @@ impl Pools {
     }
 }
 
-/// Clients of equal kinds start with equal settings, so `RESET` gives each of them its own. The credential is a part of the kind,
-/// because a role that was dropped and created again must not get the old role's backends.
-pub fn calc_kind(startup: &Startup, credential: &Credential, target: &Target, way: Way) -> Kind {
+/// Clients of equal kinds start with equal settings, so `RESET` gives each of them its own. The OIDs are a part of the kind,
+/// because a new role or database with an old name must not get the backends of the old one.
+pub fn calc_kind(startup: &Startup, credential: &Credential, oids: Oids, target: &Target, way: Way) -> Kind {
     let digest = Sha256::new()
         .chain_update(credential.fingerprint())
+        .chain_update(oids.role.to_be_bytes())
+        .chain_update(oids.database.to_be_bytes())
         .chain_update([u8::from(way.read_only), u8::from(target.leads.is_some())])
         .chain_update(target.leads.map_or(0, |epoch| epoch.0).to_be_bytes())
         .chain_update(startup.pool_key());

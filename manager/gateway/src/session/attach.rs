@@ -5,6 +5,9 @@ use super::client::Login;
 use super::decision::Past;
 use super::ending::{Cause, Ending, Unmoved};
 use super::member_search::{ATTEMPT_MIN, FIRST_ATTEMPTS_MAX, RETRY_MAX, calc_phase_wait, until_not};
+use crate::login::oids::Oids;
+use crate::protocol::wire::Fatal;
+use crate::state::read_oids;
 use crate::backend::{self, Backend, LoginError, Way};
 use crate::connections::leader_opening::GoesFirst;
 use crate::registry::Urgency;
@@ -212,7 +215,7 @@ impl<'a> Attach<'a> {
 
     /// `None` if the member took too long.
     async fn log_in(&mut self, cluster: &Cluster, target: &Target) -> Option<Result<Backend, LoginError>> {
-        let Login { shared, visitor, credential, cluster: id, .. } = self.login;
+        let Login { shared, visitor, credential, oids, cluster: id, .. } = self.login;
         let (leads, urgency) = (target.leads.is_some(), self.wish.urgency);
         if leads && urgency == Urgency::Idle && self.delayed_in != target.leads {
             tokio::time::sleep(IDLE_DELAY).await;
@@ -229,7 +232,10 @@ impl<'a> Attach<'a> {
         let attempt = async {
             let _turn = shared.registry.login_turn(*id, target.member.endpoint.member, urgency).await;
             let login = backend::log_in(visitor, credential, cluster, target.clone(), way);
-            shared.replicas.watch_connect(cluster, target, login, judge).await
+            match (shared.replicas.watch_connect(cluster, target, login, judge).await, *oids) {
+                (Some(Ok(backend)), Some(oids)) => Some(Box::pin(check_oids(backend, oids)).await),
+                (result, _) => result,
+            }
         };
         let result = tokio::time::timeout(self.left(Tick::now()).max(ATTEMPT_MIN), attempt).await.ok()??;
         if leads && result.is_ok() {
@@ -237,6 +243,17 @@ impl<'a> Attach<'a> {
         }
         Some(result)
     }
+}
+
+/// A login goes by names, and these may belong to another role or database by now.
+async fn check_oids(mut backend: Backend, expected: Oids) -> Result<Backend, LoginError> {
+    let why = match read_oids(&mut backend).await {
+        Ok(found) if found == expected => return Ok(backend),
+        Ok(_) => LoginError::Refused(Fatal::new("28000", "the role or the database was replaced by another of the same name").into()),
+        Err(why) => LoginError::NotNow(why.into()),
+    };
+    backend.close().await;
+    Err(why)
 }
 
 /// Whether the phase keeps this session from the leader.

@@ -11,6 +11,7 @@ use crate::connections::member::Greeted;
 use crate::login::choices::Choices;
 use crate::login::credential::Credential;
 use crate::login::exchange::{Channel, Exchange, LoggedIn};
+use crate::login::oids::Oids;
 use crate::login::side::{Aborted, Side};
 use crate::login::trusted::{LoginGate, Trusted};
 use crate::login::visitor::{Cleared, Visitor};
@@ -20,6 +21,7 @@ use crate::protocol::messages::{AUTHENTICATION_OK, Parameters};
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::{Shared, Stopping};
+use crate::state;
 use pgstead_types::spec::clients::Method;
 use pgstead_types::spec::gateway::PoolMode;
 use pgstead_types::{ClusterId, Tick};
@@ -60,6 +62,8 @@ pub struct Admitted {
     pub cleared: Cleared,
     /// `None` if the gateway cannot repeat this login.
     pub credential: Option<Credential>,
+    /// Set for a client that shares backends.
+    pub oids: Option<Oids>,
     /// `None` for a pooled client with a credential. The backend of a login names the client's address, so it cannot be shared.
     pub backend: Option<Backend>,
     /// The settings that `greeting` reports.
@@ -159,9 +163,11 @@ impl Entry<'_> {
             return Ok(None);
         };
         let is_misrouted = self.access == Access::ReadWrite && greeting.parameters.is_standby();
-        let login = (!is_misrouted).then(|| gate.store(Trusted::new(credential.clone(), &greeting, began_at)));
+        let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
+        let oids = if is_misrouted { None } else { read_oids(self.shared, &cluster, &mut backend).await.ok() };
+        let login = oids.map(|oids| gate.store(Trusted::new(credential.clone(), oids, &greeting, began_at)));
         // The client's first request may need this connection slot.
-        Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting).close().await;
+        backend.close().await;
         Ok(login)
     }
 
@@ -192,7 +198,7 @@ impl Entry<'_> {
             let now = Tick::now();
             if now.since(asked_at) > PROOF_MAX {
                 let later = self.find_trusted(gate, cleared, now).await?;
-                if !later.is_ok_and(|later| later.credential.is_same(&login.credential)) {
+                if !later.is_ok_and(|later| later.credential.is_same(&login.credential) && later.oids == login.oids) {
                     let text = "Postgres stopped accepting this role's login while the client logged in; try again";
                     return Err(NoMember::Refused(Fatal::new("28000", text)));
                 }
@@ -202,7 +208,7 @@ impl Entry<'_> {
         parameters.set(b"application_name", self.visitor.startup.application_name.as_bytes());
         greeting.extend([AUTHENTICATION_OK, parameters.messages()].concat());
         let (credential, secret_bytes) = (Some(login.credential.clone()), login.secret_bytes);
-        Ok(Admitted { cleared, credential, backend: None, parameters, greeting, secret_bytes })
+        Ok(Admitted { cleared, credential, oids: Some(login.oids), backend: None, parameters, greeting, secret_bytes })
     }
 
     /// Lets a member check the client.
@@ -239,7 +245,7 @@ impl Entry<'_> {
                 return Err(why);
             }
         };
-        let backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
+        let mut backend = Backend::new(greeted.stream, greeted.answer, target, cluster.route.epoch, &greeting);
         // libpq goes on to its next host only if it is refused before AuthenticationOk.
         if self.access == Access::ReadWrite && backend.parameters.is_standby() {
             let (name, member) = (&cluster.route.name, backend.target.member.endpoint.member);
@@ -248,11 +254,21 @@ impl Entry<'_> {
             return Err(NoMember::Told(leader_is_standby(&cluster)));
         }
         let credential = credential.or((cleared.method() == Method::Cert).then_some(Credential::Certificate));
-        if let (Some(gate), Some(credential)) = (gate, &credential) {
-            gate.store(Trusted::new(credential.clone(), &greeting, began_at));
+        let mut oids = None;
+        if self.choices.pool == PoolMode::Transaction && credential.is_some() {
+            match read_oids(self.shared, &cluster, &mut backend).await {
+                Ok(read) => oids = Some(read),
+                Err(why) => {
+                    backend.close().await;
+                    return Err(self.fail(why).await);
+                }
+            }
+        }
+        if let (Some(gate), Some(credential), Some(oids)) = (gate, &credential, oids) {
+            gate.store(Trusted::new(credential.clone(), oids, &greeting, began_at));
         }
         drop(turn);
-        let backend = if self.choices.pool == PoolMode::Transaction && credential.is_some() {
+        let backend = if oids.is_some() {
             backend.close().await;
             None
         } else {
@@ -261,6 +277,7 @@ impl Entry<'_> {
         Ok(Admitted {
             cleared,
             credential,
+            oids,
             backend,
             greeting: [AUTHENTICATION_OK, &greeting.notices, greeting.parameters.messages()].concat(),
             secret_bytes: greeting.key.secret.len(),
@@ -294,6 +311,12 @@ fn channel<'a>(visitor: &'a Visitor, greeted: &Greeted) -> Channel<'a> {
         (Some(client), Some(member)) => Channel::Rebound { client, member },
         _ => Channel::Unchanged(client),
     }
+}
+
+async fn read_oids(shared: &Shared, cluster: &Cluster, backend: &mut Backend) -> Result<Oids, Aborted> {
+    let target = backend.target.clone();
+    let read = async { state::read_oids(backend).await.map_err(Aborted::Refused) };
+    Box::pin(bounded(shared, cluster, &target, read)).await
 }
 
 /// Runs a login at a member, until the routes drop that member.

@@ -9,6 +9,7 @@ use crate::connections::client_stream::ClientStream;
 use crate::connections::signals::Raised;
 use crate::login::choices::Choices;
 use crate::login::credential::Credential;
+use crate::login::oids::Oids;
 use crate::login::visitor::{Cleared, Visitor};
 use crate::pool::{RateLimit, Turn};
 use crate::registry::{Entry, Standing};
@@ -37,6 +38,8 @@ pub struct Login {
     pub visitor: Visitor,
     pub cleared: Cleared,
     pub credential: Option<Credential>,
+    /// Set for a pooled session. All its backends have this role and this database.
+    pub oids: Option<Oids>,
 }
 
 impl Login {

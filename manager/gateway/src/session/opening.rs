@@ -148,7 +148,7 @@ impl Arrival {
         slot: admission::Admitted,
     ) -> Box<Opened> {
         let Self { shared, stream, from, visitor, address, access, early } = self;
-        let Admitted { cleared, credential, backend, parameters, greeting, secret_bytes } = admitted;
+        let Admitted { cleared, credential, oids, backend, parameters, greeting, secret_bytes } = admitted;
         let (user, database) = (&visitor.startup.user, &visitor.startup.database);
         tracing::debug!(cluster = %cluster.route.name, %from, user, database, "a session begins");
         let signals = Arc::new(Signals::default());
@@ -156,7 +156,7 @@ impl Arrival {
         let mut relay = Relay::new(signals.clone(), &early);
         relay.say(&[&greeting[..], &key.message(), READY_IDLE].concat());
         let login =
-            Login { shared, cluster: cluster.route.cluster, address, access, from, visitor, cleared, credential };
+            Login { shared, cluster: cluster.route.cluster, address, access, from, visitor, cleared, credential, oids };
         let session = Session::new(login, (stream, relay, signals), key.key().pid, cluster, choices);
         Box::new(Opened { session, backend: backend.map(Box::new), parameters, _key: key, _slot: slot })
     }

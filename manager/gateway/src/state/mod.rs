@@ -9,6 +9,7 @@ mod catalogs;
 mod effects;
 mod lexer;
 pub mod listeners;
+mod oids;
 mod probe;
 mod restore;
 mod scanner;
@@ -23,6 +24,7 @@ mod write_guard;
 
 pub use ask::{ProbeError, own_statement, settle};
 pub use catalogs::Catalogs;
+pub use oids::read_oids;
 pub use probe::{Depth, Probing, probe};
 pub use restore::{RestoreError, restore};
 pub use session_state::SessionState;

@@ -37,7 +37,7 @@ impl Seat {
         let is_away = access == Access::ReadOnly && target.leads.is_some();
         let way = Way { socket: true, read_only: is_away && !session.choices.forward };
         Some(Self {
-            kind: calc_kind(&login.visitor.startup, login.credential.as_ref()?, &target, way),
+            kind: calc_kind(&login.visitor.startup, login.credential.as_ref()?, login.oids?, &target, way),
             way,
             return_at: is_away.then(|| Tick::now() + LEADER_STAY),
             _counted: login.shared.replicas.count(&session.cluster, &target),

@@ -3,6 +3,7 @@
 mod forwarding;
 mod limits;
 mod moves;
+mod renames;
 mod state;
 mod statements;
 

@@ -1,0 +1,26 @@
+//! Asks a new backend which role and database its login has reached.
+
+use super::ask::{Asker, own_statement};
+use crate::backend::Backend;
+use crate::login::oids::Oids;
+use crate::protocol::wire::Fatal;
+use std::time::Duration;
+
+const LIMIT: Duration = Duration::from_secs(5);
+/// This function needs no privilege on a catalog, and a default `role` does not change its answer.
+const SQL: &str = "SELECT usesysid, datid FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid())";
+
+/// After an error, the backend must be closed.
+pub async fn read_oids(backend: &mut Backend) -> Result<Oids, Fatal> {
+    let mut unseen = Vec::new();
+    let answer = Asker::new(backend, &mut unseen, LIMIT).in_transaction(&own_statement(SQL, &[]).concat()).await;
+    let oids = answer.ok().and_then(|answer| {
+        let row = answer.rows().next()?;
+        let oid = |at: usize| std::str::from_utf8((*row.get(at)?)?).ok()?.parse().ok();
+        Some(Oids { role: oid(0)?, database: oid(1)? })
+    });
+    oids.ok_or_else(|| {
+        Fatal::new("57P03", "the member did not name the role and the database of a pooled login; try again")
+            .hint("The log of Postgres may have the reason. A pooled role must be able to call pg_stat_get_activity.")
+    })
+}
