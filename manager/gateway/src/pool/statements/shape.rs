@@ -4,12 +4,10 @@ use crate::protocol::messages::{self, Oid, take_text};
 use sha2::{Digest, Sha256};
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Postgres turns these literals into a time when it parses a statement. Some may be followed by a time of day.
-const CLOCK_LITERALS: [&[u8]; 4] = [b"'now'", b"'today", b"'tomorrow", b"'yesterday"];
-/// Counts the statements with such a literal.
-static CLOCK_READINGS: AtomicU64 = AtomicU64::new(0);
+/// Counts the statements that are not shared.
+static UNSHARED: AtomicU64 = AtomicU64::new(0);
 
-/// Equal for statements with the same text, parameter types and columns, unless the text has one of the [`CLOCK_LITERALS`].
+/// Equal for statements with the same text, parameter types and columns, unless the text [`depends_on_its_parse`].
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub struct ShapeId(u128);
 
@@ -40,17 +38,16 @@ pub struct Shape {
     pub text: Box<[u8]>,
     pub types: Vec<Oid>,
     pub columns: Columns,
-    pub calls_set_config: bool,
 }
 
 impl Shape {
     pub fn new(text: Box<[u8]>, types: Vec<Oid>, columns: Columns) -> Self {
         let mut digest = Sha256::new().chain_update(columns.0.to_be_bytes()).chain_update(&text).chain_update([0]);
         types.iter().for_each(|oid| digest.update(oid.to_be_bytes()));
-        if CLOCK_LITERALS.iter().any(|literal| contains(&text, literal)) {
-            digest.update(CLOCK_READINGS.fetch_add(1, Ordering::Relaxed).to_be_bytes());
+        if depends_on_its_parse(&text) {
+            digest.update(UNSHARED.fetch_add(1, Ordering::Relaxed).to_be_bytes());
         }
-        Self { id: ShapeId(shorten(digest)), calls_set_config: calls_set_config(&text), text, types, columns }
+        Self { id: ShapeId(shorten(digest)), text, types, columns }
     }
 
     /// The Parse for another backend. It names the old types, because the client encodes its values for them.
@@ -59,13 +56,13 @@ impl Shape {
     }
 }
 
-/// `set_config` has no command tag, and Postgres reports only some of its changes, and only at the next ReadyForQuery.
-pub fn calls_set_config(sql: &[u8]) -> bool {
-    contains(sql, b"set_config")
-}
-
-fn contains(sql: &[u8], word: &[u8]) -> bool {
-    sql.windows(word.len()).any(|window| window.eq_ignore_ascii_case(word))
+/// Whether the meaning of `sql` may depend on the time or the settings of its Parse. Any routine can change a setting unseen.
+/// `search_path` is no reason, because Postgres parses a statement again when it runs under another path.
+fn depends_on_its_parse(sql: &[u8]) -> bool {
+    let count = |word: &[u8]| sql.windows(word.len()).filter(|window| window.eq_ignore_ascii_case(word)).count();
+    let has_literal = sql.contains(&b'\'') || sql.windows(2).any(|pair| pair[0] == b'$' && !pair[1].is_ascii_digit());
+    // The last two depend on `client_encoding` and `transform_null_equals`.
+    has_literal || !sql.is_ascii() || count(b"null") > count(b" is null") + count(b" is not null")
 }
 
 /// The first 128 bits of a digest.

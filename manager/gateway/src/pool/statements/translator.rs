@@ -1,7 +1,7 @@
 //! The tap that gives a client's statements the names that they have on the present backend.
 
 use super::names::{Known, Names, truncate};
-use super::shape::{Columns, Shape, calls_set_config};
+use super::shape::{Columns, Shape};
 use super::shelf::{Context, MISSING, Number, PREFIX, Shelf};
 use crate::pool::words::deallocated_name;
 use crate::protocol::messages::{self, Oid, take_text};
@@ -153,17 +153,6 @@ impl Translator<'_> {
                 let found = self.shelf.find(shape.id, self.settings).or_else(|| self.shelf.find(shape.id, self.client));
                 found.map_or_else(|| Use::Repeat(Some(shape.clone())), Use::Renamed)
             }
-        }
-    }
-
-    /// Whether the message may change a setting, and with it the meaning of the statements that are parsed after it.
-    fn may_set(&self, request: &Request<'_>) -> bool {
-        let names = &self.statements.names;
-        match (request.kind, find_name(request).map(|(_, name)| truncate(name))) {
-            (b'P' | b'Q', _) => calls_set_config(request.head),
-            (b'B', Some([])) => calls_set_config(&names.unnamed.parse),
-            (b'B', Some(name)) => matches!(names.get(name), Some(Known::Portable(shape)) if shape.calls_set_config),
-            _ => false,
         }
     }
 
@@ -367,7 +356,6 @@ impl Tap for Translator<'_> {
             self.statements.is_stale = false;
             return;
         }
-        self.statements.has_set = self.statements.has_set || self.may_set(request);
         if matches!(request.kind, b'P' | b'Q') || request.is_first {
             while let Some(name) = self.shelf.to_close.pop() {
                 self.retire(name, edit);

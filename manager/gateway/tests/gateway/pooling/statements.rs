@@ -138,6 +138,30 @@ async fn the_parse_of_another_client_changes_no_literal() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_routine_of_another_client_changes_no_statement() {
+    let setup = "create table t as select 1 as n; create table u as select 2 as n; \
+                 create function enter(moves bool) returns void language plpgsql as $$ begin \
+                 set local datestyle = 'ISO, DMY'; set local timezone = 'Asia/Tokyo'; \
+                 set local transform_null_equals = on; if moves then set local search_path = other; end if; end $$";
+    let cluster = pooled(1, setup).await;
+    cluster.postgres.sql("create schema other authorization app; alter table u set schema other; alter table other.u rename to t").await;
+    let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    for (name, sql) in [
+        ("style", "select '01/02/2003'::date"),
+        ("zone", "select extract(epoch from $$2003-01-02 00:00$$::timestamptz)"),
+        ("null", "select 1 = null"),
+        ("path", "select n from t"),
+    ] {
+        let prepare_and_run = [vec![parse(name, sql)], run(name)].concat();
+        let of_ann = exchange(&mut ann, &prepare_and_run).await;
+        let enter = parse("", if name == "path" { "select enter(true)" } else { "select enter(false)" });
+        let of_bob = exchange(&mut bob, &[vec![enter], run(""), prepare_and_run].concat()).await;
+        assert!(of_bob[6].starts_with('D') && of_bob[6] != of_ann[2], "{name}: {of_bob:?}");
+        assert_eq!(exchange(&mut ann, &run(name)).await[1], of_ann[2], "{name}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_migration_under_load_fails_each_old_statement_once_and_no_new_one() {
     const MIGRATIONS: usize = 4;
     let cluster = pooled(3, "create table t as select 1 as c0").await;
