@@ -9,6 +9,7 @@ use std::sync::Arc;
 /// The prepared statement that sets one setting.
 pub const SET: &str = "pgstead_set";
 pub const APPLICATION_NAME: &[u8] = b"application_name";
+pub const IDLE_TIMEOUT: &[u8] = b"idle_session_timeout";
 /// A timeout below this could cancel a reset on a busy host.
 const TIMEOUT_MS_MIN: u64 = 1000;
 
@@ -36,6 +37,7 @@ pub struct Setup {
     pub quick: Option<Vec<u8>>,
     pub context: Context,
     pub has_application_name: bool,
+    pub has_idle_timeout: bool,
 }
 
 impl Setup {
@@ -48,7 +50,8 @@ impl Setup {
             digest.update([name, b"\0", value, b"\0"].concat());
         }
         let has_application_name = settings.pairs().any(|(name, _)| name == APPLICATION_NAME);
-        Self { settings, quick, context: Context::Settings(shorten(digest)), has_application_name }
+        let has_idle_timeout = settings.pairs().any(|(name, value)| name == IDLE_TIMEOUT && value != b"0");
+        Self { settings, quick, context: Context::Settings(shorten(digest)), has_application_name, has_idle_timeout }
     }
 
     /// Whether both have the same built-in settings. A probe finds custom settings only by the names that it was given.

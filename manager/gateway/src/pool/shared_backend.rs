@@ -2,7 +2,7 @@
 
 use super::queue::{ClientId, Kind};
 use super::reset::{Due, Reset};
-use super::setup::{APPLICATION_NAME, LoginUsers, Setup};
+use super::setup::{APPLICATION_NAME, IDLE_TIMEOUT, LoginUsers, Setup};
 use super::statements::Shelf;
 use super::tenant::{Identity, Tenant, next_serial};
 use crate::backend::Backend;
@@ -204,6 +204,16 @@ impl SharedBackend {
             Ok(_) => Err(ResetError::Refused),
             Err(_) => Err(ResetError::Lost),
         }
+    }
+
+    /// Takes back the last client's `idle_session_timeout`. Returns whether the backend is still usable.
+    pub(super) async fn try_reset_idle_timeout(&mut self) -> bool {
+        if let Some((_, setup)) = &mut self.last {
+            *setup = Arc::new(Setup::new(setup.settings.without(IDLE_TIMEOUT), &self.login_users));
+        }
+        let request = [own_statement("RESET idle_session_timeout", &[]).concat(), SYNC.to_vec()].concat();
+        let answer = self.backend.call(&request, 1, RESET_DEADLINE).await;
+        answer.is_ok_and(|answer| answer.error().is_none() && answer.status == b'I')
     }
 
     fn note_use(&mut self, tenant: &mut Tenant) {

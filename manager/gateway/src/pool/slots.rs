@@ -2,6 +2,7 @@
 
 use super::queue::{Grant, Idle, Queue, Request};
 use super::shared_backend::SharedBackend;
+use super::tenant::Tenant;
 use crate::backend::Backend;
 use crate::relay::{CLOSE_DEADLINE, stop_backend};
 use crate::routing_table::Cluster;
@@ -148,6 +149,22 @@ pub struct Slot {
 }
 
 impl Slot {
+    /// Gives back a backend that may have the tenant's settings. Its `idle_session_timeout` must not end another client's request.
+    pub fn give_back_from(self, tenant: &mut Tenant, mut backend: Box<SharedBackend>, since: Tick) {
+        if !backend.setup_of(tenant).has_idle_timeout {
+            return self.give_back(backend, since);
+        }
+        // The tenant's next transaction needs a reset on this backend too.
+        tenant.last_backend = None;
+        spawn(async move {
+            if backend.try_reset_idle_timeout().await {
+                self.give_back(backend, since);
+            } else {
+                self.abandon(backend.backend);
+            }
+        });
+    }
+
     /// Offers a backend at a safe point to the next client. It has been idle `since` then.
     pub fn give_back(mut self, backend: Box<SharedBackend>, since: Tick) {
         if backend.is_old(since) {

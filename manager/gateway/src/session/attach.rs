@@ -5,14 +5,14 @@ use super::client::Login;
 use super::decision::Past;
 use super::ending::{Cause, Ending, Unmoved};
 use super::member_search::{ATTEMPT_MIN, FIRST_ATTEMPTS_MAX, RETRY_MAX, calc_phase_wait, until_not};
-use crate::login::oids::Oids;
-use crate::protocol::wire::Fatal;
-use crate::state::read_oids;
 use crate::backend::{self, Backend, LoginError, Way};
 use crate::connections::leader_opening::GoesFirst;
+use crate::login::oids::Oids;
+use crate::protocol::wire::Fatal;
 use crate::registry::Urgency;
 use crate::replicas::{Need, Outcome};
 use crate::routing_table::{Access, Cluster, RouteTable, Target};
+use crate::state::read_oids;
 use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::{Epoch, Tick};
@@ -249,7 +249,9 @@ impl<'a> Attach<'a> {
 async fn check_oids(mut backend: Backend, expected: Oids) -> Result<Backend, LoginError> {
     let why = match read_oids(&mut backend).await {
         Ok(found) if found == expected => return Ok(backend),
-        Ok(_) => LoginError::Refused(Fatal::new("28000", "the role or the database was replaced by another of the same name").into()),
+        Ok(_) => LoginError::Refused(
+            Fatal::new("28000", "the role or the database was replaced by another of the same name").into(),
+        ),
         Err(why) => LoginError::NotNow(why.into()),
     };
     backend.close().await;

@@ -27,6 +27,10 @@ impl Settings {
         self.0.iter().map(|(name, value)| (name.as_slice(), value.as_slice()))
     }
 
+    pub fn without(&self, name: &[u8]) -> Self {
+        Self(self.0.iter().filter(|(known, _)| known != name).cloned().collect())
+    }
+
     pub(super) fn get(&self, name: &str) -> Option<&[u8]> {
         self.pairs().find(|(known, _)| *known == name.as_bytes()).map(|(_, value)| value)
     }

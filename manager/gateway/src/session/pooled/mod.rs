@@ -73,7 +73,7 @@ impl Driver {
                 && self.access_for(session) == Access::ReadWrite
             {
                 shared.end_reset(reset, &mut self.tenant);
-                slot.give_back(shared, now);
+                slot.give_back_from(&mut self.tenant, shared, now);
                 search = Search::new(Access::ReadWrite, now);
                 continue;
             }
@@ -99,7 +99,7 @@ impl Driver {
             self.told.clone_from(&shared.backend.parameters);
             if is_backend_clean {
                 shared.note_taken_back();
-                slot.give_back(shared, Tick::now());
+                slot.give_back_from(&mut self.tenant, shared, Tick::now());
             } else {
                 slot.abandon(shared.backend);
             }
@@ -167,7 +167,7 @@ impl Driver {
         if has_left_state || (is_ours && (self.pool.is_suspect() || shared.is_audit_due(now))) {
             return Box::pin(self.examine(session, Lease { slot, shared }, own)).await;
         }
-        slot.give_back(shared, now);
+        slot.give_back_from(&mut self.tenant, shared, now);
         Ok(())
     }
 }

@@ -92,7 +92,7 @@ impl Driver {
         if pins.is_empty() {
             let now = Tick::now();
             shared.note_probe(now);
-            slot.give_back(shared, now);
+            slot.give_back_from(&mut self.tenant, shared, now);
             return Ok(());
         }
         drop(slot);

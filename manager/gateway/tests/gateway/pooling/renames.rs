@@ -9,7 +9,10 @@ async fn a_new_role_or_database_with_an_old_name_gets_backends_of_its_own() {
     let mut old = client(&cluster).await;
     assert_eq!(old.value("select session_user").await, "app");
     let verifier = cluster.postgres.sql("select rolpassword from pg_authid where rolname = 'app'").await;
-    cluster.postgres.sql(&format!("alter role app rename to former; create role app login password '{verifier}'")).await;
+    cluster
+        .postgres
+        .sql(&format!("alter role app rename to former; create role app login password '{verifier}'"))
+        .await;
     // The last login is trusted for a second. Its backend would stay in the pool for as long as clients use it.
     eventually("a new client has the new role", async || {
         let heard = client(&cluster).await.query("select session_user").await;

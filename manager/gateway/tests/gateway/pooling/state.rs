@@ -123,3 +123,21 @@ async fn no_request_runs_after_a_failed_reset() {
     assert!(end.starts_with("57P01") && end.contains("did not run"), "{end}");
     assert_eq!(bob.value("select count(*) from writes").await, "0");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_idle_timeout_of_a_client_ends_no_shared_backend() {
+    let cluster = pooled(1, "").await;
+    let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    let pid = ann.value(&format!("set idle_session_timeout = '1s'; {PID}")).await;
+    // The audit after a second counts as activity, so this waits for longer than the timeout after it.
+    let has_outlived = format!(
+        "select coalesce((select now() - state_change > '1.2s' from pg_stat_activity where pid = {pid}), true)"
+    );
+    for _ in 0..2 {
+        until(&cluster, &has_outlived, "t").await;
+        assert_eq!(ann.value(PID).await, pid);
+        assert_eq!(ann.value("show idle_session_timeout").await, "1s");
+    }
+    assert_eq!(bob.value("show idle_session_timeout").await, "0");
+    assert_eq!(bob.value(PID).await, pid);
+}

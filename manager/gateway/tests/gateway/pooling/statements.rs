@@ -144,7 +144,10 @@ async fn a_routine_of_another_client_changes_no_statement() {
                  set local datestyle = 'ISO, DMY'; set local timezone = 'Asia/Tokyo'; \
                  set local transform_null_equals = on; if moves then set local search_path = other; end if; end $$";
     let cluster = pooled(1, setup).await;
-    cluster.postgres.sql("create schema other authorization app; alter table u set schema other; alter table other.u rename to t").await;
+    cluster
+        .postgres
+        .sql("create schema other authorization app; alter table u set schema other; alter table other.u rename to t")
+        .await;
     let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
     for (name, sql) in [
         ("style", "select '01/02/2003'::date"),
