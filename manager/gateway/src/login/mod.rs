@@ -7,7 +7,7 @@ pub(crate) mod credential;
 pub(crate) mod exchange;
 pub(crate) mod greeting;
 pub(crate) mod lookup;
-pub mod oids;
+pub(crate) mod oids;
 pub(crate) mod own_answer;
 mod scram;
 pub(crate) mod side;
