@@ -28,6 +28,8 @@ pub struct Backend {
     /// The member's cancel key. No client ever sees it.
     pub key: CancelKey,
     pub parameters: Parameters,
+    /// The hash of the role's and the database's default settings. It is read only for a pooled session.
+    pub defaults: i64,
     call: Option<Box<Call>>,
 }
 
@@ -44,7 +46,7 @@ impl Backend {
     pub fn new(stream: MemberStream, mut unread: Vec<u8>, target: Target, epoch: Epoch, greeting: &Greeting) -> Self {
         unread.shrink_to_fit();
         let (key, parameters) = (greeting.key.clone(), greeting.parameters.clone());
-        Self { stream, unread, target, epoch, key, parameters, call: None }
+        Self { stream, unread, target, epoch, key, parameters, defaults: 0, call: None }
     }
 
     /// Sends the gateway's own messages, and reads up to the `readies`-th ReadyForQuery. No other request may be under way.

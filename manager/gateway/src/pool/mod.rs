@@ -90,6 +90,7 @@ pub fn calc_kind(startup: &Startup, credential: &Credential, oids: Oids, target:
         .chain_update(credential.fingerprint())
         .chain_update(oids.role.to_be_bytes())
         .chain_update(oids.database.to_be_bytes())
+        .chain_update(oids.defaults.to_be_bytes())
         .chain_update([u8::from(way.read_only), u8::from(target.leads.is_some())])
         .chain_update(target.leads.map_or(0, |epoch| epoch.0).to_be_bytes())
         .chain_update(startup.pool_key());

@@ -19,7 +19,7 @@ use tokio::io::{AsyncRead, ReadBuf};
 
 /// A backend in use is probed this often, for state that no word of a request has announced.
 const AUDIT_INTERVAL: Duration = Duration::from_secs(1);
-/// Postgres reads the defaults of roles and databases only at a login, and a backend's caches only grow.
+/// A backend's caches only grow.
 const LIFETIME: Duration = Duration::from_secs(30 * 60);
 const RESET_DEADLINE: Duration = Duration::from_secs(2);
 

@@ -248,7 +248,10 @@ impl<'a> Attach<'a> {
 /// A login goes by names, and these may belong to another role or database by now.
 async fn check_oids(mut backend: Backend, expected: Oids) -> Result<Backend, LoginError> {
     let why = match read_oids(&mut backend).await {
-        Ok(found) if found == expected => return Ok(backend),
+        Ok(found) if found.is_same_role_and_database(expected) => {
+            backend.defaults = found.defaults;
+            return Ok(backend);
+        }
         Ok(_) => LoginError::Refused(
             Fatal::new("28000", "the role or the database was replaced by another of the same name").into(),
         ),

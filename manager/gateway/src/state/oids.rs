@@ -1,4 +1,4 @@
-//! Asks a new backend which role and database its login has reached.
+//! Asks a new backend which role and database its login has reached, and for a hash of their default settings.
 
 use super::ask::{Asker, own_statement};
 use crate::backend::Backend;
@@ -7,8 +7,14 @@ use crate::protocol::wire::Fatal;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(5);
-/// This function needs no privilege on a catalog, and a default `role` does not change its answer.
-const SQL: &str = "SELECT usesysid, datid FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid())";
+/// `pg_stat_get_activity` needs no privilege on a catalog, and a default `role` does not change its answer.
+const SQL: &str = "SELECT a.usesysid, a.datid, (\
+    SELECT pg_catalog.hashtextextended(\
+        COALESCE(pg_catalog.string_agg(s::pg_catalog.text, '' ORDER BY s.setdatabase, s.setrole), ''), 0) \
+    FROM pg_catalog.pg_db_role_setting s \
+    WHERE s.setdatabase OPERATOR(pg_catalog.=) ANY (ARRAY[a.datid, '0']) \
+        AND s.setrole OPERATOR(pg_catalog.=) ANY (ARRAY[a.usesysid, '0'])) \
+    FROM pg_catalog.pg_stat_get_activity(pg_catalog.pg_backend_pid()) a";
 
 /// After an error, the backend must be closed.
 pub async fn read_oids(backend: &mut Backend) -> Result<Oids, Fatal> {
@@ -16,11 +22,11 @@ pub async fn read_oids(backend: &mut Backend) -> Result<Oids, Fatal> {
     let answer = Asker::new(backend, &mut unseen, LIMIT).in_transaction(&own_statement(SQL, &[]).concat()).await;
     let oids = answer.ok().and_then(|answer| {
         let row = answer.rows().next()?;
-        let oid = |at: usize| std::str::from_utf8((*row.get(at)?)?).ok()?.parse().ok();
-        Some(Oids { role: oid(0)?, database: oid(1)? })
+        let text = |at: usize| std::str::from_utf8((*row.get(at)?)?).ok();
+        Some(Oids { role: text(0)?.parse().ok()?, database: text(1)?.parse().ok()?, defaults: text(2)?.parse().ok()? })
     });
     oids.ok_or_else(|| {
         Fatal::new("57P03", "the member did not name the role and the database of a pooled login; try again")
-            .hint("The log of Postgres may have the reason. A pooled role must be able to call pg_stat_get_activity.")
+            .hint("The log of Postgres may have the reason. A pooled role must be able to call pg_stat_get_activity and to read pg_db_role_setting.")
     })
 }

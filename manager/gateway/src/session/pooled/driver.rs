@@ -2,6 +2,7 @@
 
 use crate::backend::Way;
 use crate::checks::shared_snapshots::ExportScan;
+use crate::login::oids::Oids;
 use crate::pool::{Kind, Pool, Statements, Tenant, calc_kind};
 use crate::protocol::messages::Parameters;
 use crate::protocol::wire::Fatal;
@@ -25,6 +26,8 @@ const LEADER_STAY: Duration = Duration::from_secs(1);
 pub struct Seat {
     pub target: Target,
     pub kind: Kind,
+    /// The hash of the default settings that the backends of this kind have.
+    pub defaults: i64,
     pub way: Way,
     /// When the session looks for a standby again.
     return_at: Option<Tick>,
@@ -32,12 +35,16 @@ pub struct Seat {
 }
 
 impl Seat {
-    pub fn new(session: &Session, access: Access, target: Target) -> Option<Self> {
+    /// Without `defaults`, the seat has those of the session's login.
+    fn new(session: &Session, access: Access, target: Target, defaults: Option<i64>) -> Option<Self> {
         let login = &session.login;
+        let at_login = login.oids?;
+        let oids = Oids { defaults: defaults.unwrap_or(at_login.defaults), ..at_login };
         let is_away = access == Access::ReadOnly && target.leads.is_some();
         let way = Way { socket: true, read_only: is_away && !session.choices.forward };
         Some(Self {
-            kind: calc_kind(&login.visitor.startup, login.credential.as_ref()?, login.oids?, &target, way),
+            kind: calc_kind(&login.visitor.startup, login.credential.as_ref()?, oids, &target, way),
+            defaults: oids.defaults,
             way,
             return_at: is_away.then(|| Tick::now() + LEADER_STAY),
             _counted: login.shared.replicas.count(&session.cluster, &target),
@@ -102,7 +109,7 @@ impl Driver {
         };
         if session.login.access == Access::ReadWrite {
             let leader = shared.replicas.rank(&session.cluster, Access::ReadWrite, Need::ANY).pop();
-            driver.write_seat = leader.and_then(|leader| Seat::new(session, Access::ReadWrite, leader));
+            driver.write_seat = leader.and_then(|leader| Seat::new(session, Access::ReadWrite, leader, None));
         }
         driver
     }
@@ -120,11 +127,21 @@ impl Driver {
                 || Box::new(ExportScan::new(&session.login.shared.snapshots, reader, target.member.endpoint.clone()));
             self.exports.get_or_insert_with(scan);
         }
-        let seat = Seat::new(session, access, target);
+        let seat = Seat::new(session, access, target, self.seat(access).map(|seat| seat.defaults));
         let (before, after) = (self.seat(access).map(|seat| (seat.member(), seat.kind)), seat.as_ref());
         if self.past.is_some() && before.is_some() && before != after.map(|seat| (seat.member(), seat.kind)) {
             session.note_move();
         }
+        self.set_seat(access, seat);
+    }
+
+    /// The session goes on at the same member, on backends with these default settings.
+    pub fn take_defaults(&mut self, session: &Session, access: Access, defaults: i64) {
+        let seat = self.seat(access).and_then(|seat| Seat::new(session, access, seat.target.clone(), Some(defaults)));
+        self.set_seat(access, seat);
+    }
+
+    fn set_seat(&mut self, access: Access, seat: Option<Seat>) {
         match access {
             Access::ReadWrite => self.write_seat = seat,
             Access::ReadOnly => self.read_seat = seat,

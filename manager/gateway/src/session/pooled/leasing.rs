@@ -48,6 +48,8 @@ enum Opened {
     Elsewhere(Target),
     /// Postgres is full, and the pool has other backends to wait for.
     Requeued,
+    /// The role or the database has other default settings now, so the session needs another kind of backend.
+    NewDefaults(i64),
 }
 
 impl Driver {
@@ -97,9 +99,12 @@ impl Driver {
                             self.look(session)?;
                             self.take_seat(session, search.access, target);
                         }
+                        Some(Ok(Opened::NewDefaults(defaults))) if !is_late => {
+                            self.take_defaults(session, search.access, defaults);
+                        }
                         Some(Err(why)) => return refuse(session, search.access, why),
                         None if cancels.has_seen => {}
-                        None | Some(Ok(Opened::Requeued)) => return Ok(time_out(session)),
+                        None | Some(Ok(Opened::Requeued | Opened::NewDefaults(_))) => return Ok(time_out(session)),
                     }
                 }
                 Some(Granted::TimedOut) => return Ok(time_out(session)),
@@ -195,6 +200,12 @@ impl Driver {
             let mut attach = Attach::new(&login, wish);
             loop {
                 if let Some(mut backend) = attach.try_log_in(&cluster, seat.target.clone()).await? {
+                    let defaults = backend.defaults;
+                    if defaults != seat.defaults {
+                        // The change may have come just after this login, so the backend fits neither kind for certain.
+                        backend.close().await;
+                        return Ok(Opened::NewDefaults(defaults));
+                    }
                     let database = &login.visitor.startup.database;
                     let probing =
                         Probing { catalogs: &login.shared.catalogs, cluster: &cluster, database, depth: Depth::Pool };

@@ -1,5 +1,6 @@
 //! Clients that share backends. Most tests give the pool one backend, so that every leak would show.
 
+mod defaults;
 mod forwarding;
 mod limits;
 mod moves;

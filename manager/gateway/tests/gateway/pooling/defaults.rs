@@ -1,0 +1,33 @@
+//! New clients of a warm pool get the present default settings of their role and database.
+
+use super::{PID, client, pooled};
+use crate::world::eventually;
+
+const SHOWN: &str = "select current_setting('default_transaction_read_only') || ' ' || current_setting('statement_timeout')";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_clients_get_changed_defaults_and_open_sessions_go_on() {
+    let cluster = pooled(1, "").await;
+    let mut old = client(&cluster).await;
+    old.value("set app.n = '3'; select 1").await;
+    assert_eq!(old.value(SHOWN).await, "off 0");
+    let changes = [
+        ("alter role app set statement_timeout = '5s'", "off 5s"),
+        ("alter database postgres set default_transaction_read_only = on", "on 5s"),
+    ];
+    for (change, expected) in changes {
+        cluster.postgres.sql(change).await;
+        eventually(change, async || client(&cluster).await.value(SHOWN).await == expected).await;
+    }
+
+    // The old session has to open a backend. It keeps that one, and its own settings.
+    let pid = old.value(PID).await;
+    assert_eq!(old.value(SHOWN).await, "on 5s");
+    assert_eq!(old.value("show app.n").await, "3");
+    assert_eq!(old.value(PID).await, pid);
+
+    // That backend must not pass for one with the defaults of the old session's login.
+    let undo = "set transaction read write; alter database postgres reset all; alter role app reset all";
+    cluster.postgres.sql(undo).await;
+    eventually(undo, async || client(&cluster).await.value(SHOWN).await == "off 0").await;
+}
