@@ -37,13 +37,30 @@ pub struct ReplayWrites;
 
 impl Tap for ReplayWrites {
     fn on_answer(&mut self, answer: &Answer<'_>) -> Reply {
-        let is_refusal = match answer.error_field(b'C') {
-            Some(b"25006") => true,
-            // The other source of this code is a stale statement, which the driver prepares again.
-            Some(b"0A000") => answer.error_field(b'R') != Some(b"RevalidateCachedQuery".as_slice()),
-            _ => false,
-        };
-        if is_refusal && answer.can_replay { Reply::Replay } else { Reply::Pass }
+        let routine = || answer.error_field(b'R').unwrap_or_default();
+        let is_refused = answer.error_field(b'C').is_some_and(|code| is_refusal(code, routine()));
+        if is_refused && answer.can_replay { Reply::Replay } else { Reply::Pass }
+    }
+}
+
+/// Whether a standby gives this error because it is a standby. The text may be translated, so the code and the routine decide.
+/// Functions that control a server, such as `pg_switch_wal`, are left out: their caller may mean the standby.
+fn is_refusal(code: &[u8], routine: &[u8]) -> bool {
+    match code {
+        b"25006" => true,
+        // The other source of this code is a stale statement, which the driver prepares again.
+        b"0A000" => routine != b"RevalidateCachedQuery",
+        b"XX000" => matches!(routine, b"GetNewObjectId" | b"GetNewTransactionId" | b"XLogBeginInsert"),
+        b"55000" => matches!(
+            routine,
+            b"LockAcquireExtended"
+                | b"pg_current_wal_lsn"
+                | b"pg_current_wal_insert_lsn"
+                | b"pg_current_wal_flush_lsn"
+                | b"pg_walfile_name"
+                | b"pg_walfile_name_offset"
+        ),
+        _ => false,
     }
 }
 
@@ -51,6 +68,13 @@ impl Tap for ReplayWrites {
 mod tests {
     use super::*;
     use crate::protocol::messages::{SYNC, query, statement};
+
+    #[test]
+    fn a_general_code_is_a_refusal_only_from_a_known_routine() {
+        assert!(is_refusal(b"XX000", b"GetNewObjectId") && is_refusal(b"55000", b"LockAcquireExtended"));
+        assert!(!is_refusal(b"XX000", b"exec_stmt_raise") && !is_refusal(b"55000", b"currval_oid"));
+        assert!(!is_refusal(b"53200", b"LockAcquireExtended") && !is_refusal(b"XX000", b""));
+    }
 
     #[test]
     fn only_a_whole_request_without_writes_and_locks_starts_on_a_standby() {

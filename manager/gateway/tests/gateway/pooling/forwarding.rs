@@ -39,6 +39,14 @@ async fn each_forwarded_write_lands_once_and_its_session_reads_it() {
     piped.say(&[(b'P', b"s\0select put(6)\0\0\0"), (b'B', b"\0s\0\0\0\0\0\0\0"), (b'E', &[0; 5]), (b'S', b"")]).await;
     assert_eq!(failure(&piped.hear_until_ready().await), "");
 
+    // Postgres 15 refuses all of these with other codes than 25006.
+    for call in ["lo_create(0)", "lo_create(77)", "lo_unlink(77)", "pg_current_wal_lsn()", "pg_walfile_name('0/1')"] {
+        pair.catch_up().await;
+        let mut new = pair.raw_at(&address, FORWARD).await;
+        assert_eq!(failure(&new.query(&format!("select {call}")).await), "", "{call}");
+    }
+    assert_eq!(pair.leader.sql("select count(*) from pg_largeobject_metadata").await, "1");
+
     // The client has seen a part of this answer, so the request cannot be sent again.
     let (late, _task) = pair.try_connect(&address, "app", FORWARD).await.unwrap();
     let large = "select case when n < 200 then repeat('x', 1000) else put(0)::text end from generate_series(1, 200) n";
