@@ -54,7 +54,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
         ClusterCommands::Restart { name, in_window, now, dry_run, cancel, wait } => {
             if *dry_run {
-                return super::sessions::show_restart(name, client, screen).await;
+                return super::sessions::show_restart(name, *now, client, screen).await;
             }
             if *cancel {
                 let cancelled = client.cancel_restart(name).await?;

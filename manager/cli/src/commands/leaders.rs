@@ -16,7 +16,7 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
     }
     if args.dry_run {
         let check = client.check_switchover(name, args.to.as_deref(), args.undo).await?;
-        super::sessions::show_switchover(name, &check, client, screen).await?;
+        super::sessions::show_switchover(name, args.now, &check, client, screen).await?;
         return match check.clear || (check.overrulable && args.overrule) {
             true => Ok(()),
             // Everything is said already.

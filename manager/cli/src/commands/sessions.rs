@@ -17,19 +17,20 @@ pub(super) async fn run(args: &SessionsArgs, client: &Client, screen: &mut Scree
     screen.show(&view, render::gateway_sessions)
 }
 
-pub(super) async fn show_restart(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+pub(super) async fn show_restart(name: &str, now: bool, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Forecast {
         ending: GatewaySessionsView,
     }
     let ending = client.sessions(name, SessionsAsked::EndedByRestart).await?;
     ending.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
-    screen.show(&Forecast { ending }, |forecast, width| render::ending_sessions(&forecast.ending, width))
+    screen.show(&Forecast { ending }, |forecast, width| render::ending_sessions(&forecast.ending, now, width))
 }
 
 /// Shows the check even if the sessions cannot be listed, as with an older controller.
 pub(super) async fn show_switchover(
     name: &str,
+    now: bool,
     check: &SwitchoverCheckView,
     client: &Client,
     screen: &mut Screen<'_>,
@@ -49,7 +50,7 @@ pub(super) async fn show_switchover(
     }
     ending.iter().flat_map(|view| &view.warnings).try_for_each(|warning| screen.warn(warning))?;
     screen.show(&Forecast { check, ending }, |forecast, width| {
-        let ending = forecast.ending.iter().map(|view| render::ending_sessions(view, width));
+        let ending = forecast.ending.iter().map(|view| render::ending_sessions(view, now, width));
         Vec::from_iter([render::switchover_check(check, width)].into_iter().chain(ending)).join("\n\n")
     })
 }

@@ -42,8 +42,8 @@ pub fn gateway_sessions(view: &GatewaySessionsView, width: u16) -> String {
     Vec::from_iter([list].into_iter().chain(legend(reasons, width)).chain(left_out(view))).join("\n\n")
 }
 
-/// The sessions that a planned change would end.
-pub fn ending_sessions(view: &GatewaySessionsView, width: u16) -> String {
+/// The sessions that a planned change would end. With `now`, the change does not wait for transactions.
+pub fn ending_sessions(view: &GatewaySessionsView, now: bool, width: u16) -> String {
     let row = |one: &GatewaySessionView| {
         vec![one.id.clone(), one.client.clone(), one.role.clone(), one.application.clone(), codes(&one.cannot_move)]
     };
@@ -56,8 +56,12 @@ pub fn ending_sessions(view: &GatewaySessionsView, width: u16) -> String {
         }
     };
     let reasons = || view.sessions.iter().flat_map(|one| &one.cannot_move);
-    let patience = "A transaction that ends within gateway.switchover_patience does not end its session.";
-    let patience = reasons().any(|reason| reason.code == "open_transaction").then(|| patience.to_string());
-    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(patience).chain(left_out(view)))
+    let note = if now {
+        "With --now, every open transaction ends its session. Transactions younger than 1 s are not listed."
+    } else {
+        "A transaction that ends within gateway.switchover_patience does not end its session."
+    };
+    let note = (now || reasons().any(|reason| reason.code == "open_transaction")).then(|| note.to_string());
+    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(note).chain(left_out(view)))
         .join("\n\n")
 }

@@ -32,3 +32,12 @@ async fn sessions_are_listed_forecast_and_ended() {
     assert!(all.run("cluster sessions app --end n2-1").await.result.is_err());
     assert_eq!(all.fake.state().sessions.listed.len(), 1);
 }
+
+#[tokio::test]
+async fn a_dry_run_with_now_says_that_every_open_transaction_ends_its_session() {
+    let all = deployment().await;
+    for command in ["cluster switchover app --now --dry-run", "cluster restart app --now --dry-run"] {
+        let out = all.run(command).await.out;
+        assert!(out.contains("every open transaction ends its session"), "{out}");
+    }
+}
