@@ -17,7 +17,12 @@ pub(super) async fn run(args: &SessionsArgs, client: &Client, screen: &mut Scree
     screen.show(&view, render::gateway_sessions)
 }
 
-pub(super) async fn show_restart(name: &str, now: bool, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+pub(super) async fn show_restart(
+    name: &str,
+    now: bool,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
     #[derive(Serialize)]
     struct Forecast {
         ending: GatewaySessionsView,

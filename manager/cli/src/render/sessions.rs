@@ -62,6 +62,5 @@ pub fn ending_sessions(view: &GatewaySessionsView, now: bool, width: u16) -> Str
         "A transaction that ends within gateway.switchover_patience does not end its session."
     };
     let note = (now || reasons().any(|reason| reason.code == "open_transaction")).then(|| note.to_string());
-    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(note).chain(left_out(view)))
-        .join("\n\n")
+    Vec::from_iter([list].into_iter().chain(legend(reasons(), width)).chain(note).chain(left_out(view))).join("\n\n")
 }

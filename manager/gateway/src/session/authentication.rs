@@ -198,7 +198,9 @@ impl Entry<'_> {
             let now = Tick::now();
             if now.since(asked_at) > PROOF_MAX {
                 let later = self.find_trusted(gate, cleared, now).await?;
-                if !later.is_ok_and(|later| later.credential.is_same(&login.credential) && later.oids.is_same_role_and_database(login.oids)) {
+                if !later.is_ok_and(|later| {
+                    later.credential.is_same(&login.credential) && later.oids.is_same_role_and_database(login.oids)
+                }) {
                     let text = "Postgres stopped accepting this role's login while the client logged in; try again";
                     return Err(NoMember::Refused(Fatal::new("28000", text)));
                 }

@@ -3,7 +3,8 @@
 use super::{PID, client, pooled};
 use crate::world::eventually;
 
-const SHOWN: &str = "select current_setting('default_transaction_read_only') || ' ' || current_setting('statement_timeout')";
+const SHOWN: &str =
+    "select current_setting('default_transaction_read_only') || ' ' || current_setting('statement_timeout')";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn new_clients_get_changed_defaults_and_open_sessions_go_on() {
