@@ -24,6 +24,11 @@ fn changes_leader(times: u64) -> impl Fn(&Value) -> bool {
     move |verdict| measured(verdict, "leader_changes") >= Some(times)
 }
 
+/// A planned change causes no error, however slow the machine is.
+fn changes_leader_unnoticed(times: u64) -> impl Fn(&Value) -> bool {
+    move |verdict| changes_leader(times)(verdict) && measured(verdict, "errors") == Some(0)
+}
+
 fn loses_two_hosts(verdict: &Value) -> bool {
     changes_leader(1)(verdict) && verdict["timeline"]["faults"][0]["nodes"] == serde_json::json!(["n1", "n2"])
 }
@@ -67,8 +72,8 @@ library! {
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
     line_cut: |verdict| verdict["timeline"]["faults"][0]["other_end"].is_array() && has_real_delay(verdict, 40),
-    rolling_restart: changes_leader(1),
-    ten_switchovers: changes_leader(2),
+    rolling_restart: changes_leader_unnoticed(1),
+    ten_switchovers: changes_leader_unnoticed(2),
     repository_lost: restores,
     restore_to_moment: restores,
 }
