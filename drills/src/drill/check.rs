@@ -43,6 +43,7 @@ fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
     let is_silent = drill.faults.iter().any(|fault| fault.replaces_leader() && fault.action.is_silent());
     let changes = |fault: &&Fault| fault.replaces_leader() || (fault.action.is_planned() && fault.to_region.is_none());
     let changes: usize = drill.faults.iter().filter(changes).map(|fault| fault.times).sum();
+    let failovers: usize = drill.faults.iter().filter(|fault| fault.replaces_leader()).map(|fault| fault.times).sum();
     for (measure, &(most, origin)) in &drill.limits {
         let why = match (measure, most) {
             (_, Amount::Ms(0)) => "everything takes some time".to_string(),
@@ -54,8 +55,8 @@ fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
                 format!("a client writes only every {between_writes:?}")
             }
             (Measure::LeaderChanges, _) if most < changes.into() => format!("the faults cause at least {changes}"),
-            (Measure::Errors, _) if most < changes.into() => {
-                format!("a change of leader ends the clients' sessions, and the faults cause at least {changes}")
+            (Measure::Errors, _) if most < failovers.into() => {
+                format!("a failover ends the busy clients' sessions, and the faults cause at least {failovers}")
             }
             (Measure::Restore, _) if !drill.has(|action| action == Action::Restore) => {
                 "no fault is a restore".to_string()

@@ -50,7 +50,7 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("F;[expect];write_gap = '900ms'", 4, "silent leader"),
         ("[[fault]];do = 'restart';[expect];write_gap = '5ms'", 4, "writes only every 20ms"),
         ("F;times = 2;[expect];leader_changes = 1", 5, "at least 2"),
-        ("F;[expect];errors = 0", 4, "ends the clients' sessions"),
+        ("F;[expect];errors = 0", 4, "ends the busy clients' sessions"),
         ("F;for = '10m';times = 16;F;for = '10m'", 6, "reaches the limit of 2000000 statements after 10000s"),
         ("F;[expect];restore = '1m'", 4, "no fault is a restore"),
         ("F;[cluster];durability = 'asynchronous'", 2, "rows_lost"),
