@@ -194,6 +194,8 @@ struct View<'a> {
     /// The standbys whose nodes are reachable.
     reachable: BTreeSet<MemberId>,
     is_stable: bool,
+    /// The standbys whose sessions are moving away. Recording that has changed the record, and must not start the wait again.
+    vacating: BTreeSet<MemberId>,
 }
 
 impl<'a> View<'a> {
@@ -227,6 +229,7 @@ impl<'a> View<'a> {
             cascadable: BTreeSet::new(),
             reachable: BTreeSet::new(),
             is_stable,
+            vacating: cluster.sessions.iter().flat_map(|sessions| sessions.vacating.iter().copied()).collect(),
         };
         for member in cluster.members.values().filter(|member| member.id != leader) {
             let (id, incarnation) = (member.id, member.current());
@@ -317,7 +320,7 @@ impl<'a> View<'a> {
         let rest: BTreeSet<Incarnation> = self.countable.difference(spared).copied().collect();
         let live = rest.intersection(&self.streaming).count();
         if self.counts(member) {
-            return self.is_stable && live > self.needed;
+            return (self.is_stable || self.vacating.contains(&member.id)) && live > self.needed;
         }
         rest.len() > self.needed && live >= self.needed
     }

@@ -3,10 +3,10 @@
 use super::*;
 use crate::memory::{CascadeMemory, Pause};
 use crate::observed::testing::{World, incarnation, member, node, world};
-use pgstead_types::record::{Standing, SyncSet};
+use pgstead_types::record::{Command, Record, Standing, SyncSet};
 use pgstead_types::report::{PostgresSeen, ReceiverSeen, Upstream};
 use pgstead_types::spec::Cascade;
-use pgstead_types::{Epoch, Trouble};
+use pgstead_types::{Epoch, Trouble, WallTime};
 use std::time::Duration;
 
 const CALM: Duration = Duration::from_secs(11);
@@ -74,6 +74,20 @@ fn without_the_option_or_a_zone_of_two_all_standbys_stream_from_the_leader() {
     assert_eq!(apart.later(CALM).decide().change, None);
     let mut switched_off = cascaded(asynchronous(), "d", "b").recorded(|record| record.spec.cascade = Cascade::None);
     assert_eq!(orders(&mut switched_off), none());
+}
+
+#[test]
+fn moving_the_sessions_of_the_spared_does_not_start_the_wait_again() {
+    let mut world = five();
+    let id = world.record.id;
+    let mut record = Record { clusters: [(id, world.record)].into(), ..Record::default() };
+    record.apply(&Command::KeepSessions { at: WallTime(0) }).unwrap();
+    world.record = record.clusters.remove(&id).unwrap();
+    world.decide();
+    let mut world = world.later(CALM);
+    let members = [member("d"), member("e")].into();
+    assert_eq!(world.decide_and_apply().unwrap(), Some(ClusterChange::VacateStandbys { members }));
+    assert!(matches!(world.decide().change, Some(ClusterChange::SetSyncSet { .. })));
 }
 
 #[test]
