@@ -245,7 +245,7 @@ impl<'a> Attach<'a> {
     }
 }
 
-/// A login goes by names, and these may belong to another role or database by now.
+/// The start-up packet names the role and the database. After a rename, these names can have other OIDs than at the first login.
 async fn check_oids(mut backend: Backend, expected: Oids) -> Result<Backend, LoginError> {
     let why = match read_oids(&mut backend).await {
         Ok(found) if found.is_same_role_and_database(expected) => {
