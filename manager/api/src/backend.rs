@@ -131,6 +131,8 @@ pub trait Backend: Send + Sync + 'static {
     fn audit(&self) -> &dyn AuditService;
     /// The sessions at all gateways.
     fn sessions(&self) -> &dyn crate::sessions::SessionService;
+    /// Lines, names, addresses, edges and the mesh.
+    fn network(&self) -> &dyn crate::network::NetworkService;
     /// The removal of a compromised node.
     fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected>;
 

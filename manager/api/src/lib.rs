@@ -12,6 +12,7 @@ pub mod caller;
 pub mod certificates;
 pub mod client;
 pub mod lock_outs;
+pub mod network;
 
 mod app;
 mod audit_layers;

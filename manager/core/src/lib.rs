@@ -15,7 +15,7 @@ mod situations;
 mod timeouts;
 
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
-pub use assessments::gateways::{may_keep_sessions, sessions_not_kept};
+pub use assessments::gateways::{may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_regions};
 pub use assessments::slots::slots_just_made;
 pub use decide::decide;
 pub use memory::Memory;

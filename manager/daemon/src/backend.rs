@@ -119,6 +119,7 @@ impl Backend for NodeBackend {
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         crate::admin_requests::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
         self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
+        self.try_begin_format().await;
         let mut new = self.new_cluster(spec, PlacementRequest::New)?;
         // Test whether Postgres starts with a new cluster's settings and memory only if the user gave some. The test takes a second, and
         // pgstead's own defaults need no test.
@@ -183,6 +184,7 @@ impl Backend for NodeBackend {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
+        self.try_begin_format().await;
         self.check_supported(&spec)?;
         client_rules::check_spec(&spec, self.cluster(cluster)?.secrets.trust.stage)?;
         self.check_spread(&self.cluster(cluster)?, &spec)?;
@@ -222,6 +224,7 @@ impl Backend for NodeBackend {
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
         let held = self.cluster(cluster)?;
         self.check_extensions(&held, spec)?;
+        self.try_begin_format().await;
         self.check_supported(spec)?;
         client_rules::check_spec(spec, held.secrets.trust.stage)?;
         self.check_spread(&held, spec)?;
@@ -408,6 +411,10 @@ impl Backend for NodeBackend {
 
     fn lock_outs(&self) -> Result<&dyn pgstead_api::lock_outs::LockOutService, Rejected> {
         Ok(self)
+    }
+
+    fn network(&self) -> &dyn pgstead_api::network::NetworkService {
+        self
     }
 
     fn backups(&self) -> Result<&dyn BackupService, Rejected> {

@@ -1,10 +1,9 @@
 //! One accepting task per address of the routes. An address that cannot be bound is tried again and reported, never
 //! fatal: it may be another cluster's fault, or a port that frees itself.
 
-use crate::routing_table::{Access, RouteTable};
+use crate::routing_table::{RouteTable, Service};
 use crate::session;
 use crate::shared::Shared;
-use pgstead_types::ClusterId;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, OnceLock};
@@ -35,7 +34,7 @@ pub struct Listeners {
 }
 
 struct Accepting {
-    to: (ClusterId, Access),
+    to: Service,
     /// Empty until the address is bound.
     socket: Arc<OnceLock<TcpListener>>,
     task: JoinHandle<()>,
@@ -109,7 +108,8 @@ impl Listeners {
             let socket = Arc::new(inherited.remove(&address).map_or_else(OnceLock::new, OnceLock::from));
             let (tried, first_try) = oneshot::channel();
             let (status, connections) = (self.status.clone(), self.connections.clone());
-            let task = listen(self.shared.clone(), address.clone(), to, socket.clone(), status, connections, tried);
+            let task =
+                listen(self.shared.clone(), address.clone(), to.clone(), socket.clone(), status, connections, tried);
             self.tasks.insert(address, Accepting { to, socket, task: tokio::spawn(task) });
             let _ = tokio::time::timeout(FIRST_TRY_WAIT, first_try).await;
         }
@@ -128,7 +128,7 @@ impl Listeners {
 async fn listen(
     shared: Arc<Shared>,
     address: String,
-    (cluster, access): (ClusterId, Access),
+    service: Service,
     socket: Arc<OnceLock<TcpListener>>,
     status: watch::Sender<Listening>,
     connections: watch::Sender<()>,
@@ -145,8 +145,8 @@ async fn listen(
             let changed = status.get(&address) != Some(&state);
             if changed {
                 match &state {
-                    Ok(()) => tracing::info!(%address, %cluster, ?access, "accepts connections"),
-                    Err(why) => tracing::warn!(%address, %cluster, %why, "cannot listen; will try again"),
+                    Ok(()) => tracing::info!(%address, ?service, "accepts connections"),
+                    Err(why) => tracing::warn!(%address, ?service, %why, "cannot listen; will try again"),
                 }
                 status.insert(address.clone(), state);
             }
@@ -168,12 +168,17 @@ async fn listen(
                 // At the limit of unfinished start-ups, close new connections without an answer. The clients that fill it are still
                 // anonymous.
                 let Ok(permit) = shared.startups.clone().try_acquire_owned() else { continue };
-                let to = (address.clone(), cluster, access);
                 let (shared, open) = (shared.clone(), connections.subscribe());
-                tokio::spawn(async move {
-                    session::serve(shared, stream, from, to, permit).await;
-                    drop(open);
-                });
+                // Each service has its own task, so that a session's task stays small.
+                match service.clone() {
+                    Service::Cluster(cluster, access) => {
+                        let to = (address.clone(), cluster, access);
+                        tokio::spawn(async move {
+                            session::serve(shared, stream, from, to, permit).await;
+                            drop(open);
+                        });
+                    }
+                }
             }
             Err(why) => {
                 if !failing {

@@ -5,6 +5,7 @@ use crate::connections::member::Member;
 use crate::tls::cluster::{ClusterTls, is_same_tls};
 use crate::tls::pem::TlsError;
 use crate::tls::signer::Signer;
+use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
 use pgstead_types::trust::cluster::TrustStage;
@@ -27,17 +28,26 @@ pub enum Access {
     ReadOnly,
 }
 
+/// What the gateway serves on a listening TCP address.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Service {
+    Cluster(ClusterId, Access),
+}
+
 #[derive(Default)]
 pub struct RouteTable {
     pub revision: u64,
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
     /// The trust serial of the newest routes whose certificates could all be loaded.
     pub trust_serial: u64,
+    pub network: Arc<RouteNetwork>,
     signer: Option<Arc<Signer>>,
 }
 
 pub struct Cluster {
     pub route: ClusterRoute,
+    /// The other hosts and the lines to them, from the same routes.
+    pub network: Arc<RouteNetwork>,
     /// `None` when the certificate in the routes cannot be used and there was none before.
     pub tls: Option<ClusterTls>,
     /// Whether the leader in these routes has begun to accept clients.
@@ -82,6 +92,7 @@ impl RouteTable {
                 }
             },
         });
+        let network = Arc::new(routes.network.clone());
         let mut clusters = BTreeMap::new();
         for route in &routes.clusters {
             let before = self.clusters.get(&route.cluster);
@@ -105,21 +116,28 @@ impl RouteTable {
                 Some(cluster) if phase_of(&cluster.route) == phase_of(route) => cluster.phase_began,
                 _ => Tick::now(),
             };
-            let cluster =
-                Cluster { route: route.clone(), tls, opening, phase_began, is_loaded, signer: signer.clone() };
+            let cluster = Cluster {
+                route: route.clone(),
+                network: network.clone(),
+                tls,
+                opening,
+                phase_began,
+                is_loaded,
+                signer: signer.clone(),
+            };
             clusters.insert(route.cluster, Arc::new(cluster));
         }
         let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
-        Ok((Self { revision: routes.revision, clusters, trust_serial, signer }, errors))
+        Ok((Self { revision: routes.revision, clusters, trust_serial, network, signer }, errors))
     }
 
-    /// The addresses to listen on, each with its cluster and access mode.
-    pub fn addresses(&self) -> BTreeMap<String, (ClusterId, Access)> {
+    /// The addresses to listen on, each with its service.
+    pub fn addresses(&self) -> BTreeMap<String, Service> {
         let pair = |cluster: &Arc<Cluster>| {
             let route = &cluster.route;
             [
-                (route.read_write.clone(), (route.cluster, Access::ReadWrite)),
-                (route.read_only.clone(), (route.cluster, Access::ReadOnly)),
+                (route.read_write.clone(), Service::Cluster(route.cluster, Access::ReadWrite)),
+                (route.read_only.clone(), Service::Cluster(route.cluster, Access::ReadOnly)),
             ]
         };
         self.clusters.values().flat_map(pair).filter(|(address, _)| !address.is_empty()).collect()

@@ -145,7 +145,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::open(&dir.path().join("gateway")).unwrap();
         assert_eq!(state.load(), None);
-        let routes = Routes { version: 1, revision: 7, clusters: Vec::new(), trust_serial: 0, signer: None };
+        let routes = Routes { version: 1, revision: 7, ..Routes::default() };
         state.save(&serde_json::to_vec(&routes).unwrap()).unwrap();
         assert_eq!(state.load(), Some(routes));
         let mode = std::fs::metadata(&state.routes).unwrap().permissions().mode();

@@ -6,6 +6,7 @@ pub mod backups;
 pub mod finding;
 pub mod ids;
 pub mod lease;
+pub mod network;
 pub mod placement;
 pub mod position;
 pub mod record;

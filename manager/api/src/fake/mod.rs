@@ -31,7 +31,9 @@ use tower::ServiceExt;
 
 mod access;
 mod audit;
+mod handle;
 mod listener;
+mod network;
 mod placement;
 mod sample;
 mod sessions;
@@ -52,72 +54,6 @@ pub struct Fake {
     record: Mutex<Arc<Record>>,
     revision: watch::Sender<u64>,
     pub state: Mutex<State>,
-}
-
-impl Fake {
-    /// Storage copies the data first.
-    async fn copies(&self, id: Option<String>) -> Result<(), Rejected> {
-        let late = {
-            let mut state = self.state();
-            state.asked_by.extend(id);
-            state.late.pop()
-        };
-        let Some(late) = late else { return Ok(()) };
-        tokio::time::sleep(late).await;
-        Err(Rejected::Unknown { why: "no answer came in time".into() })
-    }
-
-    /// A node that has just joined and has an empty record.
-    pub fn blank(me: u128) -> Arc<Self> {
-        let fake = Self::new(me);
-        *fake.record.lock().expect("no test panics while it holds the record") = Arc::default();
-        fake
-    }
-
-    /// Node `me` of three, with the record of `record()`; node 1 is the controller.
-    pub fn new(me: u128) -> Arc<Self> {
-        let fake = Self {
-            me: node(me),
-            record: Mutex::new(Arc::new(record())),
-            revision: watch::Sender::new(0),
-            state: Mutex::default(),
-        };
-        {
-            let mut state = fake.state();
-            state.controller = Some(node(1));
-            state.raft.voters = (1..=3).map(node).collect();
-            state.observed = (me == 1).then(|| observations(&fake.record()));
-        }
-        Arc::new(fake)
-    }
-    pub fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().expect("no test panics while it holds the state")
-    }
-    pub fn apply(&self, command: &Command) -> Result<(), Refusal> {
-        let mut held = self.record.lock().expect("no test panics while it holds the record");
-        let mut record = (**held).clone();
-        let applied = record.apply(&crate::audit::context::attributed(command.clone(), &held))?;
-        *held = Arc::new(record);
-        self.revision.send_replace(applied.revision);
-        Ok(())
-    }
-    pub fn change(&self, change: ClusterChange) -> Result<(), Refusal> {
-        let revision = self.record().clusters[&APP].revision;
-        self.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision, change })
-    }
-    fn operation(
-        &self,
-        cluster: ClusterId,
-        revision: Option<u64>,
-        change: impl FnOnce(OperationId) -> ClusterChange,
-    ) -> Result<Accepted, Rejected> {
-        let record = self.record();
-        let operation = OperationId::from_u128(1000 + record.operations.len() as u128);
-        let revision = revision.unwrap_or(record.clusters[&cluster].revision);
-        let change = change(operation);
-        self.apply(&Command::ChangeCluster { at: WallTime(0), cluster, revision, change })?;
-        Ok(Accepted { operation, cluster })
-    }
 }
 
 #[async_trait]
@@ -577,6 +513,9 @@ impl Backend for Fake {
         Err(Rejected::Conflict { why: "this node signs no certificates".into() })
     }
     fn sessions(&self) -> &dyn crate::sessions::SessionService {
+        self
+    }
+    fn network(&self) -> &dyn crate::network::NetworkService {
         self
     }
     fn lock_outs(&self) -> Result<&dyn crate::lock_outs::LockOutService, Rejected> {

@@ -53,8 +53,11 @@ const WITH_ACCESS: u32 = 10;
 
 /// The version of a snapshot with the state that gateways need to keep sessions, or with a spec that sets their options.
 const WITH_SESSIONS: u32 = 11;
+
+/// The version of a snapshot that may have network settings and home regions.
+const WITH_REGIONS: u32 = 12;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_SESSIONS;
+const SNAPSHOT_NEWEST: u32 = WITH_REGIONS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -269,6 +272,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_regions() => WITH_REGIONS,
                     () if record.has_sessions_state() => WITH_SESSIONS,
                     () if record.knows_access() => WITH_ACCESS,
                     () if record.has_safeguards() => WITH_SAFEGUARDS,

@@ -313,6 +313,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Audit { .. } => "audit",
         Command::Trust { .. } => "trust",
         Command::KeepSessions { .. } => "keep_sessions",
+        Command::Network { .. } => "network",
         Command::Requested { .. } => "requested",
     }
 }

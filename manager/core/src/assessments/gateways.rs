@@ -2,7 +2,7 @@
 
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, NodeRecord, Record, SESSIONS};
+use pgstead_types::record::{ClusterRecord, NodeRecord, REGIONS, Record, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
 
@@ -45,13 +45,13 @@ pub(crate) fn answers(cluster: &ClusterRecord, observed: &Observed, policy: &Pol
     answers
 }
 
-/// What an operator must do before this node can keep sessions.
-fn upgrade_needed(seen: Option<&NodeSeen>) -> Option<&'static str> {
+/// What an operator must do before this node knows the record's format version `form`.
+fn upgrade_needed(seen: Option<&NodeSeen>, form: u32) -> Option<&'static str> {
     match seen.map(|seen| &seen.report) {
         // A host that is off counts too. With an older build, its daemon would stop at the first new entry.
         None => Some("has not reported; start it, or remove it"),
-        Some(report) if report.record_form < SESSIONS => Some("runs an older version of pgstead; upgrade it"),
-        Some(report) if report.trust.gateway_form.is_some_and(|form| form < SESSIONS) => {
+        Some(report) if report.record_form < form => Some("runs an older version of pgstead; upgrade it"),
+        Some(report) if report.trust.gateway_form.is_some_and(|known| known < form) => {
             Some("runs the gateway of an older version; restart that gateway")
         }
         Some(_) => None,
@@ -62,14 +62,27 @@ fn upgrade_needed(seen: Option<&NodeSeen>) -> Option<&'static str> {
 pub fn may_keep_sessions(record: &Record, observed: &Observed) -> bool {
     record.knows_access()
         && !record.knows_sessions()
-        && record.accepted_nodes().all(|node| upgrade_needed(observed.nodes.get(&node.id)).is_none())
+        && record.accepted_nodes().all(|node| upgrade_needed(observed.nodes.get(&node.id), SESSIONS).is_none())
+}
+
+/// Whether the record may begin the format for regions now.
+pub fn may_begin_regions(record: &Record, observed: &Observed) -> bool {
+    record.knows_access() && !record.knows_regions() && why_no_regions(record, observed).is_none()
+}
+
+/// Names a host that keeps the record from the format for regions, and says what to do.
+pub fn why_no_regions(record: &Record, observed: &Observed) -> Option<String> {
+    let why =
+        |node: &NodeRecord| Some(format!("{} {}", node.name, upgrade_needed(observed.nodes.get(&node.id), REGIONS)?));
+    record.accepted_nodes().find_map(why)
 }
 
 /// Names each host because of which planned changes still end all sessions.
 pub fn sessions_not_kept(record: &Record, observed: &Observed, policy: &Policy) -> Vec<Finding> {
     let finding = |node: &NodeRecord| {
         let seen = observed.nodes.get(&node.id);
-        let needed = upgrade_needed(seen).filter(|_| seen.is_some() || !observed.may_report_soon(node.id, policy))?;
+        let needed =
+            upgrade_needed(seen, SESSIONS).filter(|_| seen.is_some() || !observed.may_report_soon(node.id, policy))?;
         let text = format!("switchovers and restarts still end all sessions, because {} {needed}", node.name);
         Some(Finding::info("sessions_not_kept", text).on_node(node.id))
     };

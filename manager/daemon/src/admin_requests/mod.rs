@@ -14,6 +14,7 @@ mod lacking_software;
 pub mod leader_changes;
 pub mod lock_out;
 pub mod move_members;
+mod network;
 pub mod new_cluster;
 pub mod node_backend;
 pub mod objects;

@@ -138,6 +138,23 @@ impl NodeBackend {
         Err(Rejected::Conflict { why })
     }
 
+    /// Begins the record's newest format if the hosts allow it, so that a request right after a founding or an upgrade finds it.
+    pub(crate) async fn try_begin_format(&self) {
+        crate::controller::record_format::try_begin(&self.consensus, &self.controller).await;
+    }
+
+    /// Refuses a feature until the record has the format for regions.
+    pub(crate) fn check_knows_regions(&self, what: &str) -> Result<(), Rejected> {
+        let record = self.consensus.record();
+        if record.knows_regions() {
+            return Ok(());
+        }
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        let cause = pgstead_core::why_no_regions(&record, &view.observed);
+        let cause = cause.unwrap_or_else(|| "the upgrade is not recorded yet; try again in a few seconds".to_string());
+        Err(Rejected::Conflict { why: format!("{what} needs this version of pgstead on every host, but {cause}") })
+    }
+
     /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
         if !spec.survive.is_host() {
@@ -152,6 +169,11 @@ impl NodeBackend {
             let what = "a spec with [gateway], or with pool, pool_size or transactions_per_second for a role,";
             self.check_known(pgstead_types::record::SESSIONS, what)?;
             self.check_gateways_know(pgstead_types::record::SESSIONS, what)?;
+        }
+        if spec.names_region_keys() {
+            self.check_knows_regions(
+                "a spec with leader_regions, members_in, or with reads, shared_port or edges in [gateway]",
+            )?;
         }
         super::server_names::check(&self.consensus.record(), spec)?;
         self.consensus.record().check_repositories(spec)?;

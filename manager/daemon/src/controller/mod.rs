@@ -3,12 +3,12 @@
 pub mod certificates;
 pub mod clocks;
 mod handle;
-pub mod kept_sessions;
 pub mod lease_grants;
 pub mod lock_outs;
 pub mod node_keys;
 pub mod raft_leader_death;
 pub mod raft_membership;
+pub mod record_format;
 mod run;
 
 pub use handle::{Arrived, ControllerHandle, View};

@@ -143,6 +143,7 @@ impl GatewayFeed {
         let routes = routes::routes(record, here, self.listen, leaves, &self.signer, &self.layout);
         let is_same = |sent: &Routes| {
             (&sent.clusters, &sent.signer, sent.trust_serial) == (&routes.clusters, &routes.signer, routes.trust_serial)
+                && sent.network == routes.network
         };
         if sent.as_ref().is_some_and(is_same) {
             return None;

@@ -6,6 +6,7 @@ use crate::host::files::Layout;
 use pgstead_api::servers::authority;
 use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
+use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::RouteSessions;
 use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
 use std::net::IpAddr;
@@ -31,6 +32,12 @@ pub(super) fn routes(
         // The gateway repeats the serial as proof that it has loaded the record's certificates.
         trust_serial: if leaves.are_current() { record.trust.serial } else { 0 },
         signer: record.trust.node_keys.contains_key(&here.id).then(|| signer.clone()),
+        network: RouteNetwork {
+            here: here.id,
+            listen_host: listen.map_or_else(|| here.host.clone(), |address| address.to_string()),
+            directory: record.directory(),
+            lines: Default::default(),
+        },
     }
 }
 

@@ -243,7 +243,7 @@ impl<'a> Services<'a> {
 
     /// Starts the tasks that record node keys, adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
     pub fn start_controller_tasks(&self, stop: &Stop) {
-        tokio::spawn(controller::kept_sessions::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
+        tokio::spawn(controller::record_format::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
         tokio::spawn(controller::node_keys::run(
             self.consensus.clone(),
             self.controller.clone(),

@@ -28,7 +28,7 @@ fn routes(revision: u64, epoch: u64, leader: Option<u128>, replicas: &[u128]) ->
         access: Default::default(),
         sessions: Default::default(),
     };
-    Routes { version: 1, revision, clusters: vec![route], trust_serial: 0, signer: None }
+    Routes { version: 1, revision, clusters: vec![route], ..Routes::default() }
 }
 
 fn table(routes: &Routes) -> RouteTable {

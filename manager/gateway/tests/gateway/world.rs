@@ -156,7 +156,7 @@ impl World {
             access: Default::default(),
             sessions: Default::default(),
         };
-        let routes = Routes { version: 1, revision: 0, clusters: vec![route], trust_serial: 0, signer: None };
+        let routes = Routes { version: 1, clusters: vec![route], ..Routes::default() };
         let daemon = Some(Daemon::listen(&options.routes_socket));
         let gateway = Some(Gateway::start(options.clone()).await.unwrap());
         let mut world = Self { gateway, daemon, certificates, routes, dir, options };

@@ -12,6 +12,7 @@ use crate::access::audit::{AuditChange, Requester, RetryKey};
 use crate::access::tokens::AccessChange;
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId};
+use crate::network::settings::NetworkChange;
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
 use crate::settings::RestartWhen;
@@ -164,6 +165,11 @@ pub enum Command {
     /// Begins the format version [`super::SESSIONS`]: from now on, all clusters record what gateways need to keep sessions.
     KeepSessions {
         at: WallTime,
+    },
+    /// Changes the network settings. It needs the format version [`super::REGIONS`].
+    Network {
+        at: WallTime,
+        change: NetworkChange,
     },
     /// Another command, with the sender of the request that caused it.
     Requested {

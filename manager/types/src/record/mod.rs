@@ -4,6 +4,7 @@
 //! the record changes.
 
 mod command;
+mod directory;
 mod exposure;
 mod newer_fields;
 mod refusal;
@@ -37,6 +38,7 @@ pub use transitions::soft_delete::{KEEP_DEFAULT, KEEP_MAX};
 use crate::access::retries::Retries;
 use crate::access::tokens::Tokens;
 use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
+use crate::network::settings::NetworkSettings;
 use crate::secret::Secret;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
@@ -53,7 +55,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = SESSIONS;
+pub const FORM: u32 = REGIONS;
+/// The format version for the network settings, home regions, and the keys of a spec that choose where clients are served.
+pub const REGIONS: u32 = 7;
 /// The format version for the table `[gateway]`, the limits of roles, and planned changes that keep sessions.
 pub const SESSIONS: u32 = 6;
 /// The format version for access tokens, the audit, node keys, rotation of CAs, and rules for clients.
@@ -108,6 +112,8 @@ pub struct Record {
     pub retries: Retries,
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: DeploymentTrust,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub network: NetworkSettings,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -1,5 +1,6 @@
 //! The routes that a daemon sends to its gateway. They are sent in full at each change, and the gateway saves them on disk.
 
+pub mod network;
 pub mod session_list;
 pub mod sessions;
 
@@ -9,6 +10,7 @@ use crate::secret::Secret;
 use crate::spec::clients::ClientRules;
 use crate::trust::cluster::{OwnCertificate, TrustStage};
 pub use crate::trust::seen::Distrusting;
+use network::RouteNetwork;
 use serde::{Deserialize, Serialize};
 use sessions::{ParkReport, RouteSessions};
 use std::collections::BTreeMap;
@@ -31,6 +33,8 @@ pub struct Routes {
     /// Signs the gateway's client certificates. `None` until the node's key is recorded.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub signer: Option<GatewaySigner>,
+    #[serde(default)]
+    pub network: RouteNetwork,
 }
 
 /// The gateway's signing key, with its certificate from the node's key. The certificate allows only names below `O=gateway`.

@@ -39,6 +39,16 @@ pub struct GatewaySpec {
     pub read_max_lag: Option<Wait>,
     /// Whether clients of the read-only port may ask for `pgstead.writes=forward`.
     pub forward_writes: bool,
+    /// Which member serves a read-only session: `nearest`, `nearest-any` or `spread`. A new cluster gets `nearest`. Without the key, it is
+    /// `spread`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Reads>,
+    /// Whether clients may reach the cluster on the deployment's shared port. A firewall rule for the cluster's ports does not stop them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub shared_port: bool,
+    /// Whether clients may reach the cluster through edges. The firewalls of the other hosts do not stop them.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub edges: bool,
 }
 
 impl Default for GatewaySpec {
@@ -53,6 +63,9 @@ impl Default for GatewaySpec {
             clients_max: 1500,
             read_max_lag: None,
             forward_writes: false,
+            reads: None,
+            shared_port: false,
+            edges: false,
         }
     }
 }
@@ -126,6 +139,18 @@ fn is_custom_setting(name: &str) -> bool {
 pub enum SessionPolicy {
     Keep,
     Cut,
+}
+
+/// Which member serves a read-only session.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reads {
+    /// The nearest standby that streams, in the sync set or not.
+    Nearest,
+    /// The nearest member, which may be the leader.
+    NearestAny,
+    /// All standbys of the sync set, wherever they are.
+    Spread,
 }
 
 /// How long a client has a backend to itself.

@@ -251,6 +251,11 @@ impl ClusterSpec {
         !self.gateway.is_default() || self.roles.values().any(|role| !role.limits().is_default())
     }
 
+    /// Whether the spec has a key that needs the record format `REGIONS`.
+    pub fn names_region_keys(&self) -> bool {
+        self.gateway.reads.is_some() || self.gateway.shared_port || self.gateway.edges
+    }
+
     pub fn backups_in_words(&self) -> String {
         self.describe_backups(&self.backups.in_words(), &self.recovery_window.in_words())
     }

@@ -142,6 +142,7 @@ impl Record {
             Command::Audit { at, change } => self.change_audit(*at, change)?,
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
+            Command::Network { at, change } => self.change_network(*at, change)?,
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;
                 self.extend_scope_to_copy(by.token, command);

@@ -13,6 +13,7 @@ mod epoch;
 mod lock_out;
 pub(super) mod members;
 mod moves;
+mod network;
 mod node_keys;
 pub(super) mod operator_requests;
 mod outcome;

@@ -1,0 +1,17 @@
+//! The network settings of a fake deployment.
+
+use super::Fake;
+use crate::backend::{Backend, Rejected};
+use crate::network::NetworkService;
+use async_trait::async_trait;
+use pgstead_types::WallTime;
+use pgstead_types::network::settings::NetworkChange;
+use pgstead_types::record::Command;
+
+#[async_trait]
+impl NetworkService for Fake {
+    async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected> {
+        self.apply(&Command::Network { at: WallTime(0), change })?;
+        Ok(self.record().revision)
+    }
+}

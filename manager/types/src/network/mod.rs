@@ -1,0 +1,9 @@
+//! How clients and nodes reach each other across regions: the deployment's settings, the directory, and what is known of the lines.
+
+pub mod addresses;
+pub mod directory;
+pub mod edges;
+pub mod lines;
+pub mod names;
+pub mod replays;
+pub mod settings;

@@ -1,0 +1,52 @@
+//! The deployment's optional network features, and their changes. Nothing here is secret: edges get all of it.
+
+use super::addresses::SharedAddress;
+use super::edges::EdgeRecord;
+use super::replays::Replay;
+use crate::ids::NodeId;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkSettings {
+    /// The port on which every gateway serves all clusters that allow it.
+    pub shared_port: Option<u16>,
+    /// The domain under which clusters have names, in lower case and without a final dot.
+    pub domain: Option<String>,
+    /// By the name that the operator gave them.
+    pub addresses: BTreeMap<String, SharedAddress>,
+    /// By the name that the operator gave them.
+    pub replays: BTreeMap<String, Replay>,
+    pub edges: BTreeMap<NodeId, EdgeRecord>,
+}
+
+impl NetworkSettings {
+    pub fn is_unused(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// Every change needs the record format [`crate::record::REGIONS`].
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NetworkChange {
+    /// Begins that format, and changes nothing else.
+    Begin,
+
+    /// `None` closes the port.
+    SetSharedPort { port: Option<u16> },
+
+    /// `None` takes the names away.
+    SetDomain { domain: Option<String> },
+
+    /// Adds the address, or replaces the one with this name.
+    PutAddress { name: String, address: SharedAddress },
+    /// Gateways give the address up.
+    RemoveAddress { name: String },
+
+    /// Adds the replay, or replaces the one with this name.
+    PutReplay { name: String, replay: Replay },
+    /// Gateways close its port.
+    RemoveReplay { name: String },
+}

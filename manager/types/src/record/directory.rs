@@ -1,0 +1,78 @@
+//! Derives the directory from the record.
+
+use super::{ClusterRecord, Leadership, Lifecycle, NodeRecord, NodeService, Record};
+use crate::ids::MemberId;
+use crate::network::directory::{Directory, DirectoryCluster, DirectoryNode};
+use crate::network::edges::EdgeRecord;
+
+impl Record {
+    pub fn directory(&self) -> Directory {
+        let nodes = self.accepted_nodes().map(|node| (node.id, self.directory_node(node)));
+        let edges = self.network.edges.iter().map(|(id, edge)| (*id, directory_edge(edge)));
+        let clusters = self.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
+        Directory {
+            nodes: nodes.chain(edges).collect(),
+            clusters: clusters.map(|cluster| (cluster.id, directory_cluster(cluster))).collect(),
+            settings: self.network.clone(),
+        }
+    }
+
+    fn directory_node(&self, node: &NodeRecord) -> DirectoryNode {
+        DirectoryNode {
+            name: node.name.clone(),
+            host: node.host.clone(),
+            port: node.port,
+            region: node.region.clone(),
+            is_edge: false,
+            is_draining: node.service == NodeService::Draining,
+            root_pem: self.trust.node_keys.get(&node.id).map(|key| key.root_pem.clone()),
+        }
+    }
+}
+
+fn directory_edge(edge: &EdgeRecord) -> DirectoryNode {
+    DirectoryNode {
+        name: edge.name.clone(),
+        host: edge.host.clone(),
+        port: edge.port,
+        region: edge.region.clone(),
+        is_edge: true,
+        is_draining: false,
+        root_pem: Some(edge.root_pem.clone()),
+    }
+}
+
+fn directory_cluster(cluster: &ClusterRecord) -> DirectoryCluster {
+    // A cluster takes no clients while it is deleted, or kept aside by a rollback.
+    let takes_clients = cluster.lifecycle == Lifecycle::Active && cluster.aside.is_none();
+    let readable = cluster.readable_standbys().into_iter();
+    DirectoryCluster {
+        name: cluster.spec.name.clone(),
+        epoch: cluster.epoch,
+        postgres_port: cluster.ports.postgres,
+        read_write_port: cluster.ports.read_write,
+        read_only_port: cluster.ports.read_only,
+        members: cluster.members.values().map(|member| (member.id, member.node)).collect(),
+        leader: published(cluster).filter(|_| takes_clients),
+        last_leader: cluster.configs.last().map(|config| config.leader.member),
+        replicas: readable.filter(|_| takes_clients).collect(),
+        closed: cluster.deleted().map(|deleted| {
+            let (until, name) = (deleted.until, &cluster.spec.name);
+            format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
+        }),
+        continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
+        change: cluster.planned_change().filter(|_| takes_clients),
+        timeline: cluster.config().map(|config| config.timeline),
+        names: cluster.spec.tls.names.iter().cloned().collect(),
+        on_shared_port: cluster.spec.gateway.shared_port,
+        on_edges: cluster.spec.gateway.edges,
+    }
+}
+
+/// The leader to which gateways may route clients. Its epoch must be confirmed, and no switchover may be draining its clients.
+fn published(cluster: &ClusterRecord) -> Option<MemberId> {
+    let Leadership::Confirmed { leader } = cluster.leadership else { return None };
+    let draining =
+        cluster.switchover.as_ref().is_some_and(|switchover| switchover.draining && switchover.from == leader);
+    (!draining).then_some(leader)
+}

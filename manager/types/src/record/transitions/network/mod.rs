@@ -1,0 +1,38 @@
+//! Applies the changes of the deployment's network settings.
+
+mod addresses;
+mod domain;
+mod replays;
+mod shared_port;
+
+use crate::network::settings::NetworkChange;
+use crate::record::refusal::Refusal;
+use crate::record::{REGIONS, Record};
+use crate::time::WallTime;
+
+impl Record {
+    /// Whether the record has applied an entry of the format version [`REGIONS`]. A node of an older build cannot follow it any more.
+    pub fn knows_regions(&self) -> bool {
+        self.form >= REGIONS
+    }
+
+    pub(super) fn change_network(&mut self, at: WallTime, change: &NetworkChange) -> Result<(), Refusal> {
+        match change {
+            NetworkChange::Begin => {}
+
+            NetworkChange::SetSharedPort { port } => self.set_shared_port(at, *port)?,
+
+            NetworkChange::SetDomain { domain } => self.set_domain(at, domain.as_deref()),
+
+            NetworkChange::PutAddress { name, address } => self.put_address(at, name, address)?,
+            NetworkChange::RemoveAddress { name } => self.remove_address(at, name)?,
+
+            NetworkChange::PutReplay { name, replay } => self.put_replay(at, name, replay)?,
+            NetworkChange::RemoveReplay { name } => self.remove_replay(at, name)?,
+        }
+        // Each format version includes the earlier ones.
+        self.keep_sessions();
+        self.form = self.form.max(REGIONS);
+        Ok(())
+    }
+}
