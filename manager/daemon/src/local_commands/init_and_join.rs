@@ -1,6 +1,7 @@
 //! `pgstead init` and `pgstead node join`, which make a host a node. Both write the node's keys and identity atomically, and leave the rest
 //! to the daemon's first start.
 
+use super::join_attempts::{self, Asked};
 use super::round_trips;
 use crate::host::config::NodeConfig;
 use crate::host::files;
@@ -113,38 +114,27 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         root_pem: Some(signer.root_pem().to_string()),
         record_form: Some(FORM),
     };
-    let mut failures = Vec::new();
-    for server in &body.servers {
-        match ask_any_build(server, &body.ca_sha256, &request).await {
-            Ok(answer) => {
-                if !has_ca(&answer.ca_pem, &body.ca_sha256) {
-                    bail!("the CA in the deployment's answer does not match the token; nothing was written");
-                }
-                let identity = NodeIdentity {
-                    node: answer.node,
-                    deployment: answer.deployment,
-                    ca_pem: answer.ca_pem,
-                    cert_pem: answer.cert_pem,
-                    key_pem,
-                    peers: answer.peers,
-                    recovery: answer.recovery,
-                };
-                // Write the identity last, because its existence marks the directory as a complete node.
-                SavedKeys { listed: answer.keys, endorsements: answer.endorsements }.save(&layout)?;
-                files::write_json(&layout.identity(), &identity)?;
-                if let Some(why) = round_trips::warning(&identity.peers, identity.node, &config.timing).await {
-                    eprintln!("Warning: {why}");
-                }
-                return Ok(identity.node);
-            }
-            Err(Asked::Refused(why)) => bail!("the deployment refused: {why}"),
-            Err(Asked::Unreachable(why)) => failures.push(format!("{server}: {why}")),
-        }
+    let ask = async |server: &str| ask_any_build(server, &body.ca_sha256, &request).await;
+    let answer = join_attempts::until_answered(&body.servers, join_attempts::PAUSE, ask).await?;
+    if !has_ca(&answer.ca_pem, &body.ca_sha256) {
+        bail!("the CA in the deployment's answer does not match the token; nothing was written");
     }
-    bail!(
-        "no node of the deployment could be contacted ({}); are they running and reachable from here?",
-        failures.join("; ")
-    )
+    let identity = NodeIdentity {
+        node: answer.node,
+        deployment: answer.deployment,
+        ca_pem: answer.ca_pem,
+        cert_pem: answer.cert_pem,
+        key_pem,
+        peers: answer.peers,
+        recovery: answer.recovery,
+    };
+    // Write the identity last, because its existence marks the directory as a complete node.
+    SavedKeys { listed: answer.keys, endorsements: answer.endorsements }.save(&layout)?;
+    files::write_json(&layout.identity(), &identity)?;
+    if let Some(why) = round_trips::warning(&identity.peers, identity.node, &config.timing).await {
+        eprintln!("Warning: {why}");
+    }
+    Ok(identity.node)
 }
 
 /// Refuses a loopback address that other nodes could not reach, before the join token is used up.
@@ -158,11 +148,6 @@ async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
         Some(why) => bail!("{why}"),
         None => Ok(()),
     }
-}
-
-enum Asked {
-    Refused(String),
-    Unreachable(String),
 }
 
 /// Asks to join. A controller of an older build refuses a field that it does not know, so the request is then repeated without it.
@@ -183,23 +168,26 @@ fn drop_unknown_field(request: &mut JoinRequest, why: &str) -> bool {
 }
 
 async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {
-    let unreachable = |why: String| Asked::Unreachable(why);
-    match tokio::time::timeout(Duration::from_secs(30), exchange(server, ca_sha256, request)).await {
+    let mut is_sent = false;
+    let answer =
+        tokio::time::timeout(Duration::from_secs(30), exchange(server, ca_sha256, request, &mut is_sent)).await;
+    let failed = if is_sent { Asked::Unanswered } else { Asked::Unreachable };
+    match answer {
         Ok(Ok((status, body))) if status.is_success() => {
-            serde_json::from_slice(&body).map_err(|error| unreachable(format!("an answer that is not valid: {error}")))
+            serde_json::from_slice(&body).map_err(|error| failed(format!("an answer that is not valid: {error}")))
         }
         Ok(Ok((status, body))) => {
             let problem: serde_json::Value = serde_json::from_slice(&body).unwrap_or_default();
             let detail = problem.get("detail").or_else(|| problem.get("title")).and_then(|text| text.as_str());
             let why = detail.map_or_else(|| status.to_string(), ToString::to_string);
-            if status.is_client_error() { Err(Asked::Refused(why)) } else { Err(unreachable(why)) }
+            if status.is_client_error() { Err(Asked::Refused(why)) } else { Err(failed(why)) }
         }
-        Ok(Err(error)) if is_about_dates(&error) => Err(Asked::Unreachable(format!(
+        Ok(Err(error)) if is_about_dates(&error) => Err(failed(format!(
             "{error:#}; this host's clock shows {}. Compare it with the node's clock, and set the wrong one",
             WallTime::now()
         ))),
-        Ok(Err(error)) => Err(unreachable(format!("{error:#}"))),
-        Err(_) => Err(unreachable("no answer within 30 s".to_string())),
+        Ok(Err(error)) => Err(failed(format!("{error:#}"))),
+        Err(_) => Err(failed("no answer within 30 s".to_string())),
     }
 }
 
@@ -213,7 +201,12 @@ fn is_about_dates(error: &anyhow::Error) -> bool {
     )
 }
 
-async fn exchange(server: &str, ca_sha256: &str, request: &JoinRequest) -> anyhow::Result<(http::StatusCode, Bytes)> {
+async fn exchange(
+    server: &str,
+    ca_sha256: &str,
+    request: &JoinRequest,
+    is_sent: &mut bool,
+) -> anyhow::Result<(http::StatusCode, Bytes)> {
     let uri: http::Uri = server.parse()?;
     let host = uri.host().context("no host in the address")?.trim_matches(['[', ']']).to_string();
     let port = uri.port_u16().unwrap_or(443);
@@ -226,6 +219,7 @@ async fn exchange(server: &str, ca_sha256: &str, request: &JoinRequest) -> anyho
         .header(http::header::HOST, authority(&host, port))
         .header(http::header::CONTENT_TYPE, "application/json")
         .body(Full::new(Bytes::from(serde_json::to_vec(request)?)))?;
+    *is_sent = true;
     let answer = sender.send_request(request).await?;
     let status = answer.status();
     let body = Limited::new(answer.into_body(), 1 << 20).collect().await.map_err(|error| anyhow::anyhow!("{error}"))?;

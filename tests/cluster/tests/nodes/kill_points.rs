@@ -211,6 +211,21 @@ impl<'a> CrashingDaemons<'a> {
         }
     }
 
+    /// Joins a node and starts its daemon. The recorded join may make all daemons abort before one answers, so they are restarted meanwhile.
+    async fn join(&mut self, number: usize, token: &str) -> anyhow::Result<()> {
+        let (binary, config) = (self.bed.binary().to_path_buf(), self.bed.node(number).config().display().to_string());
+        let (args, env) = (["node", "join", "--config", &config], [("PGSTEAD_JOIN_TOKEN", token)]);
+        let mut joining = std::pin::pin!(pgstead_cluster_tests::run(&binary, &args, &env));
+        let said = loop {
+            self.restart_dead()?;
+            if let Ok(said) = tokio::time::timeout(RESTART_INTERVAL, &mut joining).await {
+                break said?;
+            }
+        };
+        said.output().with_context(|| format!("node {number} joins"))?;
+        self.bed.start_daemon(number)
+    }
+
     fn restart_dead(&mut self) -> anyhow::Result<()> {
         for number in self.nodes.clone() {
             if !self.bed.daemon_runs(number) {
@@ -266,8 +281,9 @@ async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() 
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let writers = bed.writers().await?;
 
-    let daemons = CrashingDaemons::begin(&mut bed, Operation::Joining, &three).await?;
-    daemons.bed.join(4).await?;
+    let token = bed.client()?.create_token(None).await?.token;
+    let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Joining, &three).await?;
+    daemons.join(4, &token).await?;
     let fourth = daemons.bed.node(4).host.clone();
     daemons.until_all_died_and(async |bed| every_member_trusts(bed, &fourth).await).await?;
     bed.nothing_is_lost(writers).await?;
