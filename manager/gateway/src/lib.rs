@@ -4,6 +4,7 @@
 //!
 //! Start reading at `session`. What it promises to clients: `docs/setup/gateway.md`.
 
+mod addresses;
 mod backend;
 mod checks;
 mod connections;

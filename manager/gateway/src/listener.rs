@@ -1,6 +1,7 @@
 //! One accepting task per address of the routes. An address that cannot be bound is tried again and reported, never
 //! fatal: it may be another cluster's fault, or a port that frees itself.
 
+use crate::addresses::sockets::{Served, calc_sockets};
 use crate::routing_table::{RouteTable, Service};
 use crate::session;
 use crate::shared::Shared;
@@ -34,7 +35,7 @@ pub struct Listeners {
 }
 
 struct Accepting {
-    to: Service,
+    to: Served,
     /// Empty until the address is bound.
     socket: Arc<OnceLock<TcpListener>>,
     task: JoinHandle<()>,
@@ -86,7 +87,7 @@ impl Listeners {
         if !self.is_open {
             return;
         }
-        let wanted = table.addresses();
+        let wanted = calc_sockets(table);
         let mut inherited = std::mem::take(&mut self.inherited);
         inherited.retain(|address, _| wanted.contains_key(address));
         let unwanted: Vec<String> = self
@@ -128,17 +129,18 @@ impl Listeners {
 async fn listen(
     shared: Arc<Shared>,
     address: String,
-    service: Service,
+    served: Served,
     socket: Arc<OnceLock<TcpListener>>,
     status: watch::Sender<Listening>,
     connections: watch::Sender<()>,
     tried: oneshot::Sender<()>,
 ) {
+    let service = &served.service;
     let mut tried = Some(tried);
     let listener = loop {
         let result = match socket.get() {
             Some(inherited) => Ok(inherited),
-            None => TcpListener::bind(&address).await.map(|bound| socket.get_or_init(|| bound)),
+            None => served.bind().await.map(|bound| socket.get_or_init(|| bound)),
         };
         let state = result.as_ref().map(|_| ()).map_err(ToString::to_string);
         status.send_if_modified(|status| {
@@ -160,6 +162,8 @@ async fn listen(
             Err(_) => tokio::time::sleep(BIND_RETRY).await,
         }
     };
+    // Services know a socket on a shared address by the same port of the own host.
+    let address = &served.own_address;
     let mut failing = false;
     loop {
         match listener.accept().await {

@@ -193,10 +193,12 @@ impl RoutesFeed {
     }
 
     fn status(&self, state: &Listening, refused: Option<AddressError>) -> Status {
-        let taken = state.iter().filter_map(|(address, state)| {
+        let table = self.shared.routes.borrow().clone();
+        // A shared address that cannot be bound has a report of its own, and does not make the gateway unhealthy.
+        let own = state.iter().filter(|(address, _)| table.network.on_shared_host(address).is_none());
+        let taken = own.filter_map(|(address, state)| {
             state.as_ref().err().map(|why| AddressError { address: address.clone(), why: why.clone() })
         });
-        let table = self.shared.routes.borrow().clone();
         let distrusting = self.shared.distrusting.borrow().clone();
         let parking = self.shared.registry.reports().borrow().clone();
         let hidden_state = self.shared.pools.hidden_state().borrow().clone();

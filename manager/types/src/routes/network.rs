@@ -4,6 +4,7 @@ use crate::ids::NodeId;
 use crate::network::directory::{Directory, DirectoryNode};
 use crate::network::lines::Lines;
 use serde::{Deserialize, Serialize};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 /// A daemon of an older build sends none of this. The gateway then knows no distances, and has none of the network features.
@@ -23,6 +24,27 @@ impl RouteNetwork {
         self.directory.nodes.get(&self.here)
     }
 
+    /// The hosts on which every TCP service listens: the gateway's own, then the shared addresses.
+    pub fn listen_hosts(&self) -> Vec<String> {
+        let own = Some(self.listen_host.clone()).filter(|host| !host.is_empty());
+        own.into_iter().chain(self.shared_hosts().map(|address| address.to_string())).collect()
+    }
+
+    /// The shared addresses that need sockets of their own. A wildcard in `listen_host` covers the others.
+    pub fn shared_hosts(&self) -> impl Iterator<Item = IpAddr> {
+        let own = self.listen_host.parse::<IpAddr>().ok();
+        let is_covered = move |address: &IpAddr| {
+            own.is_some_and(|own| own == *address || own.is_unspecified() && (own.is_ipv6() || address.is_ipv4()))
+        };
+        let all = self.directory.settings.addresses.values().map(|shared| shared.address);
+        all.filter(move |address| !is_covered(address))
+    }
+
+    /// The listen address `host:port` as a socket address, if its host is one of [`Self::shared_hosts`].
+    pub fn on_shared_host(&self, address: &str) -> Option<SocketAddr> {
+        address.parse().ok().filter(|address: &SocketAddr| self.shared_hosts().any(|host| host == address.ip()))
+    }
+
     /// The round trip to a node, or else to its region. `None` if neither is measured.
     pub fn round_trip(&self, node: NodeId) -> Option<Duration> {
         if node == self.here {
@@ -31,5 +53,27 @@ impl RouteNetwork {
         let to_region =
             || self.lines.between_regions(&self.own_node()?.region, &self.directory.nodes.get(&node)?.region);
         self.lines.round_trip(node).or_else(to_region)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::addresses::{AddressKind, SharedAddress};
+
+    #[test]
+    fn a_wildcard_covers_the_shared_addresses_that_it_accepts() {
+        let hosts = |listen_host: &str| {
+            let mut network = RouteNetwork { listen_host: listen_host.into(), ..RouteNetwork::default() };
+            for (name, address) in [("four", "192.0.2.10"), ("six", "2001:db8::10")] {
+                let shared =
+                    SharedAddress { address: address.parse().unwrap(), kind: AddressKind::Anycast, names: Vec::new() };
+                network.directory.settings.addresses.insert(name.into(), shared);
+            }
+            network.listen_hosts()
+        };
+        assert_eq!(hosts("db1"), ["db1", "192.0.2.10", "2001:db8::10"]);
+        assert_eq!(hosts("0.0.0.0"), ["0.0.0.0", "2001:db8::10"]);
+        assert_eq!(hosts("::"), ["::"]);
     }
 }
