@@ -8,4 +8,8 @@ use pgstead_types::network::settings::NetworkChange;
 pub trait NetworkService: Send + Sync {
     /// Records the change, and returns the record's revision. It is refused while a host runs an older build.
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected>;
+
+    /// Waits until gateways and members present certificates with the names that are recorded now. Call it after a change that adds one.
+    /// Returns the names of the nodes that have not confirmed this: unreachable ones at once, others after 10 s.
+    async fn await_certificates(&self) -> Vec<String>;
 }

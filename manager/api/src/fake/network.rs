@@ -14,4 +14,8 @@ impl NetworkService for Fake {
         self.apply(&Command::Network { at: WallTime(0), change })?;
         Ok(self.record().revision)
     }
+
+    async fn await_certificates(&self) -> Vec<String> {
+        Vec::new()
+    }
 }

@@ -1,5 +1,5 @@
 //! The controller's task for clusters that still have a shared certificate. It raises their stages until each host signs its own. Until
-//! then it renews the shared certificate when a node joins or changes its address, because that certificate must name every node.
+//! then it renews the shared certificate when clients can dial a new host or name, because that certificate must have them all.
 
 use super::handle::ControllerHandle;
 use crate::pki;
@@ -32,7 +32,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandl
         tokio::select! {
             () = crate::stop_signal::stopped(&mut stop) => return,
             // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
-            changed = changes.wait_until(|next| server_hosts(next) != server_hosts(&record)) => if changed.is_err() { return },
+            changed = changes.wait_until(|next| has_other_names(next, &record)) => if changed.is_err() { return },
             () = tokio::time::sleep(wait) => {}
         }
     }
@@ -63,10 +63,16 @@ async fn raise_stages(consensus: &Consensus<TokioRuntime>, controller: &Controll
     }
 }
 
-/// The hosts that the cluster's certificate lacks. A removed host stays in the certificate: the extra name is harmless, whereas a renewal
-/// of the certificate is not.
-fn missing(record: &Record, cluster: &ClusterRecord) -> BTreeSet<String> {
-    server_hosts(record).difference(&cluster.secrets.server_hosts).cloned().collect()
+fn has_other_names(next: &Record, before: &Record) -> bool {
+    server_hosts(next) != server_hosts(before) || next.network != before.network
+}
+
+/// The names that the cluster's shared certificate lacks. A removed host stays in the certificate: the extra name is harmless, whereas a
+/// renewal of the certificate is not.
+pub fn missing(record: &Record, cluster: &ClusterRecord) -> BTreeSet<String> {
+    // The gateways' wildcard also covers the members' names under the domain.
+    let wanted = server_hosts(record).into_iter().chain(record.directory().gateway_names(cluster.id));
+    wanted.filter(|name| !cluster.secrets.server_hosts.contains(name)).collect()
 }
 
 async fn renew(consensus: &Consensus<TokioRuntime>, record: &Record, cluster: &ClusterRecord) {

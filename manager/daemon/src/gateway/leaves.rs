@@ -18,8 +18,10 @@ impl Leaves {
     pub fn renew(&mut self, record: &Record, hosts: [&String; 2], now: WallTime) {
         self.held.retain(|cluster, _| record.clusters.contains_key(cluster));
         self.failed = false;
+        let directory = record.directory();
         for cluster in record.clusters.values().filter(|cluster| cluster.secrets.trust.stage.has_own_leaves()) {
-            let wanted = LeafWanted::of(cluster, hosts);
+            let dialled = directory.gateway_names(cluster.id);
+            let wanted = LeafWanted::of(cluster, hosts.into_iter().chain(&dialled));
             if self.of(cluster.id).is_some_and(|leaf| leaf.is_current(&wanted, now)) {
                 continue;
             }

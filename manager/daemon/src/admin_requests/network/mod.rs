@@ -1,5 +1,7 @@
 //! An operator's changes of the network settings.
 
+mod certified;
+
 use super::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
@@ -14,5 +16,9 @@ impl NetworkService for NodeBackend {
         self.try_begin_format().await;
         self.check_knows_regions("this network feature")?;
         self.propose(Command::Network { at: WallTime::now(), change }).await
+    }
+
+    async fn await_certificates(&self) -> Vec<String> {
+        self.await_new_names().await
     }
 }

@@ -92,7 +92,8 @@ impl Certificates {
     ) -> Result<Leaf, PkiError> {
         // After a change of address, others use the recorded host until the record has the new one.
         let recorded = record.nodes.get(&context.signer.node()).map(|node| &node.host);
-        let wanted = LeafWanted::of(cluster, recorded.into_iter().chain([&context.config.host]));
+        let under_domain = record.network.member_names(&cluster.spec.name);
+        let wanted = LeafWanted::of(cluster, recorded.into_iter().chain([&context.config.host]).chain(&under_domain));
         let now = context.peers.clock().now();
         if let Some(leaf) = self.leaf.as_ref().filter(|leaf| leaf.is_current(&wanted, now)) {
             return Ok(leaf.clone());

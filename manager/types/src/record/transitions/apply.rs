@@ -125,6 +125,7 @@ impl Record {
             }
             Command::ChangeCluster { at, cluster, revision, change } => {
                 self.change_cluster(*at, *cluster, *revision, change)?;
+                self.note_shared_certificate(change);
             }
             Command::RecoverQuorum { at, recovery, node, by, lost, skips_events } => {
                 if *skips_events {

@@ -47,6 +47,8 @@ impl ClusterRecord {
     /// The server names for which gateways present the user's certificate. A node that joined under such a name keeps the cluster's CA.
     pub fn names_of_own_certificate(&self, record: &Record) -> Vec<String> {
         let covered = self.secrets.trust.certificate.iter().flat_map(|own| own.covered(&self.spec.tls.names));
-        covered.filter(|name| !record.nodes.values().any(|node| node.host.eq_ignore_ascii_case(name))).collect()
+        let hosts = record.nodes.values().map(|node| &node.host);
+        let hosts = hosts.chain(record.network.edges.values().map(|edge| &edge.host));
+        covered.filter(|name| !hosts.clone().any(|host| host.eq_ignore_ascii_case(name))).collect()
     }
 }

@@ -1,9 +1,17 @@
-//! Sets the domain under which clusters have names.
+//! Sets the domain under which clusters have names, and raises the trust serial when certificates get new names.
 
-use crate::record::Record;
+use crate::record::{ClusterChange, Record};
 use crate::time::WallTime;
 
 impl Record {
+    /// A renewed shared certificate may have new names. Gateways repeat the serial once they present it.
+    pub(in crate::record::transitions) fn note_shared_certificate(&mut self, change: &ClusterChange) {
+        // Entries of older formats must replay to the same record.
+        if self.knows_regions() && matches!(change, ClusterChange::ReplaceSecrets { .. }) {
+            self.trust.serial += 1;
+        }
+    }
+
     pub(super) fn set_domain(&mut self, at: WallTime, domain: Option<&str>) {
         if self.network.domain.as_deref() == domain {
             return;
