@@ -22,4 +22,5 @@ pub use args::Commands;
 pub use commands::run;
 pub use host::inject::inject;
 pub use host::processes::LocalNode;
+pub use host::tun::create as create_tun;
 pub use wait::{POLL, until};

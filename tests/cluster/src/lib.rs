@@ -2,6 +2,7 @@
 //! directory and address. The cluster tests, `make demo` and the benchmarks use it.
 
 mod command;
+mod diagnostics;
 pub mod figures;
 mod lab;
 pub mod outage;
@@ -9,6 +10,7 @@ mod place;
 mod processes;
 mod reference_postgres;
 mod testbed;
+mod wan;
 mod writers;
 
 pub use command::{
@@ -24,4 +26,5 @@ pub use place::{Place, PlaceError};
 pub use processes::{Process, all_processes, below_folder, signal_all_below, wait_until_gone};
 pub use reference_postgres::Reference;
 pub use testbed::{Node, Setup, Testbed};
+pub use wan::{Line, ROUTER, Spawned, Wan};
 pub use writers::{Acknowledged, Checked, Gap, Load, Writers, Written, check};

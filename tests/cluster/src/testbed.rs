@@ -2,9 +2,11 @@
 //! If the test itself is killed, the next testbed kills the processes that it left behind.
 
 use crate::command::{self, Said};
+use crate::diagnostics::in_short;
 use crate::lab::{Disk, Lab};
 use crate::place::{END_TIME, Place, address, clear, end_all_below};
 use crate::processes::{Process, below_folder, signal_all_below, wait_until_gone};
+use crate::wan::Wan;
 use anyhow::{Context, bail};
 use pgstead_api::Code;
 use pgstead_api::client::{Client, ClientError, Profile};
@@ -46,6 +48,8 @@ pub struct Setup {
     pub lab: Option<Arc<Lab>>,
     /// A private disk for each node's storage pool. It is available only if the nodes run in private namespaces (`lab`).
     pub disk: Option<Disk>,
+    /// The regions in which the nodes run, each on a host of its own.
+    pub wan: Option<Arc<Wan>>,
 }
 
 impl Setup {
@@ -100,12 +104,17 @@ impl Testbed {
 
     pub async fn start_with(setup: Setup) -> anyhow::Result<Self> {
         let mut bed = Self::prepare(Place::fresh(setup.nodes)?, setup)?;
-        bed.found().await?;
-        for number in 2..=bed.nodes.len() {
-            bed.join(number).await?;
-        }
-        bed.wait_until_joined().await?;
+        bed.found_and_join().await?;
         Ok(bed)
+    }
+
+    /// Starts all nodes of a prepared testbed, and waits until they have joined.
+    pub async fn found_and_join(&mut self) -> anyhow::Result<()> {
+        self.found().await?;
+        for number in 2..=self.nodes.len() {
+            self.join(number).await?;
+        }
+        self.wait_until_joined().await
     }
 
     /// Writes the nodes' configuration files and starts no process. The caller can then start the nodes one by one, with `found`, `join`
@@ -115,7 +124,8 @@ impl Testbed {
         let mut nodes = Vec::new();
         for number in 1..=setup.nodes {
             let folder = place.folder.join(format!("n{number}"));
-            let node = Node { number, name: format!("n{number}"), host: address(number), folder, daemon: None };
+            let host = setup.wan.as_ref().map_or_else(|| address(number), |wan| wan.address(number));
+            let node = Node { number, name: format!("n{number}"), host, folder, daemon: None };
             fs::create_dir(&node.folder)?;
             // Postgres runs as another user, which must be able to traverse the node's directory.
             fs::set_permissions(&node.folder, fs::Permissions::from_mode(0o755))?;
@@ -131,9 +141,11 @@ impl Testbed {
                 }
             }
             let zone = number.checked_rem(setup.zones).unwrap_or(number);
+            let region =
+                setup.wan.as_ref().map(|wan| format!("region = \"{}\"\n", wan.region(number))).unwrap_or_default();
             let text = format!(
-                "name = \"{}\"\nhost = \"{}\"\nport = {}\nzone = \"z{zone}\"\ndata_dir = \"{}\"\n{run_as}ports = {{ \
-                 first = {}, last = {} }}\n{}\n{pool}",
+                "name = \"{}\"\nhost = \"{}\"\nport = {}\nzone = \"z{zone}\"\ndata_dir = \"{}\"\n{region}{run_as}\
+                 ports = {{ first = {}, last = {} }}\n{}\n{pool}",
                 node.name,
                 node.host,
                 place.node_port,
@@ -262,7 +274,7 @@ impl Testbed {
     }
 
     /// Runs `pgstead` as a node's user.
-    async fn pgstead_as(&self, number: usize, args: &[&str], env: &[(&str, &str)]) -> anyhow::Result<Said> {
+    pub async fn pgstead_as(&self, number: usize, args: &[&str], env: &[(&str, &str)]) -> anyhow::Result<Said> {
         let binary = self.binary.display().to_string();
         let launcher = self.launcher(number);
         let mut words: Vec<&str> = launcher.iter().map(String::as_str).chain([binary.as_str()]).collect();
@@ -271,7 +283,8 @@ impl Testbed {
     }
 
     fn launcher(&self, number: usize) -> Vec<String> {
-        self.setup.lab.as_ref().map(|lab| lab.launcher(number)).unwrap_or_default()
+        let on_host = self.setup.wan.as_ref().map(|wan| wan.launcher(number));
+        on_host.or_else(|| Some(self.setup.lab.as_ref()?.launcher(number))).unwrap_or_default()
     }
 
     /// Creates a cluster and waits until it is healthy.
@@ -536,26 +549,6 @@ impl Testbed {
         let members = fs::read_dir(node.data_dir().join("run")).into_iter().flatten().flatten();
         members.flat_map(|entry| ["guard.log", "postgres.log"].map(|name| entry.path().join(name))).collect()
     }
-}
-
-/// Summarizes a cluster and its members in a few lines, for CI output that keeps only the start of a message.
-fn in_short(name: &str, show: &str) -> String {
-    let Ok(view) = serde_json::from_str::<serde_json::Value>(show) else { return String::new() };
-    let mut text = format!("--- in short: {name}, epoch {}, {}: {}\n", view["epoch"], view["phase"], view["findings"]);
-    for member in view["members"].as_array().into_iter().flatten() {
-        let observed = &member["observed"];
-        text.push_str(&format!(
-            "{} on {}, {}: {}, {}, working {}, findings {}\n",
-            member["name"],
-            member["node"]["name"],
-            member["role"],
-            observed["state"],
-            observed["why"],
-            observed["working"],
-            observed["findings"]
-        ));
-    }
-    text
 }
 
 impl Drop for Testbed {

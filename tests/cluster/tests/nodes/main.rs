@@ -28,6 +28,7 @@ mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;
 mod placement;
+mod regions;
 mod replication_slots;
 mod role_and_database_options;
 mod roles_and_databases;

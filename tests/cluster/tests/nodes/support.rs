@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, FindingView, Health, Phase};
-use pgstead_cluster_tests::{Load, Place, Setup, Target, Testbed, Writers, check, until};
+use pgstead_cluster_tests::{Lab, Load, Place, Setup, Target, Testbed, Writers, check, until};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Epoch, Tick};
 use std::ops::{Deref, DerefMut};
@@ -247,6 +247,29 @@ impl Bed {
         let of = member.map(|name| format!(" of {name}")).unwrap_or_default();
         self.wait_for(&format!("{cluster} has the finding {code}{of}"), SOON, found).await
     }
+}
+
+/// Runs a test in the network namespace that `enter` makes. If the machine cannot make one, the test fails in CI and is skipped with a note
+/// elsewhere.
+pub fn with_own_network<N>(
+    enter: impl FnOnce() -> anyhow::Result<N> + Send,
+    test: impl AsyncFnOnce(N) -> anyhow::Result<()> + Send,
+) -> anyhow::Result<()> {
+    if let Some(why) = Lab::missing() {
+        ensure!(std::env::var_os("CI").is_none(), "in CI this test must run: {why}");
+        eprintln!("NOT RUN: {why}");
+        return Ok(());
+    }
+    // The namespace applies to this thread and the threads that it starts, so the tokio runtime is created inside it.
+    let run = || {
+        let network = enter()?;
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+        runtime.block_on(test(network))
+    };
+    std::thread::scope(|scope| match scope.spawn(run).join() {
+        Ok(result) => result,
+        Err(panic) => std::panic::resume_unwind(panic),
+    })
 }
 
 /// Returns the start time of the session's postmaster, to the microsecond.

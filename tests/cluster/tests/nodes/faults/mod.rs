@@ -8,7 +8,7 @@ mod major_versions;
 mod network_partitions;
 mod node_crashes;
 
-use crate::support::{Bed, LATER, LOAD, SOON, session};
+use crate::support::{Bed, LATER, LOAD, SOON, session, with_own_network};
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, Phase};
 use pgstead_cluster_tests::{Appends, History, Lab, Setup, Target, Testbed, Writers, check};
@@ -49,17 +49,10 @@ pub(crate) fn in_lab(
     lab_setup: LabSetup,
     test: impl AsyncFnOnce(&mut Bed) -> anyhow::Result<()> + Send,
 ) -> anyhow::Result<()> {
-    if let Some(why) = Lab::missing() {
-        ensure!(std::env::var_os("CI").is_none(), "in CI this test must run: {why}");
-        eprintln!("NOT RUN: {why}");
-        return Ok(());
-    }
     let LabSetup { setup, settings, logical_replication, every_node_leads } = lab_setup;
-    // The lab's network namespace applies to this thread and the threads that it starts, so the tokio runtime is created inside it.
-    let run = || {
-        let lab = Lab::enter(3)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-        runtime.block_on(async {
+    with_own_network(
+        || Lab::enter(3),
+        async |lab| {
             let mut bed = Bed::start_with(Setup { nodes: 3, lab: Some(lab), ..setup }).await?;
             if every_node_leads {
                 // Placement puts each new leader on the node with the fewest leaders, so every node gets one.
@@ -69,12 +62,8 @@ pub(crate) fn in_lab(
             }
             bed.create_cluster(&ClusterSpec { settings, logical_replication, ..ClusterSpec::named("app") }).await?;
             test(&mut bed).await
-        })
-    };
-    std::thread::scope(|scope| match scope.spawn(run).join() {
-        Ok(result) => result,
-        Err(panic) => std::panic::resume_unwind(panic),
-    })
+        },
+    )
 }
 
 /// All clients that write during a fault test.
