@@ -5,6 +5,7 @@ pub mod certified;
 pub mod directory;
 pub mod edges;
 pub mod lines;
+pub mod mesh;
 pub mod names;
 pub mod replays;
 pub mod settings;

@@ -2,6 +2,7 @@
 
 use super::addresses::SharedAddress;
 use super::edges::EdgeRecord;
+use super::mesh::{MeshChange, MeshSettings};
 use super::replays::Replay;
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
@@ -19,9 +20,16 @@ pub struct NetworkSettings {
     /// By the name that the operator gave them.
     pub replays: BTreeMap<String, Replay>,
     pub edges: BTreeMap<NodeId, EdgeRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mesh: Option<MeshSettings>,
 }
 
 impl NetworkSettings {
+    /// Whether the nodes have changed over to the mesh, which sends their traffic around a broken line.
+    pub fn has_mesh(&self) -> bool {
+        self.mesh.as_ref().is_some_and(|mesh| mesh.is_on)
+    }
+
     pub fn is_unused(&self) -> bool {
         *self == Self::default()
     }
@@ -35,18 +43,34 @@ pub enum NetworkChange {
     Begin,
 
     /// `None` closes the port.
-    SetSharedPort { port: Option<u16> },
+    SetSharedPort {
+        port: Option<u16>,
+    },
+
+    Mesh(MeshChange),
 
     /// `None` takes the names away.
-    SetDomain { domain: Option<String> },
+    SetDomain {
+        domain: Option<String>,
+    },
 
     /// Adds the address, or replaces the one with this name.
-    PutAddress { name: String, address: SharedAddress },
+    PutAddress {
+        name: String,
+        address: SharedAddress,
+    },
     /// Gateways give the address up.
-    RemoveAddress { name: String },
+    RemoveAddress {
+        name: String,
+    },
 
     /// Adds the replay, or replaces the one with this name.
-    PutReplay { name: String, replay: Replay },
+    PutReplay {
+        name: String,
+        replay: Replay,
+    },
     /// Gateways close its port.
-    RemoveReplay { name: String },
+    RemoveReplay {
+        name: String,
+    },
 }

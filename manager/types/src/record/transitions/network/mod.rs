@@ -2,6 +2,7 @@
 
 mod addresses;
 mod domain;
+mod mesh;
 mod replays;
 mod shared_port;
 
@@ -21,6 +22,8 @@ impl Record {
             NetworkChange::Begin => {}
 
             NetworkChange::SetSharedPort { port } => self.set_shared_port(at, *port)?,
+
+            NetworkChange::Mesh(change) => self.change_mesh(at, change)?,
 
             NetworkChange::SetDomain { domain } => self.set_domain(at, domain.as_deref()),
 
