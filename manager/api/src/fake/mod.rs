@@ -13,8 +13,8 @@ use pgstead_types::objects::{
     DatabaseSeen, ExtensionSeen, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, check_form, check_object, check_objects,
 };
 use pgstead_types::record::{
-    ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, NodeService, Record, Refusal,
-    ScheduledSwitchover, TakesPlace,
+    ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, NodeService, Record, ScheduledSwitchover,
+    TakesPlace,
 };
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
@@ -24,7 +24,7 @@ use pgstead_types::{
     TokenId, VolumeId, WallTime,
 };
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 use tower::ServiceExt;

@@ -22,7 +22,14 @@ fn of_spec(spec: &ClusterSpec, gateways: u64) -> Vec<String> {
          writing, use the privileges of their roles instead"
             .to_string()
     });
-    forwards.into_iter().chain(of_pools(spec, gateways)).collect()
+    let past_firewalls = |key: &str| {
+        format!(
+            "with {key}, clients get past a firewall that guards only this cluster's ports; use `pgstead cluster clients` instead"
+        )
+    };
+    let consents = [(spec.gateway.shared_port, "shared_port"), (spec.gateway.edges, "edges")];
+    let consents = consents.into_iter().filter(|(is_given, _)| *is_given && spec.clients.is_default());
+    forwards.into_iter().chain(consents.map(|(_, key)| past_firewalls(key))).chain(of_pools(spec, gateways)).collect()
 }
 
 /// Counts one database for each role of the spec, so the real number of backends can be higher.

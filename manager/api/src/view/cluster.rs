@@ -10,6 +10,7 @@ use super::{
 };
 use pgstead_types::record::{ClusterRecord, EpochReason, HistoryEntry, Leadership, Lifecycle, SyncSet};
 use pgstead_types::report::ClientAccess;
+use pgstead_types::spec::gateway::Reads;
 use pgstead_types::spec::{Cascade, ClusterSpec};
 use pgstead_types::{ClusterId, Epoch, Lsn, OperationId, SnapshotId, Timeline};
 use serde::{Deserialize, Serialize};
@@ -28,6 +29,10 @@ pub struct ClusterView {
     /// The reason for the health status, in one sentence.
     pub why: String,
     pub postgres_major: u16,
+    /// The value of `[gateway] reads` that is in force. Set if the members are in several regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub reads: Option<Reads>,
     /// The source of the data, if the cluster is a fork.
     pub forked: Option<ForkedView>,
     /// The backup that the cluster was restored from.
@@ -246,6 +251,7 @@ impl ClusterView {
                 taken_at: forked.taken.to_string(),
             }),
             spec: cluster.spec.clone(),
+            reads: world.record.spans_regions(cluster).then(|| cluster.reads()),
             ports: PortsView {
                 postgres: cluster.ports.postgres,
                 read_write: cluster.ports.read_write,

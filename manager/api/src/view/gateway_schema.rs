@@ -1,6 +1,6 @@
 //! The spec's table `[gateway]` as the API describes it.
 
-use pgstead_types::spec::gateway::{PoolMode, SessionPolicy};
+use pgstead_types::spec::gateway::{PoolMode, Reads, SessionPolicy};
 use pgstead_types::wait::Wait;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -39,4 +39,14 @@ pub struct GatewaySchema {
     /// Default `false`.
     #[schema(required = false)]
     forward_writes: bool,
+    /// Which member serves a read-only session: `nearest`, `nearest-any` (also the leader) or `spread`. The default is `nearest`. It is
+    /// `spread` for a cluster from before this key, and for its copies.
+    #[schema(required = false, value_type = Option<String>)]
+    reads: Option<Reads>,
+    /// Whether clients may reach the cluster on the deployment's shared port. Default `false`.
+    #[schema(required = false)]
+    shared_port: bool,
+    /// Whether clients may reach the cluster through edges. Default `false`.
+    #[schema(required = false)]
+    edges: bool,
 }

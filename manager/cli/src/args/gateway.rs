@@ -2,7 +2,7 @@
 
 use super::io_limits::{Limit, limit};
 use clap::Args;
-use pgstead_types::spec::gateway::{GatewaySpec, PoolMode};
+use pgstead_types::spec::gateway::{GatewaySpec, PoolMode, Reads};
 use serde_json::{Value, json};
 
 #[derive(Args, Clone, Debug, Default)]
@@ -10,14 +10,28 @@ pub struct GatewayKeyArgs {
     /// Set a key of the spec's [gateway], such as pool=transaction or read_max_lag=2s; may be repeated. An empty VALUE restores the default
     #[arg(long = "gateway", value_name = "KEY=VALUE", value_parser = key_and_value)]
     pub gateway_keys: Vec<(String, Option<Value>)>,
+    /// Which member serves a read-only session: nearest, nearest-any (also the leader) or spread. Short for --gateway reads=HOW
+    #[arg(long, value_name = "HOW", value_parser = |text: &str| key_and_value(&format!("reads={text}")))]
+    pub reads: Option<(String, Option<Value>)>,
+    /// How old the data on the read-only port may be, such as 30s. Short for --gateway read_max_lag=TIME
+    #[arg(long, value_name = "TIME", value_parser = |text: &str| key_and_value(&format!("read_max_lag={text}")))]
+    pub read_max_lag: Option<(String, Option<Value>)>,
 }
 
 impl GatewayKeyArgs {
+    pub fn is_empty(&self) -> bool {
+        self.keys().next().is_none()
+    }
+
+    fn keys(&self) -> impl Iterator<Item = &(String, Option<Value>)> {
+        self.gateway_keys.iter().chain(&self.reads).chain(&self.read_max_lag)
+    }
+
     /// The table `held` with these keys changed.
     pub fn over(&self, held: &GatewaySpec) -> Result<GatewaySpec, String> {
         let mut table: serde_json::Map<String, Value> =
             serde_json::from_value(json!(held)).map_err(|error| error.to_string())?;
-        for (key, value) in &self.gateway_keys {
+        for (key, value) in self.keys() {
             match value {
                 Some(value) => table.insert(key.clone(), value.clone()),
                 None => table.remove(key),
@@ -31,7 +45,13 @@ impl GatewayKeyArgs {
 fn key_and_value(text: &str) -> Result<(String, Option<Value>), String> {
     let (key, text) = text.split_once('=').ok_or("expected KEY=VALUE, such as pool=transaction")?;
     let (key, text) = (key.trim(), text.trim());
-    let every_key = json!(GatewaySpec { read_max_lag: "0".parse().ok(), ..GatewaySpec::default() });
+    let every_key = json!(GatewaySpec {
+        read_max_lag: "0".parse().ok(),
+        reads: Some(Reads::Nearest),
+        shared_port: true,
+        edges: true,
+        ..GatewaySpec::default()
+    });
     let Some(example) = every_key.get(key) else {
         let keys: Vec<&str> = every_key.as_object().into_iter().flatten().map(|(key, _)| key.as_str()).collect();
         return Err(format!("[gateway] has no such key; expected one of {}", keys.join(", ")));
@@ -78,7 +98,10 @@ mod tests {
     fn a_value_has_the_type_of_its_key_and_an_empty_one_is_the_default() {
         let typed =
             ["custom_settings=app.a, app.b", "read_max_lag=0", "forward_writes=true", "clients_max=9", "pool_size="];
-        let args = GatewayKeyArgs { gateway_keys: typed.iter().map(|text| key_and_value(text).unwrap()).collect() };
+        let args = GatewayKeyArgs {
+            gateway_keys: typed.iter().map(|text| key_and_value(text).unwrap()).collect(),
+            ..GatewayKeyArgs::default()
+        };
         let held = GatewaySpec { pool: PoolMode::Transaction, pool_size: 5, ..GatewaySpec::default() };
         let expected = json!({
             "custom_settings": ["app.a", "app.b"], "read_max_lag": "0s", "forward_writes": true, "clients_max": 9, "pool": "transaction",

@@ -182,7 +182,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
     let io_limits = args.io_limits.is_said().then(|| args.io_limits.over(file.io_limits.unwrap_or(held.io_limits)));
     let tls =
         (args.no_server_names || !args.server_names.is_empty()).then(|| TlsSpec { names: args.server_names.clone() });
-    let gateway = match args.gateway.gateway_keys.is_empty() {
+    let gateway = match args.gateway.is_empty() {
         true => file.gateway,
         false => Some(args.gateway.over(file.gateway.as_ref().unwrap_or(&held.gateway)).map_err(Failure::usage)?),
     };

@@ -144,6 +144,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if !view.spec.io_limits.is_none() {
         facts.push(("io limits", format!("{}, for each member", view.spec.io_limits)));
     }
+    facts.extend(view.reads.map(|reads| ("reads", reads.in_words().to_string())));
     if !view.spec.gateway.is_default() {
         facts.push(("gateway", keys_and_values(&view.spec.gateway.in_words())));
     }

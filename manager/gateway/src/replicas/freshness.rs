@@ -122,9 +122,14 @@ impl Freshness {
 
     /// Whether the standby has been missing the same WAL for so long that it will hardly catch up within a transaction's wait.
     pub fn is_far_behind(&self, member: MemberId) -> bool {
+        self.has_lagged_for(member, FAR_BEHIND)
+    }
+
+    /// Whether samples show that the standby has been missing the same WAL for this long. False without samples.
+    pub fn has_lagged_for(&self, member: MemberId, time: Duration) -> bool {
         self.standbys.get(&member).is_some_and(|standby| {
             let missing = self.marks.iter().rev().take_while(|mark| !standby.has(mark));
-            missing.last().is_some_and(|oldest| standby.sampled_at.since(oldest.first_at) >= FAR_BEHIND)
+            missing.last().is_some_and(|oldest| standby.sampled_at.since(oldest.first_at) >= time)
         })
     }
 

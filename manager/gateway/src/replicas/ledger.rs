@@ -1,6 +1,7 @@
 //! What a gateway knows of one cluster's members. Sessions read it, and the tasks for samples and trials keep it current.
 
 use super::breaker::Breaker;
+use super::choice::is_line_down;
 use super::demand::Demand;
 use super::freshness::Freshness;
 use super::need::Need;
@@ -79,10 +80,14 @@ impl State {
         self.members.get(&member).is_some_and(|state| state.breaker.is_open())
     }
 
+    /// Whether neither its breaker nor its line keeps sessions from this standby.
+    pub fn is_usable(&self, cluster: &Cluster, member: MemberId) -> bool {
+        !self.is_open(member) && !is_line_down(cluster, member)
+    }
+
     /// Whether `member` has an open breaker, and another standby takes sessions.
     pub fn has_substitute(&self, cluster: &Cluster, member: MemberId) -> bool {
-        let serves = |other: &Endpoint| !self.is_open(other.member) && !is_leaving(cluster, other.member);
-        self.is_open(member) && cluster.route.replicas.iter().any(serves)
+        self.is_open(member) && cluster.staying_standbys().any(|other| self.is_usable(cluster, other.member))
     }
 
     /// Whether none of `standbys` meets `need`, but one of them may do so in a moment.
@@ -103,10 +108,6 @@ impl State {
             is_used || cluster.route.replicas.iter().any(|standby| standby.member == *member)
         });
     }
-}
-
-pub fn is_leaving(cluster: &Cluster, member: MemberId) -> bool {
-    cluster.route.sessions.change.as_ref().is_some_and(|change| change.leaving.contains(&member))
 }
 
 /// `None` if the cluster has no usable certificates.

@@ -1,5 +1,5 @@
 //! Chooses the member for a session. It knows how fresh each standby is, which standbys fail to answer, and how many sessions each has.
-//! Nothing runs here until a session asks for fresh data, or a standby fails. What clients may rely on: `docs/setup/replicas.md`.
+//! Nothing runs here until a session needs to know the age of standbys, or a standby fails. `docs/setup/replicas.md` has the rules.
 
 mod breaker;
 mod choice;
@@ -12,11 +12,13 @@ mod sampler;
 mod trial;
 
 pub use breaker::Outcome;
+pub use choice::{reads, reads_from_leader};
 pub use need::Need;
 
 use crate::routing_table::{Access, Cluster, RouteTable, Target};
-use choice::{Candidate, rank_standbys};
-use ledger::{Ledger, Routes, is_leaving, lock, target_of};
+use choice::{Candidate, rank_members};
+use ledger::{Ledger, Routes, lock, target_of};
+use pgstead_types::spec::gateway::Reads;
 use pgstead_types::{ClusterId, MemberId, Tick};
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -25,6 +27,9 @@ use std::time::Duration;
 
 /// How long a transaction waits for a standby to catch up. A healthy standby needs a few milliseconds.
 const FRESH_WAIT: Duration = Duration::from_millis(100);
+
+/// A standby that has lagged for this long gets sessions only if no other standby serves, however near it is.
+const STALE: Duration = Duration::from_secs(10);
 
 pub struct Replicas {
     routes: Routes,
@@ -41,7 +46,7 @@ impl Replicas {
         Self { routes, clusters: Mutex::default() }
     }
 
-    /// The members that may serve a session now, best first: fresh standbys, the leader, and then standbys with an open breaker.
+    /// The members that may serve a session now, best first: standbys, the leader, and then members behind an open breaker or a broken line.
     /// It lists no standby that is leaving or too stale. A target with `leads` is the leader.
     pub fn rank(&self, cluster: &Cluster, access: Access, need: Need) -> Vec<Target> {
         let route = &cluster.route;
@@ -50,33 +55,45 @@ impl Replicas {
             return leader.into_iter().collect();
         }
         let ledger = self.ledger(route.cluster);
-        sampler::ensure_running(&ledger, &self.routes, cluster, need, None);
+        let (reads, minds_age) = (choice::reads(cluster), choice::minds_age(cluster));
+        let sampled = if need.since.is_none() && minds_age { Need::within(Some(STALE)) } else { need };
+        sampler::ensure_running(&ledger, &self.routes, cluster, sampled, None);
         let mut state = ledger.state();
         state.turn = state.turn.wrapping_add(1);
-        let fresh = route
-            .replicas
-            .iter()
-            .filter(|standby| !is_leaving(cluster, standby.member) && state.freshness.meets(standby.member, need));
-        let candidates = fresh.map(|standby| Candidate {
-            standby,
-            is_far: need.max_lag.is_some() && !route.sessions.near.contains(&standby.member),
-            sessions: state.sessions(standby.member),
+        let standbys = cluster.staying_standbys().filter(|standby| state.freshness.meets(standby.member, need));
+        let standbys = standbys.filter_map(|standby| target_of(cluster, standby, None));
+        let mut leader = leader.filter(|_| state.freshness.leader_meets(route.sessions.timeline, need));
+        let near_leader = leader.take_if(|_| reads == Reads::NearestAny && minds_age);
+        let minds_distance = reads != Reads::Spread || need.max_lag.is_some();
+        let candidates = standbys.chain(near_leader).map(|target| {
+            let (member, leads) = (target.member.endpoint.member, target.leads.is_some());
+            Candidate {
+                is_stale: minds_age && !leads && state.freshness.has_lagged_for(member, STALE),
+                distance: if minds_distance { choice::distance(cluster, member) } else { Duration::ZERO },
+                leads,
+                sessions: state.sessions(member),
+                member: target,
+            }
         });
-        let (broken, healthy): (Vec<_>, Vec<_>) = rank_standbys(candidates.collect(), state.turn)
-            .into_iter()
-            .filter_map(|standby| target_of(cluster, standby, None))
-            .partition(|target| state.is_open(target.member.endpoint.member));
-        let leader = leader.filter(|_| state.freshness.leader_meets(route.sessions.timeline, need));
-        healthy.into_iter().chain(leader).chain(broken).collect()
+        let mut ranked = rank_members(candidates.collect(), state.turn);
+        ranked.extend(leader);
+        ranked.sort_by_key(|target| {
+            let member = target.member.endpoint.member;
+            choice::is_line_down(cluster, member) || (target.leads.is_none() && state.is_open(member))
+        });
+        ranked
     }
 
     /// Like [`Self::rank`], but first waits up to 100 ms for a standby that meets `need`. It never waits for [`Need::ANY`].
     pub async fn choose(&self, cluster: &Cluster, access: Access, need: Need) -> Vec<Target> {
         if access == Access::ReadOnly && need != Need::ANY {
-            let standbys = cluster.route.replicas.iter().map(|standby| standby.member);
             let ledger = self.ledger(cluster.route.cluster);
-            let usable: Vec<_> =
-                standbys.filter(|member| !is_leaving(cluster, *member) && !ledger.state().is_open(*member)).collect();
+            let standbys = cluster.staying_standbys().map(|standby| standby.member);
+            let mut usable: Vec<_> = standbys.filter(|member| ledger.state().is_usable(cluster, *member)).collect();
+            // A far standby that is fresh a moment earlier must not win.
+            if let Some(best) = usable.iter().map(|member| choice::distance(cluster, *member)).min() {
+                usable.retain(|member| choice::is_as_near(choice::distance(cluster, *member), best));
+            }
             self.wait_for_one(cluster, &usable, need).await;
         }
         self.rank(cluster, access, need)
@@ -163,10 +180,11 @@ impl Replicas {
         lock(&self.clusters).entry(cluster).or_insert_with(|| Arc::new(Ledger::new(cluster))).clone()
     }
 
-    /// Returns when one of `standbys` meets `need`, when none of them can, or after [`FRESH_WAIT`].
+    /// Returns when one of `standbys` meets `need`, when none of them can, or after [`FRESH_WAIT`] and a round trip to the leader.
     async fn wait_for_one(&self, cluster: &Cluster, standbys: &[MemberId], need: Need) {
         let ledger = self.ledger(cluster.route.cluster);
-        let until = Tick::now() + FRESH_WAIT;
+        let patience = FRESH_WAIT + choice::leader_round_trip(cluster);
+        let until = Tick::now() + patience;
         let waiting = async {
             loop {
                 let learned = ledger.learned.notified();
@@ -181,6 +199,6 @@ impl Replicas {
                 learned.await;
             }
         };
-        let _ = tokio::time::timeout(FRESH_WAIT, waiting).await;
+        let _ = tokio::time::timeout(patience, waiting).await;
     }
 }

@@ -6,9 +6,10 @@ use crate::connections::member::{self, ConnectError, Greeted, Rejection};
 use crate::login::visitor::{Cleared, Visitor, greet_as};
 use crate::protocol::wire::Fatal;
 use crate::registry::{LoginUnderWay, Place};
-use crate::replicas::{Need, Outcome};
+use crate::replicas::{Need, Outcome, reads};
 use crate::routing_table::{Access, Cluster, Target};
 use crate::shared::Shared;
+use pgstead_types::spec::gateway::Reads;
 use pgstead_types::{ClusterId, Tick};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +102,9 @@ pub async fn search(
         // The read-only port refuses writes while it has standbys, even if they are too stale or about to stop.
         let is_read_only = access == Access::ReadOnly
             && !cluster.route.replicas.is_empty()
-            && (max_lag.is_some() || cluster.staying_standbys().next().is_none());
+            && (max_lag.is_some()
+                || reads(&cluster) == Reads::NearestAny
+                || cluster.staying_standbys().next().is_none());
         let known = !targets.is_empty();
         for target in targets {
             let leads = target.leads.is_some();

@@ -4,6 +4,7 @@ use super::{ClusterRecord, Leadership, Lifecycle, NodeRecord, NodeService, Recor
 use crate::ids::MemberId;
 use crate::network::directory::{Directory, DirectoryCluster, DirectoryNode};
 use crate::network::edges::EdgeRecord;
+use std::collections::BTreeSet;
 
 impl Record {
     pub fn directory(&self) -> Directory {
@@ -12,9 +13,27 @@ impl Record {
         let clusters = self.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
         Directory {
             nodes: nodes.chain(edges).collect(),
-            clusters: clusters.map(|cluster| (cluster.id, directory_cluster(cluster))).collect(),
+            clusters: clusters.map(|cluster| (cluster.id, directory_cluster(cluster, self.readers(cluster)))).collect(),
             settings: self.network.clone(),
         }
+    }
+
+    /// Whether the cluster has members in more than one region.
+    pub fn spans_regions(&self, cluster: &ClusterRecord) -> bool {
+        let nodes = cluster.members.values().filter_map(|member| self.nodes.get(&member.node));
+        nodes.map(|node| &node.region).collect::<BTreeSet<_>>().len() > 1
+    }
+
+    /// The standbys that serve the read-only port. Across regions, these include the ones that stay outside the sync set by design.
+    fn readers(&self, cluster: &ClusterRecord) -> BTreeSet<MemberId> {
+        let (following, mut readers) = (cluster.following_standbys(), cluster.readable_standbys());
+        let spans_regions = self.spans_regions(cluster);
+        let leader = cluster.configs.last().map(|config| config.leader.member);
+        let mut outside =
+            leader.map(|leader| cluster.neighbours(leader, |node| self.place_of(node))).unwrap_or_default();
+        outside.extend(cluster.upstreams.keys().map(|cascaded| cascaded.member));
+        readers.retain(|member| following.contains(member) || (spans_regions && outside.contains(member)));
+        readers
     }
 
     fn directory_node(&self, node: &NodeRecord) -> DirectoryNode {
@@ -42,10 +61,9 @@ fn directory_edge(edge: &EdgeRecord) -> DirectoryNode {
     }
 }
 
-fn directory_cluster(cluster: &ClusterRecord) -> DirectoryCluster {
+fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> DirectoryCluster {
     // A cluster takes no clients while it is deleted, or kept aside by a rollback.
     let takes_clients = cluster.lifecycle == Lifecycle::Active && cluster.aside.is_none();
-    let readable = cluster.readable_standbys().into_iter();
     DirectoryCluster {
         name: cluster.spec.name.clone(),
         epoch: cluster.epoch,
@@ -55,7 +73,7 @@ fn directory_cluster(cluster: &ClusterRecord) -> DirectoryCluster {
         members: cluster.members.values().map(|member| (member.id, member.node)).collect(),
         leader: published(cluster).filter(|_| takes_clients),
         last_leader: cluster.configs.last().map(|config| config.leader.member),
-        replicas: readable.filter(|_| takes_clients).collect(),
+        replicas: if takes_clients { readers } else { BTreeSet::new() },
         closed: cluster.deleted().map(|deleted| {
             let (until, name) = (deleted.until, &cluster.spec.name);
             format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
@@ -63,7 +81,7 @@ fn directory_cluster(cluster: &ClusterRecord) -> DirectoryCluster {
         continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
         change: cluster.planned_change().filter(|_| takes_clients),
         timeline: cluster.config().map(|config| config.timeline),
-        names: cluster.spec.tls.names.iter().cloned().collect(),
+        names: cluster.spec.tls.names.clone(),
         on_shared_port: cluster.spec.gateway.shared_port,
         on_edges: cluster.spec.gateway.edges,
     }

@@ -153,6 +153,16 @@ pub enum Reads {
     Spread,
 }
 
+impl Reads {
+    pub const fn in_words(self) -> &'static str {
+        match self {
+            Self::Nearest => "from the nearest standby",
+            Self::NearestAny => "from the nearest member, which may be the leader",
+            Self::Spread => "spread over all regions; `--reads nearest` keeps them near",
+        }
+    }
+}
+
 /// How long a client has a backend to itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]

@@ -3,6 +3,7 @@
 use super::driver::{Driver, Probed};
 use crate::backend::Backend;
 use crate::registry::{Place, Standing};
+use crate::replicas::reads_from_leader;
 use crate::routing_table::{Access, Cluster};
 use crate::session::client::Session;
 use crate::session::decision::{Facts, Keeping, LONG_TRANSACTION, Member, Next, Probe, Role, Work};
@@ -75,7 +76,10 @@ impl Driver<'_> {
 
     /// Whether the session is on the leader, although it belongs on a standby and the routes list one.
     fn is_away(&self, cluster: &Cluster, backend: &Backend) -> bool {
-        self.is_read_only && backend.target.leads.is_some() && cluster.staying_standbys().next().is_some()
+        self.is_read_only
+            && backend.target.leads.is_some()
+            && cluster.staying_standbys().next().is_some()
+            && !reads_from_leader(cluster)
     }
 
     fn wants_probe(&mut self, session: &Session, role: Role, work: Work, now: Tick) -> bool {

@@ -7,7 +7,7 @@ use crate::pool::{Kind, Pool, Statements, Tenant, calc_kind};
 use crate::protocol::messages::Parameters;
 use crate::protocol::wire::Fatal;
 use crate::registry::{Place, Standing};
-use crate::replicas::{Counted, Need};
+use crate::replicas::{Counted, Need, reads_from_leader};
 use crate::routing_table::{Access, Cluster, Target};
 use crate::session::client::Session;
 use crate::session::decision::{Keeping, Past};
@@ -62,7 +62,9 @@ impl Seat {
     }
 
     pub fn should_return(&self, cluster: &Cluster, now: Tick) -> bool {
-        self.return_at.is_some_and(|at| at <= now) && cluster.staying_standbys().next().is_some()
+        self.return_at.is_some_and(|at| at <= now)
+            && cluster.staying_standbys().next().is_some()
+            && !reads_from_leader(cluster)
     }
 }
 

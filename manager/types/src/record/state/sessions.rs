@@ -10,6 +10,9 @@ use std::collections::BTreeSet;
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct KeptSessions {
     pub continuity: Continuity,
+    /// The cluster was created with the format version for regions, so its default for `[gateway] reads` is `nearest`.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub reads_nearest: bool,
     /// The cluster revision that began the current phase of a planned change. Gateways repeat it in their reports.
     pub step: u64,
     /// The gateways hold each session's next transaction, because the leader is about to stop.

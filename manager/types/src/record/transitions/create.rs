@@ -119,6 +119,15 @@ impl Record {
         if self.knows_sessions() {
             record.keep_sessions();
         }
+        if let Some(sessions) = record.sessions.as_mut().filter(|_| self.knows_regions()) {
+            // A copy reads like its source, because it may take the source's place.
+            let source = origin.map(|origin| match origin {
+                Origin::Fork(forked) => forked.cluster,
+                Origin::Backup(restored) => restored.cluster,
+            });
+            let source = source.and_then(|source| self.clusters.get(&source)?.sessions.as_ref());
+            sessions.reads_nearest = source.is_none_or(|source| source.reads_nearest);
+        }
         let neighbours = self.neighbours(&record);
         record.configs[0].sync_set.members.retain(|incarnation| !neighbours.contains(&incarnation.member));
         let message = match origin {

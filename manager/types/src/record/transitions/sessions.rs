@@ -8,9 +8,11 @@ use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochConfig, EpochReason, Leadership};
+use crate::record::state::member::Standing;
 use crate::record::state::sessions::KeptSessions;
 use crate::record::{Record, SESSIONS};
 use crate::routes::sessions::{Continuity, LeaderPhase, PlannedChange};
+use crate::spec::gateway::{GatewaySpec, Reads};
 use std::collections::BTreeSet;
 
 impl Record {
@@ -35,6 +37,7 @@ impl ClusterRecord {
     pub(super) fn keep_sessions(&mut self) {
         self.sessions.get_or_insert(KeptSessions {
             continuity: Continuity { acknowledged_since: self.epoch, complete_since: self.epoch },
+            reads_nearest: false,
             step: 0,
             parking: false,
             listeners: false,
@@ -44,8 +47,33 @@ impl ClusterRecord {
         });
     }
 
-    /// The standbys that serve the read-only port. They go on doing so during an election, unless the record may be wrong about them.
+    pub fn reads(&self) -> Reads {
+        self.gateway_in_force().reads.unwrap_or(Reads::Spread)
+    }
+
+    /// The spec's `[gateway]`, with this cluster's default for `reads`. An older gateway does not know the key, so `spread` stays implied.
+    pub fn gateway_in_force(&self) -> GatewaySpec {
+        let default = self.sessions.as_ref().filter(|sessions| sessions.reads_nearest).map(|_| Reads::Nearest);
+        GatewaySpec { reads: self.spec.gateway.reads.or(default), ..self.spec.gateway.clone() }
+    }
+
+    /// The standbys that may serve the read-only port. Which of those outside the sync set do so depends on the places of their nodes.
     pub fn readable_standbys(&self) -> BTreeSet<MemberId> {
+        let mut readable = self.following_standbys();
+        let may_be_outside = !self.spec.survive.is_host() || !self.upstreams.is_empty();
+        if may_be_outside && !readable.is_empty() && self.reads() != Reads::Spread {
+            let leader = self.configs.last().map(|config| config.leader.member);
+            let others = self
+                .members
+                .values()
+                .filter(|member| Some(member.id) != leader && member.standing != Standing::Joining);
+            readable.extend(others.map(|member| member.id));
+        }
+        readable
+    }
+
+    /// The standbys that follow the leader closely. They serve readers during an election too, unless the record may be wrong about them.
+    pub(in crate::record) fn following_standbys(&self) -> BTreeSet<MemberId> {
         let is_doubtful = matches!(
             self.leadership,
             Leadership::Electing {
