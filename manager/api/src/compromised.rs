@@ -16,7 +16,14 @@ const LISTED_MAX: usize = 5;
 /// Finds the node to lock out, by name or id. It may have been removed long ago.
 pub(crate) fn find(record: &Record, asked: &str) -> Result<NodeId, Problem> {
     record.find_present_or_removed(asked).ok_or_else(|| {
-        let nameless = record.removed_nodes.iter().rev().filter(|node| record.name_of_node(**node).is_none());
+        if record.is_or_was_edge(asked) {
+            let why = format!(
+                "{asked} is the name of an edge, which holds no secret and needs no lock-out; `pgstead node remove {asked}` shuts an \
+                 edge out at once"
+            );
+            return Problem::new(Code::Conflict, why);
+        }
+        let nameless = record.removed_full_nodes().filter(|node| record.name_of_node(**node).is_none());
         let ids: Vec<String> = nameless.take(LISTED_MAX).map(ToString::to_string).collect();
         if ids.is_empty() {
             return Problem::not_found("node", asked);

@@ -13,8 +13,9 @@ use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
 use crate::member_state::instances::Instances;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
+use crate::network::callers::{self, forbidden};
 use crate::network::key_list::{KeyList, NotAPeer};
-use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress, Peers, REMOVED};
+use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::server::Connection;
 use crate::pki::presented::PublicKey;
@@ -96,11 +97,7 @@ async fn nodes_only(
     // The key list follows the record a moment later.
     let is_removed = connection.peer.is_some_and(|node| consensus.record().removed_nodes.contains(&node));
     match if is_removed { Some(NotAPeer::Removed) } else { connection.refusal(&keys) } {
-        // The header tells the removed node's daemon to exit.
-        Some(NotAPeer::Removed) => {
-            (StatusCode::FORBIDDEN, [(REMOVED, "true")], "this node was removed from the deployment").into_response()
-        }
-        Some(why) => (StatusCode::FORBIDDEN, format!("the calling node is not accepted: {why}")).into_response(),
+        Some(why) => callers::refused(why),
         None if connection.peer.is_some() => next.run(request).await,
         None => forbidden(),
     }
@@ -109,10 +106,6 @@ async fn nodes_only(
 /// Whether the connection's certificate belongs to `node`. A node may send Raft messages and reports only in its own name.
 fn is_from(connection: &Connection, node: pgstead_types::NodeId) -> bool {
     connection.peer == Some(node)
-}
-
-fn forbidden() -> Response {
-    (StatusCode::FORBIDDEN, "this route requires the certificate of the calling node").into_response()
 }
 
 async fn raft(

@@ -38,6 +38,9 @@ pub enum NotAPeer {
     Unlisted,
     #[error("its key is not listed, and it was endorsed by node {0}, which was removed")]
     EndorserRemoved(NodeId),
+    /// It has proved the key of this edge.
+    #[error("it is an edge, and may only ping and read the directory")]
+    Edge(NodeId),
 }
 
 #[derive(Debug, Default)]
@@ -45,6 +48,9 @@ struct State {
     listed: ListedKeys,
     /// The keys of the listed roots. They are read once, because every call to a peer compares one.
     keys: BTreeMap<NodeId, PublicKey>,
+    edge_roots: BTreeMap<NodeId, String>,
+    /// The keys of those roots. They are kept apart, so that an edge never counts as a node and cannot endorse one.
+    edges: BTreeMap<NodeId, PublicKey>,
     /// The end of each provisional cut.
     cut_until: BTreeMap<NodeId, Tick>,
 }
@@ -94,8 +100,30 @@ impl KeyList {
         self.state.send_if_modified(|state| {
             let changed = state.listed.merge(other);
             if changed {
-                let roots = state.listed.roots.iter();
-                state.keys = roots.filter_map(|(node, root)| Some((*node, PublicKey::of_pem(root).ok()?))).collect();
+                state.keys = keys_of(&state.listed.roots);
+            }
+            changed
+        });
+    }
+
+    /// Accepts exactly these roots from now on. Only an edge does this, whose list is the newest directory.
+    pub fn replace(&self, roots: BTreeMap<NodeId, String>) {
+        self.state.send_if_modified(|state| {
+            let changed = state.listed.roots != roots || !state.listed.enforced;
+            if changed {
+                state.keys = keys_of(&roots);
+                state.listed = ListedKeys { roots, removed: BTreeSet::new(), enforced: true };
+            }
+            changed
+        });
+    }
+
+    /// Replaces the roots of the edges. A removed edge stays refused, even if an older record lists it again.
+    pub fn set_edges(&self, roots: BTreeMap<NodeId, String>) {
+        self.state.send_if_modified(|state| {
+            let changed = state.edge_roots != roots;
+            if changed {
+                (state.edges, state.edge_roots) = (keys_of(&roots), roots);
             }
             changed
         });
@@ -140,6 +168,10 @@ impl KeyList {
     }
 }
 
+fn keys_of(roots: &BTreeMap<NodeId, String>) -> BTreeMap<NodeId, PublicKey> {
+    roots.iter().filter_map(|(node, root)| Some((*node, PublicKey::of_pem(root).ok()?))).collect()
+}
+
 impl State {
     fn check_id(&self, node: NodeId) -> Result<(), NotAPeer> {
         if self.listed.removed.contains(&node) {
@@ -150,6 +182,9 @@ impl State {
 
     fn check(&self, presented: &Presented) -> Result<Proof, NotAPeer> {
         self.check_id(presented.node)?;
+        if let Some(key) = self.edges.get(&presented.node) {
+            return Err(if *key == presented.key { NotAPeer::Edge(presented.node) } else { NotAPeer::OtherKey });
+        }
         match self.keys.get(&presented.node) {
             Some(key) if *key == presented.key => Ok(Proof::Listed),
             _ if !self.listed.enforced && presented.is_signed_by_ca => Ok(Proof::SignedByCa),

@@ -2,6 +2,7 @@
 
 pub mod address_check;
 pub mod api_certificate;
+pub mod callers;
 pub mod credentials;
 pub mod join_token;
 pub mod key_list;

@@ -90,6 +90,9 @@ impl OwnTrust {
         }
         // Both take effect in memory first. A full disk must not delay a removal, or let the certificate expire.
         self.peers.keys().merge(&record.listed_keys());
+        self.peers
+            .keys()
+            .set_edges(record.network.edges.iter().map(|(id, edge)| (*id, edge.root_pem.clone())).collect());
         let certified = self.ensure_certificate(record);
         let saved = self.save_keys();
         let is_loaded = matches!((&certified, &saved), (Ok(true), Ok(())));

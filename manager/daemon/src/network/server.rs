@@ -20,6 +20,8 @@ use tokio_rustls::server::TlsStream;
 /// The limit of connections without a node's certificate; further ones are closed at once. It bounds memory, and is far above what
 /// operators need. Connections between nodes are not counted, so anonymous clients cannot crowd them out.
 const ANONYMOUS_MAX: usize = 500;
+/// The limit of connections from edges. They are counted apart, so anonymous clients cannot crowd them out, nor can they crowd out operators.
+const FROM_EDGES_MAX: usize = 8 * pgstead_types::network::edges::EDGES_MAX;
 /// The limit of concurrent TLS handshakes. Further connections wait in the kernel's queue, and a handshake takes a few milliseconds.
 const HANDSHAKES_MAX: usize = 500;
 /// A connection is closed if the client has not sent complete request headers within this time.
@@ -60,6 +62,12 @@ pub struct CloseListeners {
     pub raft: mpsc::UnboundedSender<Closed>,
 }
 
+/// The free places for connections that are not from a node.
+struct Places {
+    anonymous: Semaphore,
+    edges: Semaphore,
+}
+
 /// The notice that a connection from another node has closed.
 #[derive(Clone, Copy, Debug)]
 pub struct Closed {
@@ -78,7 +86,7 @@ pub async fn serve(
 ) {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    let anonymous = Arc::new(Semaphore::new(ANONYMOUS_MAX));
+    let places = Arc::new(Places { anonymous: Semaphore::new(ANONYMOUS_MAX), edges: Semaphore::new(FROM_EDGES_MAX) });
     // Raft's snapshots of the record are the largest request bodies between nodes. The public API has its own, smaller limit.
     let router = router.layer(DefaultBodyLimit::max(64 << 20));
     loop {
@@ -96,12 +104,12 @@ pub async fn serve(
             }
         };
         let Ok(handshake) = handshakes.clone().acquire_owned().await else { return };
-        let (anonymous, keys) = (anonymous.clone(), keys.clone());
+        let (places, keys) = (places.clone(), keys.clone());
         let (acceptor, router, listeners, stop) = (acceptor.clone(), router.clone(), listeners.clone(), stop.clone());
         tokio::spawn(async move {
             let Some(tls) = handshaken(tcp, acceptor).await else { return };
             drop(handshake);
-            connection(tls, &keys, &anonymous, router, listeners, stop).await;
+            connection(tls, &keys, &places, router, listeners, stop).await;
         });
     }
 }
@@ -120,7 +128,7 @@ async fn handshaken(tcp: TcpStream, acceptor: tokio_rustls::TlsAcceptor) -> Opti
 async fn connection(
     tls: TlsStream<TcpStream>,
     keys: &KeyList,
-    anonymous: &Semaphore,
+    places: &Places,
     router: Router,
     listeners: CloseListeners,
     mut stop: watch::Receiver<bool>,
@@ -132,7 +140,8 @@ async fn connection(
     }
     // Any other refused node is served like an anonymous client. The internal routes then tell it why.
     let peer = presented.as_ref().filter(|_| matches!(verdict, Some(Ok(_)))).map(|presented| presented.node);
-    let permit = anonymous.try_acquire();
+    let is_edge = matches!(verdict, Some(Err(NotAPeer::Edge(_))));
+    let permit = if is_edge { places.edges.try_acquire() } else { places.anonymous.try_acquire() };
     if peer.is_none() && permit.is_err() {
         tracing::warn!("too many connections without a node's certificate; closed one");
         return;

@@ -168,6 +168,9 @@ pub struct Tokens {
     /// The access token that made each join token.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub join_makers: BTreeMap<TokenId, AccessTokenId>,
+    /// The join tokens that admit an edge. All others admit a full node.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub for_edges: BTreeSet<TokenId>,
 }
 
 impl Tokens {

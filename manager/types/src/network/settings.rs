@@ -4,7 +4,8 @@ use super::addresses::SharedAddress;
 use super::edges::EdgeRecord;
 use super::mesh::{MeshChange, MeshSettings};
 use super::replays::Replay;
-use crate::ids::NodeId;
+use crate::ids::{AccessTokenId, NodeId, TokenId};
+use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -72,5 +73,23 @@ pub enum NetworkChange {
     /// Gateways close its port.
     RemoveReplay {
         name: String,
+    },
+
+    /// Adds a join token that admits only an edge. `by` is the access token that asks for it.
+    AddEdgeToken {
+        id: TokenId,
+        secret_sha256: String,
+        expires_at: WallTime,
+        by: AccessTokenId,
+    },
+    /// Adds the edge, or replaces the one with this id.
+    AdmitEdge {
+        token: TokenId,
+        id: NodeId,
+        edge: EdgeRecord,
+    },
+    /// Its key is refused for good.
+    RemoveEdge {
+        id: NodeId,
     },
 }

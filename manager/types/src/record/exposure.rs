@@ -304,7 +304,9 @@ impl Record {
     /// The entry for nodes that joined shortly before a lock-out, or after it with the help of an exposed token.
     fn recent_joins(&self, lock_out: &LockOut) -> Option<Exposed> {
         let recent = self.accepted_nodes().filter(|node| node.joined_at.plus(RECENT_JOINS) >= lock_out.at);
-        let names: Vec<String> = recent.map(|node| format!("{} at {}", node.name, node.host)).collect();
+        let mut names: Vec<String> = recent.map(|node| format!("{} at {}", node.name, node.host)).collect();
+        let edges = self.network.edges.values().filter(|edge| edge.joined_at.plus(RECENT_JOINS) >= lock_out.at);
+        names.extend(edges.map(|edge| format!("the edge {} at {}", edge.name, edge.host)));
         let what =
             format!("the intruder may have admitted one of the nodes that joined recently: {}", names.join(", "));
         let remedy = "change the tokens first, and lock out every node that you do not know";

@@ -8,6 +8,7 @@ use crate::spec::ClusterSpec;
 
 pub(super) mod access_tokens;
 mod ca_rotation;
+mod edges;
 mod exposure;
 mod lock_out;
 mod node_keys;

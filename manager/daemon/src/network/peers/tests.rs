@@ -126,6 +126,21 @@ impl Running {
 }
 
 #[tokio::test]
+async fn an_edge_is_no_node_and_endorses_none_and_stays_removed() {
+    let ca = make_ca();
+    let (first, edge) = (Host::new(&ca, 1), Host::new(&ca, 7));
+    let (node, running) = (first.start(&[&first]).await, edge.start(&[&first]).await);
+    let list_edge = || node.peers.keys().set_edges([(id(7), edge.root_pem())].into());
+    list_edge();
+    node.refuses(&running, NotAPeer::Edge(id(7))).await;
+    node.refuses(&Host::new(&ca, 7).start(&[&first]).await, NotAPeer::OtherKey).await;
+    node.refuses(&edge.admit(&ca, 8).start(&[&first]).await, NotAPeer::Unlisted).await;
+    node.remove(7);
+    list_edge();
+    node.refuses(&edge.start(&[&first]).await, NotAPeer::Removed).await;
+}
+
+#[tokio::test]
 async fn a_stranger_with_a_certificate_from_the_ca_is_refused_once_keys_are_enforced() {
     let ca = make_ca();
     let (first, second) = (Host::new(&ca, 1), Host::new(&ca, 2));

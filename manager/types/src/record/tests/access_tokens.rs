@@ -13,7 +13,7 @@ fn id(n: u128) -> AccessTokenId {
     AccessTokenId::from_u128(n)
 }
 
-fn founded() -> Record {
+pub(super) fn founded() -> Record {
     let mut record = confirmed();
     record.deployment = Some(Deployment {
         id: Default::default(),

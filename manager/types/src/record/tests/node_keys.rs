@@ -19,7 +19,7 @@ fn record_key(n: u128) -> Command {
     trust(TrustChange::RecordKey { node: id(n), root_pem: format!("root {n}") })
 }
 
-fn enforced() -> Record {
+pub(super) fn enforced() -> Record {
     let mut record = world();
     for command in [record_key(1), record_key(2), record_key(3), trust(TrustChange::EnforceKeys)] {
         record.apply(&command).unwrap();
@@ -27,18 +27,18 @@ fn enforced() -> Record {
     record
 }
 
-fn add_token(record: &mut Record, n: u128) -> TokenId {
+pub(super) fn add_token(record: &mut Record, n: u128) -> TokenId {
     let id = TokenId::from_u128(n);
     let token = JoinToken { id, secret_sha256: String::new(), expires_at: WallTime(1), used_by: None };
     record.apply(&Command::AddJoinToken { at: AT, token }).unwrap();
     id
 }
 
-fn admit(token: TokenId, n: u128, root: &str) -> Command {
+pub(super) fn admit(token: TokenId, n: u128, root: &str) -> Command {
     Command::AdmitNodeWithKey { at: AT, token, node: node(n), root_pem: root.into() }
 }
 
-fn refusal(record: &mut Record, command: &Command) -> String {
+pub(super) fn refusal(record: &mut Record, command: &Command) -> String {
     let before = record.clone();
     let why = record.apply(command).unwrap_err().to_string();
     assert_eq!(*record, before, "{why}");

@@ -159,10 +159,9 @@ impl Record {
     }
 
     pub(super) fn check_node_name(&self, node: &NodeRecord) -> Result<(), Refusal> {
-        match self.node_named(&node.name) {
-            Some(other) if other.id != node.id => Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }),
-            _ => Ok(()),
-        }
+        let is_taken = self.node_named(&node.name).is_some_and(|other| other.id != node.id)
+            || self.network.edges.values().any(|edge| edge.name == node.name);
+        if is_taken { Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }) } else { Ok(()) }
     }
 
     pub(crate) fn change_cluster(

@@ -41,7 +41,12 @@ impl Record {
     /// node over an older one.
     pub fn find_present_or_removed(&self, asked: &str) -> Option<NodeId> {
         let is_it = |node: &&NodeId| node.to_string() == asked || self.name_of_node(**node).as_deref() == Some(asked);
-        self.nodes.keys().chain(self.removed_nodes.iter().rev()).find(is_it).copied()
+        self.nodes.keys().chain(self.removed_full_nodes()).find(is_it).copied()
+    }
+
+    /// The removed nodes without the edges, newest first.
+    pub fn removed_full_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.removed_nodes.iter().rev().filter(|node| !self.trust.removed_edges.contains_key(node))
     }
 
     /// Refuses to propose a secret while Raft may still send its entries to a locked-out node.

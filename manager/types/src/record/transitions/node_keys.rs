@@ -38,6 +38,9 @@ impl Record {
         self.check_node_name(node)?;
         let bad_token = |why: &str| Refusal::BadToken { why: why.into() };
         let held = self.join_tokens.get_mut(&token).ok_or_else(|| bad_token("unknown"))?;
+        if self.tokens.for_edges.contains(&token) {
+            return Err(bad_token("for an edge, and admits no full node"));
+        }
         let recorded_root = self.trust.node_keys.get(&node.id).map(|key| key.root_pem.as_str());
         match held.used_by {
             // A node that has already joined with this token repeats its request because the answer was lost. Report success again.
@@ -50,7 +53,8 @@ impl Record {
             return Err(conflict("the deployment has just begun to require a key from each node; join again"));
         }
         // A host with a key chooses its own id, because its root names the id.
-        if root_pem.is_some() && (self.nodes.contains_key(&node.id) || self.removed_nodes.contains(&node.id)) {
+        let is_present = self.nodes.contains_key(&node.id) || self.network.edges.contains_key(&node.id);
+        if root_pem.is_some() && (is_present || self.removed_nodes.contains(&node.id)) {
             return Err(conflict(format!(
                 "the node id {} was used before; join again with an empty data_dir",
                 node.id
@@ -98,8 +102,9 @@ impl Record {
         Ok(())
     }
 
-    /// Counts a node as removed for good, and drops its key.
+    /// Counts a node or an edge as removed for good, and drops its key.
     pub(super) fn revoke_node(&mut self, node: NodeId) {
+        self.forget_edge(node);
         let is_new = self.removed_nodes.insert(node);
         let had_key = self.trust.node_keys.remove(&node).is_some();
         // The entries of older builds must replay to the record that those builds had, which has no serial.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod domain;
+mod edges;
 mod mesh;
 mod replays;
 mod shared_port;
@@ -32,6 +33,12 @@ impl Record {
 
             NetworkChange::PutReplay { name, replay } => self.put_replay(at, name, replay)?,
             NetworkChange::RemoveReplay { name } => self.remove_replay(at, name)?,
+
+            NetworkChange::AddEdgeToken { id, secret_sha256, expires_at, by } => {
+                self.add_edge_token(at, *id, secret_sha256, *expires_at, *by)?
+            }
+            NetworkChange::AdmitEdge { token, id, edge } => self.admit_edge(at, *token, *id, edge)?,
+            NetworkChange::RemoveEdge { id } => self.remove_edge(at, *id)?,
         }
         // Each format version includes the earlier ones.
         self.keep_sessions();
