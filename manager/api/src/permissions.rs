@@ -38,6 +38,10 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/exposure/{entry}", Admin, Deployment),
     ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
+    // Replays.
+    ("GET", "/v1/replays", Viewer, Deployment),
+    ("PUT", "/v1/replays/{replay}", Admin, Deployment),
+    ("DELETE", "/v1/replays/{replay}", Admin, Deployment),
     // Clusters.
     ("GET", "/v1/clusters", Viewer, Filtered),
     ("POST", "/v1/clusters", Owner, Deployment),

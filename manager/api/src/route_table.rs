@@ -22,6 +22,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::placement::routes())
         .merge(routes::volumes::routes())
         .merge(routes::snapshots::routes())
+        .merge(routes::replays::routes())
         .merge(routes::repositories::routes())
         .merge(routes::backups::routes())
         .merge(routes::removals::routes())

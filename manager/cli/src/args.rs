@@ -12,6 +12,7 @@ mod io_limits;
 mod lock_out;
 mod objects;
 mod placement;
+mod replay;
 mod sessions;
 mod since;
 mod time_forms;
@@ -31,6 +32,7 @@ pub use io_limits::IoLimitArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
+pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
 
 use clap::{Args, Subcommand};
@@ -78,6 +80,9 @@ pub enum Commands {
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
+    /// Pass HTTP requests to an application, and replay writes in the leader's region
+    #[command(subcommand)]
+    Replay(ReplayCommands),
     /// Show long-running operations and wait for them
     #[command(subcommand)]
     Operation(OperationCommands),

@@ -5,6 +5,7 @@ use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
 use crate::handover::TakeOverError;
 use crate::login::lookup::Verifiers;
+use crate::http_backends::HttpBackends;
 use crate::options::GatewayOptions;
 use crate::pool::{Pools, RateLimits};
 use crate::processes::Siblings;
@@ -46,6 +47,7 @@ impl Gateway {
             // Refusals and cancels need a start-up too, also when all places are taken.
             startups: Arc::new(Semaphore::new(options.connections_max.max(16))),
             options,
+            http_backends: HttpBackends::new(routes.subscribe()),
             pools: Pools::new(routes.subscribe(), catalogs.clone()),
             replicas: Replicas::new(routes.subscribe()),
             routes,

@@ -175,6 +175,12 @@ async fn listen(
                 let (shared, open) = (shared.clone(), connections.subscribe());
                 // Each service has its own task, so that a session's task stays small.
                 match service.clone() {
+                    Service::Replay(name) => {
+                        tokio::spawn(async move {
+                            crate::replay::serve(shared, stream, from, name).await;
+                            drop(open);
+                        });
+                    }
                     Service::Cluster(cluster, access) => {
                         let to = (address.clone(), cluster, access);
                         tokio::spawn(async move {

@@ -32,6 +32,8 @@ pub enum Access {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Service {
     Cluster(ClusterId, Access),
+    /// HTTP requests, for the replay with this name.
+    Replay(String),
 }
 
 #[derive(Default)]

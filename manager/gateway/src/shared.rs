@@ -3,6 +3,7 @@
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
+use crate::http_backends::HttpBackends;
 use crate::login::lookup::Verifiers;
 use crate::login::trusted::TrustedLogins;
 use crate::login::wrong_passwords::WrongPasswords;
@@ -37,6 +38,7 @@ pub struct Shared {
     pub admission: Admission,
     pub registry: Registry,
     pub pools: Pools,
+    pub http_backends: Arc<HttpBackends>,
     pub rate_limits: RateLimits,
     pub verifiers: Verifiers,
     pub catalogs: Arc<Catalogs>,
@@ -67,6 +69,7 @@ impl Shared {
     /// Drops the verifiers and addresses of clusters that are not in `table`.
     pub fn retain_clusters(&self, table: &RouteTable) {
         self.replicas.retain_clusters(table);
+        self.http_backends.retain_servers(table);
         self.rate_limits.retain_clusters(|id| table.clusters.contains_key(&id));
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
         self.catalogs.retain_clusters(|id| table.clusters.contains_key(&id));

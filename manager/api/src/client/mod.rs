@@ -16,6 +16,7 @@ mod known_nodes;
 mod lock_outs;
 mod profile;
 mod repeating;
+mod replays;
 mod sessions;
 
 pub use calls::Updated;

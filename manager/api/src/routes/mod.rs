@@ -21,6 +21,7 @@ pub mod objects;
 pub mod operations;
 pub mod placement;
 pub mod removals;
+pub mod replays;
 pub mod repositories;
 mod role_limits;
 pub mod rollback;

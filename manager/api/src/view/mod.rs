@@ -21,6 +21,7 @@ mod member;
 mod node;
 mod objects;
 mod placement;
+mod replay;
 mod sessions;
 mod slots;
 mod snapshot;
@@ -57,6 +58,7 @@ pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
 };
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
+pub use replay::{ReplayBody, ReplayView};
 pub use sessions::{GatewaySessionView, GatewaySessionsView, SessionReasonView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;

@@ -19,6 +19,7 @@ mod operation;
 mod placement;
 mod psql;
 mod removal;
+mod replay;
 pub mod repository;
 mod repository_add;
 mod restore;
@@ -66,6 +67,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
+        Commands::Replay(command) => replay::run(command, client, screen).await,
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,

@@ -11,7 +11,7 @@ mod sample_query;
 mod sampler;
 mod trial;
 
-pub use breaker::Outcome;
+pub use breaker::{Breaker, Outcome};
 pub use choice::{reads, reads_from_leader};
 pub use need::Need;
 

@@ -1,5 +1,6 @@
 //! The part of the record that says where clusters are served. It has no secret and is the same on every node, so any node can pass it on.
 
+use super::replays::Replay;
 use super::settings::NetworkSettings;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::position::{Epoch, Timeline};
@@ -67,6 +68,13 @@ impl Directory {
     pub fn node_of(&self, cluster: &DirectoryCluster, member: MemberId) -> Option<(NodeId, &DirectoryNode)> {
         let node = *cluster.members.get(&member)?;
         Some((node, self.nodes.get(&node)?))
+    }
+
+    /// The replays that the gateway on `node` serves. An edge serves only those whose cluster allows edges.
+    pub fn replays_on(&self, node: NodeId) -> impl Iterator<Item = (&String, &Replay)> {
+        let is_edge = self.nodes.get(&node).is_some_and(|node| node.is_edge);
+        let allows_edges = |name: &str| self.cluster_named(name).is_some_and(|(_, cluster)| cluster.on_edges);
+        self.settings.replays.iter().filter(move |(_, replay)| !is_edge || allows_edges(&replay.cluster))
     }
 
     /// The region of the cluster's newest leader.

@@ -1,0 +1,70 @@
+//! `/v1/replays`: the ports on which gateways pass HTTP requests to an application, and replay them in the leader's region.
+
+use crate::app::App;
+use crate::backend::Rejected;
+use crate::extract::{Asked, Body};
+use crate::problem::{Code, Problem};
+use crate::view::{ReplayBody, ReplayView};
+use axum::Json;
+use axum::extract::State;
+use http::StatusCode;
+use pgstead_types::network::replays::Replay;
+use pgstead_types::network::settings::NetworkChange;
+use pgstead_types::spec::check_name;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(list)).routes(routes!(put, remove))
+}
+
+/// All replays.
+#[utoipa::path(get, path = "/v1/replays", tag = "nodes", operation_id = "listReplays", responses(
+    (status = 200, body = Vec<ReplayView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list(State(app): State<App>) -> Json<Vec<ReplayView>> {
+    let directory = app.record().directory();
+    Json(directory.settings.replays.iter().map(|(name, replay)| ReplayView::new(&directory, name, replay)).collect())
+}
+
+/// Adds a replay, or replaces the one with this name.
+#[utoipa::path(put, path = "/v1/replays/{replay}", tag = "nodes", operation_id = "putReplay",
+    params(("replay" = String, Path, description = "Name")), request_body = ReplayBody, responses(
+    (status = 200, body = ReplayView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn put(
+    State(app): State<App>,
+    Asked(name): Asked,
+    Body(body): Body<ReplayBody>,
+) -> Result<Json<ReplayView>, Problem> {
+    check_name("replay name", &name).map_err(Rejected::from)?;
+    check_name("cluster name", &body.cluster).map_err(Rejected::from)?;
+    let replay = Replay { cluster: body.cluster, port: body.port, backends: body.backends };
+    replay.check().map_err(|why| Problem::new(Code::Invalid, why))?;
+    let directory = app.record().directory();
+    let regions: std::collections::BTreeSet<&str> = directory.nodes.values().map(|node| node.region.as_str()).collect();
+    if let Some(unknown) = replay.backends.keys().find(|region| !regions.contains(region.as_str())) {
+        let (unknown, known): (String, _) = (unknown.chars().take(80).collect(), Vec::from_iter(regions).join(", "));
+        return Err(Problem::new(Code::Invalid, format!("no node is in the region {unknown:?}; expected one of {known}")));
+    }
+    let view = ReplayView::new(&directory, &name, &replay);
+    app.network().change_network(NetworkChange::PutReplay { name, replay }).await?;
+    Ok(Json(view))
+}
+
+/// Removes a replay. Gateways close its port.
+#[utoipa::path(delete, path = "/v1/replays/{replay}", tag = "nodes", operation_id = "removeReplay",
+    params(("replay" = String, Path, description = "Name")), responses(
+    (status = 204, description = "Removed"),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
+    check_name("replay name", &name).map_err(Rejected::from)?;
+    app.network().change_network(NetworkChange::RemoveReplay { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}

@@ -1,0 +1,48 @@
+//! A port for the replay of HTTP requests.
+
+use pgstead_types::network::directory::Directory;
+use pgstead_types::network::replays::Replay;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use utoipa::ToSchema;
+
+/// The settings of a replay.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ReplayBody {
+    /// The name of the cluster whose leader the requests follow.
+    pub cluster: String,
+    /// The port on which every gateway takes requests.
+    #[schema(minimum = 1, maximum = 65535)]
+    pub port: u16,
+    /// The application's servers by region, each an IP address with a port.
+    #[schema(value_type = BTreeMap<String, Vec<String>>)]
+    pub backends: BTreeMap<String, Vec<SocketAddr>>,
+}
+
+/// A port on which gateways pass HTTP requests to an application.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ReplayView {
+    pub name: String,
+    pub cluster: String,
+    pub port: u16,
+    /// The application's servers by region.
+    #[schema(value_type = BTreeMap<String, Vec<String>>)]
+    pub backends: BTreeMap<String, Vec<SocketAddr>>,
+    /// The region that `region=leader` stands for now. `null` if the cluster does not exist any more.
+    pub leader_region: Option<String>,
+}
+
+impl ReplayView {
+    pub fn new(directory: &Directory, name: &str, replay: &Replay) -> Self {
+        let cluster = directory.cluster_named(&replay.cluster);
+        Self {
+            name: name.to_string(),
+            cluster: replay.cluster.clone(),
+            port: replay.port,
+            backends: replay.backends.clone(),
+            leader_region: cluster.and_then(|(_, cluster)| directory.leader_region(cluster)).map(str::to_string),
+        }
+    }
+}
