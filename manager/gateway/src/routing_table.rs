@@ -142,7 +142,13 @@ impl RouteTable {
                 (route.read_only.clone(), Service::Cluster(route.cluster, Access::ReadOnly)),
             ]
         };
-        self.clusters.values().flat_map(pair).filter(|(address, _)| !address.is_empty()).collect()
+        let network = &self.network;
+        let mut all: BTreeMap<_, _> =
+            self.clusters.values().flat_map(pair).filter(|(address, _)| !address.is_empty()).collect();
+        for (name, replay) in network.directory.replays_on(network.here) {
+            all.insert(network.listen_address(replay.port), Service::Replay(name.clone()));
+        }
+        all
     }
 }
 

@@ -15,6 +15,7 @@ use pgstead_drills::load::Target;
 use pgstead_drills::until;
 use pgstead_types::Tick;
 use pgstead_types::spec::{ClusterSpec, Durability};
+use pgstead_types::survival::Survive;
 use rustix::process::Signal;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -181,6 +182,9 @@ impl Testbed {
     pub fn node(&self, number: usize) -> &Node {
         &self.nodes[number - 1]
     }
+    fn region_of(&self, member: &MemberView) -> Option<char> {
+        Some(self.setup.wan.as_ref()?.region(self.node_named(&member.node.name).ok()?))
+    }
     fn node_named(&self, name: &str) -> anyhow::Result<usize> {
         self.nodes.iter().find(|node| node.name == name).map(|node| node.number).context("a node of another testbed")
     }
@@ -323,13 +327,19 @@ impl Testbed {
             let counts = view.members.iter().filter(|member| member.in_sync_set).count();
             let seen = view.members.iter().filter_map(|member| member.observed.as_ref());
             let works: Vec<_> = seen.filter_map(|seen| seen.working.as_ref()).map(|working| &working.step).collect();
-            // Two kinds of standby are not expected in the sync set: cascaded standbys, and all standbys of an asynchronous cluster. An
-            // asynchronous cluster that is healthy has streaming standbys, so it needs no further check.
+            // Some standbys are not expected in the sync set: cascaded ones, those in the region of a leader whose region may be lost, and all
+            // of an asynchronous cluster. An asynchronous cluster that is healthy has streaming standbys, so it needs no further check.
             let leader = view.leader.as_ref().map(|leader| &leader.name);
             let fed =
                 view.members.iter().filter(|member| member.upstream.is_some() && member.upstream.as_ref() != leader);
-            let all_count =
-                counts + fed.count() + 1 == view.members.len() || view.spec.durability == Durability::Asynchronous;
+            let leads = view.members.iter().find(|member| Some(&member.name) == leader);
+            let home = leads.filter(|_| view.spec.survive == Survive::Region).and_then(|member| self.region_of(member));
+            let beside = view
+                .members
+                .iter()
+                .filter(|member| !member.in_sync_set && home.is_some() && self.region_of(member) == home);
+            let all_count = counts + fed.count() + beside.count().max(1) == view.members.len()
+                || view.spec.durability == Durability::Asynchronous;
             if view.health == Health::Healthy && all_count && works.is_empty() {
                 return Ok(view);
             }

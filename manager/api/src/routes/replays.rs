@@ -49,7 +49,10 @@ async fn put(
     let regions: std::collections::BTreeSet<&str> = directory.nodes.values().map(|node| node.region.as_str()).collect();
     if let Some(unknown) = replay.backends.keys().find(|region| !regions.contains(region.as_str())) {
         let (unknown, known): (String, _) = (unknown.chars().take(80).collect(), Vec::from_iter(regions).join(", "));
-        return Err(Problem::new(Code::Invalid, format!("no node is in the region {unknown:?}; expected one of {known}")));
+        return Err(Problem::new(
+            Code::Invalid,
+            format!("no node is in the region {unknown:?}; expected one of {known}"),
+        ));
     }
     let view = ReplayView::new(&directory, &name, &replay);
     app.network().change_network(NetworkChange::PutReplay { name, replay }).await?;

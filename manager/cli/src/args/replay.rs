@@ -30,6 +30,7 @@ pub enum ReplayCommands {
 
 fn backend(text: &str) -> Result<(String, SocketAddr), &'static str> {
     let (region, address) = text.split_once('=').ok_or("expected REGION=ADDRESS, such as eu=10.0.1.21:3000")?;
-    let address = address.trim().parse().map_err(|_| "expected an IP address with a port, such as eu=10.0.1.21:3000")?;
+    let address =
+        address.trim().parse().map_err(|_| "expected an IP address with a port, such as eu=10.0.1.21:3000")?;
     Ok((region.trim().to_string(), address))
 }

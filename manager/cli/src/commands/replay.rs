@@ -34,9 +34,16 @@ fn list(all: &[ReplayView], width: u16) -> String {
         return "no replays; `pgstead replay add` adds one".to_string();
     }
     let row = |view: &ReplayView| {
-        let backends = view.backends.iter().flat_map(|(region, all)| all.iter().map(move |one| format!("{region}={one}")));
+        let backends =
+            view.backends.iter().flat_map(|(region, all)| all.iter().map(move |one| format!("{region}={one}")));
         let leader = view.leader_region.clone().unwrap_or_else(|| "no such cluster".to_string());
-        vec![view.name.clone(), view.port.to_string(), view.cluster.clone(), leader, backends.collect::<Vec<_>>().join(" ")]
+        vec![
+            view.name.clone(),
+            view.port.to_string(),
+            view.cluster.clone(),
+            leader,
+            backends.collect::<Vec<_>>().join(" "),
+        ]
     };
     table(&["name", "port", "cluster", "leader in", "backends"], all.iter().map(row).collect(), width)
 }

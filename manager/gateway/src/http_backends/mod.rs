@@ -97,7 +97,8 @@ impl HttpBackends {
 
     fn order(&self, groups: &[&[SocketAddr]]) -> Vec<SocketAddr> {
         let mut servers = self.lock();
-        let listed = groups.iter().enumerate().flat_map(|(group, all)| all.iter().map(move |address| (group, *address)));
+        let listed =
+            groups.iter().enumerate().flat_map(|(group, all)| all.iter().map(move |address| (group, *address)));
         let mut ranked: Vec<_> = listed
             .map(|(group, address)| {
                 let server = servers.entry(address).or_default();
@@ -114,7 +115,8 @@ impl HttpBackends {
     }
 
     async fn connect(self: &Arc<Self>, address: SocketAddr, is_last: bool) -> Option<SendRequest<Outgoing>> {
-        let patience = if is_last { CONNECT_MAX } else { self.with_server(address, |server| server.breaker.patience()) };
+        let patience =
+            if is_last { CONNECT_MAX } else { self.with_server(address, |server| server.breaker.patience()) };
         let began = Tick::now();
         let connected = dial(address, patience).await;
         let starts_trials = self.with_server(address, |server| match &connected {

@@ -73,7 +73,8 @@ impl Exchange {
             return Err((StatusCode::METHOD_NOT_ALLOWED, "this port opens no tunnels".to_string()));
         }
         if headers::has_passed(&head.headers, &self.name) {
-            let why = format!("the request has passed the replay {} before; a backend must not be its own port", self.name);
+            let why =
+                format!("the request has passed the replay {} before; a backend must not be its own port", self.name);
             return Err((StatusCode::LOOP_DETECTED, why));
         }
         headers::prepare(&mut head, &self.name, self.from);
@@ -93,7 +94,8 @@ impl Exchange {
         drop(first);
         let second = self.send(&head, full(kept), &to).await?;
         if second.response.headers().contains_key(REPLAY) {
-            let why = format!("the backend in {} asked for a second replay; a request is replayed only once", second.region);
+            let why =
+                format!("the backend in {} asked for a second replay; a request is replayed only once", second.region);
             return Err((StatusCode::LOOP_DETECTED, why));
         }
         Ok(second.response)
@@ -139,7 +141,8 @@ impl Exchange {
         let sent = tokio::time::timeout(ANSWER_DEADLINE, self.shared.http_backends.send(&addresses, request)).await;
         let late = |_| (StatusCode::GATEWAY_TIMEOUT, "the backend has not answered within 10 minutes".to_string());
         let (backend, response) = sent.map_err(late)?.map_err(bad_gateway)?;
-        let region = groups.iter().find(|(_, backends)| backends.contains(&backend)).map(|(region, _)| region.to_string());
+        let region =
+            groups.iter().find(|(_, backends)| backends.contains(&backend)).map(|(region, _)| region.to_string());
         Ok(Answered { backend, region: region.unwrap_or_default(), response })
     }
 }

@@ -81,7 +81,8 @@ mod tests {
     use super::*;
 
     fn prepared(uri: &str, headers: &[(&str, &str)]) -> Parts {
-        let request = headers.iter().fold(http::Request::get(uri), |request, (name, value)| request.header(*name, *value));
+        let request =
+            headers.iter().fold(http::Request::get(uri), |request, (name, value)| request.header(*name, *value));
         let (mut head, ()) = request.body(()).unwrap().into_parts();
         prepare(&mut head, "web", [192, 0, 2, 7].into());
         head
@@ -98,9 +99,13 @@ mod tests {
             ("x-mine", "1"),
         ];
         let head = prepared("http://shop.example/cart?id=1", &sent);
-        let mut left: Vec<_> = head.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
+        let mut left: Vec<_> =
+            head.headers.iter().map(|(name, value)| (name.as_str(), value.to_str().unwrap())).collect();
         left.sort_unstable();
-        assert_eq!(left, [("host", "shop.example"), ("via", "1.1 pgstead-web"), ("x-forwarded-for", "10.0.0.1, 192.0.2.7")]);
+        assert_eq!(
+            left,
+            [("host", "shop.example"), ("via", "1.1 pgstead-web"), ("x-forwarded-for", "10.0.0.1, 192.0.2.7")]
+        );
         assert_eq!(head.uri, "/cart?id=1");
         assert!(has_passed(&head.headers, "web") && !has_passed(&head.headers, "we"));
     }

@@ -32,13 +32,17 @@ impl ReplayOrder {
                 "elsewhere" => order.elsewhere = plain == "true",
                 "state" => order.state = Some(value.trim().to_string()),
                 name @ ("instance" | "app") => {
-                    return Err(format!("a backend's fly-replay has {name}=, which is not supported; expected region="));
+                    return Err(format!(
+                        "a backend's fly-replay has {name}=, which is not supported; expected region="
+                    ));
                 }
                 _ => {}
             }
         }
         match (order.regions.is_empty(), order.elsewhere) {
-            (true, false) => Err("a backend's fly-replay names no region; expected region=leader or region=NAME".into()),
+            (true, false) => {
+                Err("a backend's fly-replay names no region; expected region=leader or region=NAME".into())
+            }
             (true, true) => Ok(Self { regions: vec!["any".to_string()], ..order }),
             (false, _) => Ok(order),
         }

@@ -9,7 +9,10 @@ pub enum Destination {
     Nearest,
     Leader,
     /// As a backend has asked.
-    Named { regions: Vec<String>, without: Option<SocketAddr> },
+    Named {
+        regions: Vec<String>,
+        without: Option<SocketAddr>,
+    },
 }
 
 /// The region of the newest leader of the replay's cluster.

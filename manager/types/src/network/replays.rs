@@ -25,7 +25,9 @@ impl Replay {
         }
         for (place, backend) in all.iter().enumerate() {
             if backend.port() == 0 || backend.ip().is_unspecified() || backend.ip().is_multicast() {
-                return Err(format!("the backend {backend} is no server's address; expected one such as 10.0.1.21:3000"));
+                return Err(format!(
+                    "the backend {backend} is no server's address; expected one such as 10.0.1.21:3000"
+                ));
             }
             if all[..place].contains(backend) {
                 return Err(format!("the backend {backend} is listed twice; remove one"));

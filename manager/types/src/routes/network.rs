@@ -24,6 +24,12 @@ impl RouteNetwork {
         self.directory.nodes.get(&self.here)
     }
 
+    /// The gateway's own listen address for a port, as `host:port`.
+    pub fn listen_address(&self, port: u16) -> String {
+        let host = &self.listen_host;
+        if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
+    }
+
     /// The hosts on which every TCP service listens: the gateway's own, then the shared addresses.
     pub fn listen_hosts(&self) -> Vec<String> {
         let own = Some(self.listen_host.clone()).filter(|host| !host.is_empty());
