@@ -67,6 +67,8 @@ pub trait Backend: Send + Sync + 'static {
         restart: Option<RestartWhen>,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
+    /// Lets the leader return to `leader_regions` again. `update` is the operation in which the same request has changed the spec.
+    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected>;
     /// Refuses a spec with settings with which Postgres would not start. Else the settings that it would change and that take effect only
     /// when members are restarted. Changes nothing.
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected>;

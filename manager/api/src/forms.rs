@@ -74,6 +74,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
         (_, "recovery_window") => Form::Text("([1-9][0-9]{0,3}([mhdw]|min|mo)|[1-9][0-9]{0,2}y)".into()),
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),
+        (_, "leader_regions") => Form::Each(NAME.into(), members),
         (_, "members" | "zones_min") => Form::Number(1, members),
         (_, "sync_replicas") => Form::Number(0, members - 1),
         (_, "durability") => Form::Text("(strict|available|asynchronous)".into()),
@@ -119,6 +120,8 @@ fn of_parameter(parameter: &str) -> Option<Form> {
         "wait" => Form::Text("([0-9]|[1-5][0-9]|60)s".into()),
         "if-match" => Form::Text(r#"(\*|"[0-9]{1,18}")"#.into()),
         "regions" => Form::Text(format!("{NAME}(,{NAME}){{0,{}}}", REGIONS_MAX - 1)),
+        "leader_regions" => Form::Text(format!("{NAME}(,{NAME}){{0,{}}}", MEMBERS_MAX - 1)),
+        "members_in" => Form::Text(format!("{NAME}=[1-7](,{NAME}=[1-7]){{0,{}}}", MEMBERS_MAX - 1)),
         "operation" => Form::Uuid,
         // These parameters have the same names and forms as the spec's fields.
         "members" | "survive" | "zones_min" | "storage_class" | "placement_weights" => {

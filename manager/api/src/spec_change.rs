@@ -14,7 +14,7 @@ use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::spec::gateway::GatewaySpec;
 use pgstead_types::spec::tls::TlsSpec;
-use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
+use pgstead_types::spec::{Cascade, ClusterSpec, Durability, members_of};
 use pgstead_types::survival::Survive;
 use pgstead_types::volume_growth::VolumeGrowth;
 use serde::{Deserialize, Serialize};
@@ -97,6 +97,14 @@ pub struct SpecChange {
     /// The regions allowed for new members; any region if empty. Members in other regions stay until they are moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<BTreeSet<String>>,
+    /// The leader's home regions, the preferred one first; `[]` removes them. After a switchover to a named member, the
+    /// leader returns home only when this field is given again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_regions: Option<Vec<String>>,
+    /// The number of members in each region; `{}` removes the rule. It also sets `members`. Members move until the
+    /// counts match, and the data and snapshots of removed members are deleted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members_in: Option<BTreeMap<String, u8>>,
     /// New members are placed so that the cluster spans at least this many zones; 1 removes the requirement.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
@@ -156,8 +164,15 @@ impl SpecChange {
         self.backups.iter().filter(|new| **new != stored.backups).try_for_each(BackupSchedule::check_new)
     }
 
+    /// The number of members that the change asks for, directly or by `members_in`.
+    pub fn members_asked(&self) -> Option<u8> {
+        self.members.or_else(|| self.members_in.as_ref().and_then(members_of))
+    }
+
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
-        spec.members = self.members.unwrap_or(spec.members);
+        spec.members = self.members_asked().unwrap_or(spec.members);
+        spec.members_in = self.members_in.clone().unwrap_or(spec.members_in);
+        spec.leader_regions = self.leader_regions.clone().unwrap_or(spec.leader_regions);
         spec.durability = self.durability.unwrap_or(spec.durability);
         spec.survive = self.survive.unwrap_or(spec.survive);
         spec.cascade = self.cascade.unwrap_or(spec.cascade);

@@ -8,6 +8,7 @@ mod cluster;
 mod common;
 mod connection;
 mod gateway;
+mod home;
 mod io_limits;
 mod lock_out;
 mod objects;

@@ -3,7 +3,7 @@
 use crate::args::CreateArgs;
 use crate::exit::Failure;
 use crate::spec_file;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, members_of};
 use std::io::BufRead;
 
 /// Builds a spec from the arguments and the spec file. The file name `-` reads from `input`.
@@ -53,6 +53,11 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     let placement = &args.placement;
     if !placement.regions.is_empty() {
         spec.regions = placement.regions.iter().cloned().collect();
+    }
+    spec.leader_regions = placement.home.leader_regions().unwrap_or(spec.leader_regions);
+    if let Some(members_in) = &placement.home.members_in {
+        spec.members = args.members.or(members_of(members_in)).unwrap_or(spec.members);
+        spec.members_in.clone_from(members_in);
     }
     spec.survive = placement.survive.unwrap_or(spec.survive);
     spec.zones_min = placement.zones_min.or(spec.zones_min);

@@ -2,7 +2,7 @@
 
 use crate::exit::Failure;
 use pgstead_api::SpecChange;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, members_of};
 use serde_json::{Map, Value};
 use std::fs::File;
 use std::io::{BufRead, Read};
@@ -19,8 +19,13 @@ enum Form {
 
 /// `-` is standard input. The cluster gets this name, which the spec may leave out.
 pub fn read(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<ClusterSpec, Failure> {
+    let fields = fields(path, input, name)?;
+    let has_members = fields.get("members").is_some();
     // Track the key, because an error about a value does not name it.
-    serde_path_to_error::deserialize(fields(path, input, name)?).map_err(|error| unusable(path, &error.to_string()))
+    let mut spec: ClusterSpec =
+        serde_path_to_error::deserialize(fields).map_err(|error| unusable(path, &error.to_string()))?;
+    spec.members = members_of(&spec.members_in).filter(|_| !has_members).unwrap_or(spec.members);
+    Ok(spec)
 }
 
 /// Reads a spec file as a change of an existing cluster. Omitted fields stay unchanged, but a table of settings replaces all settings.

@@ -22,12 +22,13 @@ const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
 
 /// Findings that hold an operation up.
-const OBSTACLES: [&str; 9] = [
+const OBSTACLES: [&str; 10] = [
     "not_streaming",
     "promise_missing",
     "awaiting_confirmation",
     "member_leaving",
     "member_not_replaced",
+    "members_not_moved",
     "drain_blocked",
     "restart_waits",
     "switchover_waits",

@@ -21,13 +21,15 @@ pub use decide::decide;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};
 pub use placement::{
-    Facts, NodeFacts, Placed, PlacementError, PlacementRequest, is_spread_for, place, voters_to_survive, wanted_voters,
+    Facts, NodeFacts, Placed, PlacementError, PlacementRequest, check_regions, is_spread_for, place, voters_to_survive,
+    wanted_voters,
 };
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
+pub use situations::regions::{RegionMemory, RegionPlan, RegionStep, decide_regions};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
 pub use timeouts::Policy;

@@ -3,12 +3,14 @@
 //! reports and integer arithmetic.
 
 mod node_facts;
+mod regions;
 mod request;
 mod rules;
 mod score;
 mod voters;
 
 pub use node_facts::{Facts, NodeFacts};
+pub use regions::check_regions;
 pub use request::PlacementRequest;
 pub use rules::PlacementError;
 pub use voters::{voters_to_survive, wanted_voters};
@@ -56,7 +58,7 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
     let major = selection.major;
     let (mut chosen, others) = selection.in_order(wanted);
     if let PlacementRequest::New = request {
-        lead_first(&mut chosen);
+        lead_first(record, spec, &mut chosen);
     }
     for (place, judged) in (1..).zip(&mut chosen) {
         judged.chosen = Some(place);
@@ -94,9 +96,11 @@ fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, w
     best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, None))
 }
 
-/// Moves the chosen node with the fewest leaders to the front, so that it gets the first leader. The earlier choice wins a tie.
-fn lead_first(chosen: &mut [Judged]) {
-    let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (judged.load.leaders, *place));
+/// Moves the node for the first leader to the front: the one in the best home region, then the one with the fewest leaders. The earlier
+/// choice wins a tie.
+fn lead_first(record: &Record, spec: &ClusterSpec, chosen: &mut [Judged]) {
+    let home = |judged: &Judged| record.nodes.get(&judged.node).map(|node| spec.home_rank(&node.region));
+    let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (home(judged), judged.load.leaders, *place));
     if let Some((place, _)) = least {
         chosen[..=place].rotate_right(1);
     }
@@ -213,6 +217,8 @@ impl<'a> Selection<'a> {
         let (in_zone, in_region) = self.count_neighbours(occupied, node);
         (
             if self.spec.survive == Survive::Region { (in_region, in_zone) } else { (in_zone, in_region) },
+            // Each home region gets one member before other regions do.
+            if in_region == 0 { self.spec.home_rank(&node.region) } else { self.spec.leader_regions.len() },
             !begins_there,
             Reverse(judged.score),
             load.members + load.leaders,

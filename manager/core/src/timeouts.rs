@@ -1,6 +1,7 @@
 //! The controller's timeouts: when a silent node counts as unreachable, and how long each step may take.
 
 use pgstead_types::lease::{LeaseTimes, SILENCE_MS_DEFAULT};
+use pgstead_types::timing::HOME_AFTER_MS_DEFAULT;
 use std::time::Duration;
 
 /// The controller's timeouts and limits. The defaults suit nodes within one region; see [`Policy::at_distance`].
@@ -79,6 +80,8 @@ pub struct Policy {
     pub cascade_patience: Duration,
     /// How long a member whose stream failed is excluded from cascading. The time doubles with each further failure.
     pub cascade_pause: Duration,
+    /// How long a standby in a better home region must have streamed before it takes over. The time doubles with each return.
+    pub home_after: Duration,
 }
 
 impl Default for Policy {
@@ -116,6 +119,7 @@ impl Default for Policy {
             cascade_after: Duration::from_secs(10),
             cascade_patience: Duration::from_secs(5),
             cascade_pause: Duration::from_secs(60),
+            home_after: Duration::from_millis(HOME_AFTER_MS_DEFAULT),
         }
     }
 }

@@ -4,6 +4,7 @@ use crate::admin_requests::certificates;
 use crate::admin_requests::client_rules;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::in_progress::drains;
+use crate::admin_requests::leader_changes::AskedBy;
 use crate::admin_requests::lock_out;
 use crate::admin_requests::new_cluster;
 use crate::admin_requests::node_backend::{FORWARD_TIMEOUT, NodeBackend, node_of};
@@ -108,6 +109,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(certificates::schedule::findings(&record, self.consensus.node(), signing_time));
         observations.findings.extend(certificates::own::findings(&record, signing_time));
         observations.findings.extend(self.draining.findings(&record));
+        observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
         observations.findings.extend(self.drills.findings(&record));
@@ -214,6 +216,12 @@ impl Backend for NodeBackend {
         Ok(Accepted { operation, cluster })
     }
 
+    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
+        let operation = update.unwrap_or_else(|| OperationId::from_uuid(Uuid::now_v7()));
+        self.change(cluster, None, ClusterChange::ResumeHome { operation, with_update: update.is_some() }).await?;
+        Ok(Accepted { operation, cluster })
+    }
+
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
         self.asked_of_leader(cluster, asked).await
     }
@@ -272,7 +280,7 @@ impl Backend for NodeBackend {
         asked: SwitchoverAsked,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
-        self.begin_switchover(cluster, asked, revision).await
+        self.begin_switchover(cluster, asked, AskedBy::Operator, revision).await
     }
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected> {
         self.checked_switchover(cluster, to).await

@@ -102,6 +102,11 @@ pub enum Against {
     NoRoom {
         why: String,
     },
+    /// The node's region has as many members as `members_in` asks for.
+    RegionFull {
+        region: String,
+        allowed: usize,
+    },
     ZoneTaken {
         zone: String,
         zones_min: u8,
@@ -125,6 +130,7 @@ impl Against {
             Self::LacksSoftware { .. } => "lacks_software",
             Self::NoPoolOfClass { .. } => "no_pool_of_class",
             Self::NoRoom { .. } => "no_room",
+            Self::RegionFull { .. } => "region_full",
             Self::ZoneTaken { .. } => "zone_taken",
             Self::TooClose { .. } => "too_close",
         }
@@ -150,6 +156,9 @@ impl fmt::Display for Against {
                 write!(f, "it has no pool of class {class}, but of {}", has.join(", "))
             }
             Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
+            Self::RegionFull { region, allowed } => {
+                write!(f, "region {region} has all the members that members_in asks for ({allowed})")
+            }
             Self::TooClose { rule } => write!(f, "it is too close to other members: {rule}"),
             Self::ZoneTaken { zone, zones_min } => {
                 write!(f, "members must span {zones_min} zones at least, and zone {zone} already has one")

@@ -4,6 +4,9 @@ use crate::lease::{LEASE_MS_DEFAULT, LEASE_MS_MAX, LEASE_MS_MIN, SILENCE_MS_DEFA
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
+/// A region that has just returned often fails again within this time. Each return pauses all writes.
+pub const HOME_AFTER_MS_DEFAULT: u64 = 60_000;
+
 /// Times in milliseconds. The defaults work with round trips of up to 300 ms between nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -21,6 +24,9 @@ pub struct TimingConfig {
     pub suspicion_ms: Option<u64>,
     /// How long primaries may run without an answer from the controller. `pgstead init` records it for the whole deployment.
     pub lease_ms: u64,
+    /// How long a standby in a home region must have streamed before the leader returns there. The default is 60000.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub home_after_ms: Option<u64>,
 }
 
 impl Default for TimingConfig {
@@ -33,6 +39,7 @@ impl Default for TimingConfig {
             raft_election_ms_max: 900,
             suspicion_ms: None,
             lease_ms: LEASE_MS_DEFAULT,
+            home_after_ms: None,
         }
     }
 }
@@ -53,6 +60,9 @@ impl TimingConfig {
                 "timing: lease_ms must be between {LEASE_MS_MIN} and {LEASE_MS_MAX} and at least four heartbeats"
             ));
         }
+        if self.home_after_ms.is_some_and(|ms| !(1000..=3_600_000).contains(&ms)) {
+            return Err("timing: home_after_ms must be between 1000 and 3600000".to_string());
+        }
         let elections = self.raft_election_ms_min..self.raft_election_ms_max;
         if elections.is_empty() || self.raft_election_ms_min < self.raft_heartbeat_ms.saturating_mul(3) {
             return Err(
@@ -61,6 +71,9 @@ impl TimingConfig {
             );
         }
         Ok(())
+    }
+    pub fn home_after(&self) -> Duration {
+        Duration::from_millis(self.home_after_ms.unwrap_or(HOME_AFTER_MS_DEFAULT))
     }
     pub fn heartbeat(&self) -> Duration {
         Duration::from_millis(self.heartbeat_ms)

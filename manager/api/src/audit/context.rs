@@ -157,6 +157,8 @@ fn operation_of(command: &Command) -> Option<(OperationId, ClusterId)> {
             | ClusterChange::ReplaceMember { operation, .. }
             | ClusterChange::CancelMove { operation, .. }
             | ClusterChange::RequestSwitchover { operation, .. }
+            | ClusterChange::ChooseLeader { operation, .. }
+            | ClusterChange::ResumeHome { operation, .. }
             | ClusterChange::CancelSwitchover { operation }
             | ClusterChange::ForceEpoch { operation, .. }
             | ClusterChange::RequestDelete { operation }

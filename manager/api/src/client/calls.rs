@@ -66,10 +66,21 @@ impl Client {
     }
     /// Explains where the members of a new cluster would be placed.
     pub async fn placement_of_new(&self, asked: &PlacementParams) -> Result<PlacementView, ClientError> {
-        let PlacementParams { members, regions, zones_min, survive, storage_class, placement_weights } = asked;
+        let PlacementParams {
+            members,
+            regions,
+            leader_regions,
+            members_in,
+            zones_min,
+            survive,
+            storage_class,
+            placement_weights,
+        } = asked;
         let asked = [
             members.map(|members| format!("members={members}")),
             regions.as_ref().map(|regions| format!("regions={}", encode(regions))),
+            leader_regions.as_ref().map(|regions| format!("leader_regions={}", encode(regions))),
+            members_in.as_ref().map(|counts| format!("members_in={}", encode(counts))),
             survive.map(|survive| format!("survive={survive}")),
             zones_min.map(|zones| format!("zones_min={zones}")),
             storage_class.as_ref().map(|class| format!("storage_class={}", encode(class))),

@@ -343,6 +343,10 @@ impl Backend for Fake {
         self.state().without_patience = Some(accepted.operation);
         Ok(())
     }
+    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
+        let with_update = update.is_some();
+        self.operation(cluster, None, |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update })
+    }
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         self.operation(cluster, None, |_| ClusterChange::CancelPlannedRestart)
     }
@@ -358,7 +362,8 @@ impl Backend for Fake {
             });
         }
         let to = asked.to.unwrap_or(member(2));
-        self.operation(cluster, revision, |operation| ClusterChange::RequestSwitchover { operation, to })
+        let record = self.record();
+        self.operation(cluster, revision, |operation| record.clusters[&cluster].chosen_switchover(operation, to))
     }
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected> {
         let from = self.record().clusters[&cluster].leadership.leader();

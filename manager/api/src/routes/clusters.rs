@@ -188,25 +188,34 @@ async fn update(
     Body(body): Body<Map<String, Value>>,
 ) -> Result<Response, Problem> {
     for _ in 0..TRIES {
-        let (cluster, spec, change, read_at, mut warnings) = {
+        let (cluster, spec, change, read_at, resumes, mut warnings) = {
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
             let change = read_change(body.clone(), &cluster.spec)?;
             change.check_schedule(&cluster.spec).map_err(|why| Problem::new(Code::Invalid, why))?;
             let spec = change.apply_to(cluster.spec.clone());
+            let resumes =
+                cluster.planned.home.suspended && change.leader_regions.as_ref() == Some(&cluster.spec.leader_regions);
             if cluster.check_active().is_ok() && is_same_spec(&spec, &cluster.spec) {
+                if resumes {
+                    return Ok(super::accepted_with(app.resume_home(cluster.id, None).await?, Vec::new()));
+                }
                 let operation = cluster.updating.or(cluster.creating);
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
             caller.check_admin_for(privileged::in_spec(Some(&cluster.spec), &spec))?;
             let warnings = super::gateway_warnings::of_change(&record, Some(&cluster.spec), &spec);
-            (cluster.id, spec, change, cluster.revision, warnings)
+            (cluster.id, spec, change, cluster.revision, resumes, warnings)
         };
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
         warnings.extend(change.clients.iter().flat_map(super::client_warnings::of_table));
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
         match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
+            Ok(accepted) if resumes => {
+                app.resume_home(cluster, Some(accepted.operation)).await?;
+                return Ok(super::accepted_with(accepted, warnings));
+            }
             answer => return Ok(super::accepted_with(answer?, warnings)),
         }
     }

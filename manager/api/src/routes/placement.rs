@@ -8,7 +8,7 @@ use crate::view::PlacementView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::placement::PlacementWeights;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, members_of, parse_members_in};
 use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
 use utoipa::IntoParams;
@@ -30,6 +30,12 @@ pub struct PlacementParams {
     /// The allowed regions, separated by commas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<String>,
+    /// The leader's home regions, separated by commas.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leader_regions: Option<String>,
+    /// The number of members in each region, such as `eu=2,us=1`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub members_in: Option<String>,
     /// Minimum number of zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
@@ -47,15 +53,17 @@ pub struct PlacementParams {
 }
 
 impl PlacementParams {
-    fn spec(&self) -> ClusterSpec {
+    fn spec(&self) -> Result<ClusterSpec, String> {
         let mut spec = ClusterSpec::named("new");
-        spec.members = self.members.unwrap_or(spec.members);
+        spec.members_in = self.members_in.as_deref().map(parse_members_in).transpose()?.unwrap_or_default();
+        spec.members = self.members.or(members_of(&spec.members_in)).unwrap_or(spec.members);
+        spec.leader_regions = self.leader_regions.iter().flat_map(|all| all.split(',')).map(str::to_string).collect();
         spec.regions = self.regions.iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_string()).collect();
         spec.survive = self.survive.unwrap_or_default();
         spec.zones_min = self.zones_min;
         spec.storage_class.clone_from(&self.storage_class);
         spec.placement_weights = self.placement_weights.unwrap_or_default();
-        spec
+        Ok(spec)
     }
 }
 
@@ -72,7 +80,7 @@ async fn of_new(
     State(app): State<App>,
     Params(params): Params<PlacementParams>,
 ) -> Result<Json<PlacementView>, Problem> {
-    let spec = params.spec();
+    let spec = params.spec().map_err(|why| Problem::new(Code::Invalid, format!("members_in: {why}")))?;
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     let found = app.explain_placement(PlacementAsked::New(Box::new(spec.clone()))).await?;
     Ok(Json(PlacementView::new(&app.record(), None, &spec, &found)))

@@ -47,6 +47,8 @@ const TIED: &[&str] = &[
     "restoreCluster.spec.placement_weights",
     "rollBackCluster.snapshot",
     "rollBackCluster.undo",
+    "explainPlacement.leader_regions",
+    "explainPlacement.members_in",
     "explainPlacement.zones_min",
     "explainPlacement.placement_weights",
 ];

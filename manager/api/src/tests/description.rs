@@ -71,6 +71,8 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         snapshots: "every 6h keep 7d".parse().unwrap(),
         replace_after: "1h".parse().unwrap(),
         regions: ["eu".to_string()].into(),
+        leader_regions: vec!["eu".to_string()],
+        members_in: [("eu".to_string(), 3)].into(),
         zones_min: Some(2),
         survive: "zone".parse().unwrap(),
         repositories: ["near".to_string()].into(),

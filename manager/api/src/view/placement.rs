@@ -94,7 +94,7 @@ pub struct PlacementNodeView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgainstView {
     /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `has_member`, `has_volume`, `lacks_software`,
-    /// `no_pool_of_class`, `no_room` or `zone_taken`, checked in this order.
+    /// `no_pool_of_class`, `no_room`, `region_full`, `too_close` or `zone_taken`, checked in this order.
     pub rule: String,
     /// A human-readable explanation.
     pub why: String,
@@ -117,7 +117,7 @@ impl PlacementView {
             cluster: cluster.map(cluster_ref),
             wanted: count(judgement.wanted),
             postgres_major: judgement.major,
-            regions: spec.regions.iter().cloned().collect(),
+            regions: spec.regions_for_copies().into_iter().collect(),
             zones_min: spec.zones_min,
             storage_class: spec.storage_class.clone(),
             weights: WeightsView {

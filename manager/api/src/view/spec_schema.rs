@@ -122,6 +122,14 @@ pub struct SpecSchema {
     /// The regions allowed for members, at most 20; any region if empty.
     #[schema(required = false)]
     regions: BTreeSet<String>,
+    /// The leader's home regions, at most 7, the preferred one first. A failover prefers them among equal standbys, and
+    /// the leader returns there by a switchover.
+    #[schema(required = false)]
+    leader_regions: Vec<String>,
+    /// The number of members in each region, such as `{ eu = 2, us = 1 }`. The counts must add up to `members`. No
+    /// member, replacement or fork is placed in another region.
+    #[schema(required = false)]
+    members_in: BTreeMap<String, u8>,
     /// Minimum number of zones that the members span, from 1 to the number of members. A new member is refused unless
     /// the cluster then meets the minimum or comes closer to it.
     #[schema(required = false)]

@@ -3,6 +3,7 @@
 use super::backups::moment;
 use super::certificates::CertificateCommands;
 use super::common::setting;
+use super::home::HomeArgs;
 use super::{
     BackupPolicyArgs, ConnectionArgs, GatewayKeyArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs,
     TargetArgs, WaitArgs,
@@ -423,6 +424,8 @@ pub struct UpdateArgs {
     /// Place new members in any region
     #[arg(long)]
     pub any_region: bool,
+    #[command(flatten)]
+    pub home: HomeArgs,
     /// Place new members so that the cluster spans at least N zones; 1 removes the requirement
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,

@@ -1,5 +1,6 @@
 //! What is asked of the nodes of members, and `pgstead placement`.
 
+use super::home::HomeArgs;
 use clap::{Args, Subcommand};
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::survival::Survive;
@@ -10,6 +11,8 @@ pub struct PlacementArgs {
     /// Place members in this region only; may be repeated [default: any region]
     #[arg(long = "region", value_name = "REGION")]
     pub regions: Vec<String>,
+    #[command(flatten)]
+    pub home: HomeArgs,
     /// Spread members over at least N zones
     #[arg(long, value_name = "N")]
     pub zones_min: Option<u8>,
@@ -39,7 +42,7 @@ pub enum PlacementCommands {
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
     /// Explain where this cluster's next member would go, by name or id [default: a new cluster]
-    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "zones_min", "survive", "storage_class", "placement_weights"])]
+    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "leader_regions", "members_in", "zones_min", "survive", "storage_class", "placement_weights"])]
     pub name: Option<String>,
     /// Members of the new cluster: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]

@@ -6,8 +6,9 @@ use crate::plain::shown;
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::Client;
-use pgstead_api::view::{ClusterView, SnapshotView};
+use pgstead_api::view::{ClusterView, MemberView, SnapshotView};
 use pgstead_types::MemberId;
+use pgstead_types::spec::ClusterSpec;
 
 /// Members that are about to leave, or may be chosen to.
 pub(super) struct Leaving<'a> {
@@ -24,6 +25,25 @@ impl<'a> Leaving<'a> {
         let leader = cluster.leader.as_ref().map(|leader| leader.id);
         let members = cluster.members.iter().map(|member| member.id).filter(|id| Some(*id) != leader).collect();
         Self { members, name: &cluster.name, is_confirmed }
+    }
+
+    /// The members in regions that have more than `wanted.members_in` allows. The leader may be among them.
+    pub(super) async fn misplaced_by(
+        wanted: &ClusterSpec,
+        cluster: &'a ClusterView,
+        is_confirmed: bool,
+        client: &Client,
+    ) -> Result<Self, Failure> {
+        let nodes = client.nodes().await?;
+        let region = |member: &MemberView| {
+            nodes.iter().find(|node| node.id == member.node.id).map_or("", |node| node.region.as_str())
+        };
+        let is_crowded = |member: &&MemberView| {
+            let there = cluster.members.iter().filter(|other| region(other) == region(member)).count();
+            wanted.members_allowed_in(region(member)).is_some_and(|allowed| there > allowed)
+        };
+        let members = cluster.members.iter().filter(is_crowded).map(|member| member.id).collect();
+        Ok(Self { members, name: &cluster.name, is_confirmed })
     }
 
     /// Asks only on a terminal. A script gets the warning and continues.

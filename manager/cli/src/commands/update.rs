@@ -10,8 +10,8 @@ use pgstead_api::client::{Client, ClientError, Updated};
 use pgstead_api::view::ClusterView;
 use pgstead_api::{Code, DifferenceView, SpecChange, UpdateCheckView, check_spec_size};
 use pgstead_types::size::VolumeSize;
-use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::tls::TlsSpec;
+use pgstead_types::spec::{ClusterSpec, members_of};
 
 /// More than the controller takes steps in a row.
 const TRIES_MAX: usize = 10;
@@ -53,6 +53,8 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             args.snapshots.map_or_else(String::new, |_| format!(", snapshots {}", spec.snapshots)),
             args.replace_after.map_or_else(String::new, |_| format!(", replace_after {}", spec.replace_after)),
             change.regions.as_ref().map_or_else(String::new, |_| format!(", regions {}", regions(spec))),
+            list("leader_regions", change.leader_regions.is_some().then(|| spec.leader_regions.join(","))),
+            list("members_in", change.members_in.is_some().then(|| spec.members_in_as_text())),
             change.survive.map_or_else(String::new, |_| format!(", survive {}", spec.survive)),
             args.zones_min.map_or_else(String::new, |_| format!(", zones_min {}", spec.zones_min.unwrap_or(1))),
             match (&args.storage_class, &spec.storage_class) {
@@ -98,7 +100,9 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     } else {
         writeln!(screen.err, "{}: {} -> {}", cluster.name, says(&cluster.spec), says(&wanted))?;
     }
-    if wanted.members < cluster.spec.members {
+    if !wanted.members_in.is_empty() && wanted.members_in != cluster.spec.members_in {
+        Leaving::misplaced_by(&wanted, &cluster, args.yes, client).await?.confirm(client, screen).await?;
+    } else if wanted.members < cluster.spec.members {
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
     // These changes resend values as they were read, so they apply only if the spec is still unchanged.
@@ -190,7 +194,9 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
     settings.extend(args.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     settings.extend(args.unset.iter().map(|name| (name.clone(), None)));
     Ok(SpecChange {
-        members: args.members.or(file.members),
+        members: args.members.or(args.home.members_in.as_ref().and_then(members_of)).or(file.members),
+        leader_regions: args.home.leader_regions().or(file.leader_regions),
+        members_in: args.home.members_in.clone().or(file.members_in),
         sync_replicas: args.sync_replicas.or(file.sync_replicas),
         durability: args.durability.or(file.durability),
         slot_wal_budget: args.slot_wal_budget.or(file.slot_wal_budget),
@@ -263,6 +269,11 @@ fn until_restart(cluster: &str, waits: &[String]) -> String {
             names.join(", ")
         ),
     }
+}
+
+/// A list for the summary of a change, if the change names it.
+fn list(key: &str, text: Option<String>) -> String {
+    text.map_or_else(String::new, |text| format!(", {key} {}", if text.is_empty() { "none" } else { &text }))
 }
 
 fn regions(spec: &ClusterSpec) -> String {

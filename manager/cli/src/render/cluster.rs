@@ -208,6 +208,8 @@ fn placed(spec: &ClusterSpec) -> Option<String> {
     let asked = [
         (!spec.survive.is_host()).then(|| format!("to survive the loss of a {}", spec.survive)),
         (!regions.is_empty()).then(|| format!("in region {} only", regions.join(" or "))),
+        (!spec.members_in.is_empty()).then(|| format!("members in {}", spec.members_in_as_text())),
+        (!spec.leader_regions.is_empty()).then(|| format!("leader in {}", spec.leader_regions.join(", else "))),
         spec.zones_min.map(|zones| format!("in {zones} zones at least")),
         spec.storage_class.as_ref().map(|class| format!("in pools of class {class}")),
         (!spec.placement_weights.is_default()).then(|| format!("weights {}", spec.placement_weights)),

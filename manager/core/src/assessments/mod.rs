@@ -6,6 +6,7 @@ pub mod evacuation;
 pub mod gateways;
 pub mod health;
 pub mod healthy_since;
+pub mod home_regions;
 pub mod leader_isolation;
 pub mod leader_lost;
 pub mod lease;

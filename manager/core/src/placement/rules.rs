@@ -59,6 +59,7 @@ impl std::fmt::Display for ExcludedNodes {
             "has_member" => "with a member of this cluster".to_string(),
             "has_volume" => "with the volume of a former member".to_string(),
             "other_region" => "in another region".to_string(),
+            "region_full" => "in a region that has all its members_in".to_string(),
             "no_postgres" => "without that version of Postgres".to_string(),
             "lacks_software" => "without the required software".to_string(),
             "no_pool_of_class" => "without a pool of that class".to_string(),
@@ -137,7 +138,9 @@ impl<'a> Rules<'a> {
             Some(Against::NotReachable)
         } else if !node.service.is_open() {
             Some(Against::OutOfService(node.service))
-        } else if !regions.is_empty() && !regions.contains(&node.region) {
+        } else if (!regions.is_empty() && !regions.contains(&node.region))
+            || self.spec.members_allowed_in(&node.region) == Some(0)
+        {
             Some(Against::OtherRegion { region: node.region.clone() })
         } else if lacks.is_some() {
             Some(Against::NoPostgres { major: lacks })
@@ -191,8 +194,8 @@ pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTre
     here.flat_map(|node| node.postgres_majors.iter().copied()).collect()
 }
 
-/// Enforces `zones_min` and `survive`. A node in an occupied zone is allowed only if the members still to be placed can reach the
-/// required number of zones. A new zone is never refused, so a cluster with too few zones improves step by step.
+/// Enforces `members_in`, `zones_min` and `survive`. A node in an occupied zone is allowed only if the members still to be placed can
+/// reach the required number of zones. A new zone is never refused, so a cluster with too few zones improves step by step.
 pub(super) struct ZoneRule<'a> {
     spec: &'a ClusterSpec,
     lasting: Vec<Place>,
@@ -213,6 +216,10 @@ impl<'a> ZoneRule<'a> {
         Self { spec, lasting, zones, still }
     }
     pub(super) fn against(&self, node: &NodeRecord) -> Option<Against> {
+        let in_region = self.lasting.iter().filter(|place| place.region == node.region).count();
+        if let Some(allowed) = self.spec.members_allowed_in(&node.region).filter(|allowed| in_region >= *allowed) {
+            return Some(Against::RegionFull { region: node.region.clone(), allowed });
+        }
         if self.spec.shortfall(self.lasting.iter().chain([&node.place()])) > self.spec.shortfall(&self.lasting) {
             return Some(Against::TooClose { rule: self.spec.spread_in_words() });
         }

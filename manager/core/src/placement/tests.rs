@@ -1,5 +1,6 @@
 //! Tests of placement: examples, and properties that must hold for random sets of nodes.
 
+mod home_regions;
 mod zone_survival;
 
 use super::{rules, *};

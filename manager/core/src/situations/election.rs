@@ -5,7 +5,7 @@ use super::new_epoch::{begin, hold};
 use super::{fetch_wal, forced_failover};
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
-use crate::assessments::{health, lease, missing_software, recovered_record};
+use crate::assessments::{health, home_regions, lease, missing_software, recovered_record};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -62,7 +62,7 @@ pub(crate) fn plan(
         passed_over.extend(observed.neighbours(cluster, last.leader.member));
     }
     let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
-        Ok(chosen) => chosen,
+        Ok(best) => home_regions::among_equals(cluster, observed, &promises, best, preferred, &passed_over),
         Err(missing) => {
             memory.electable = None;
             let promised = promises.keys().copied().collect();

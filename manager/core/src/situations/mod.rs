@@ -16,6 +16,7 @@ pub mod new_epoch;
 pub mod overridden_settings;
 pub mod promotion;
 pub mod record_behind;
+pub mod regions;
 pub mod remove_members;
 pub mod restart;
 pub mod roles_and_databases;

@@ -10,7 +10,7 @@ use crate::Connection;
 use crate::assessments::healthy_since::{may_leave_from, trusted_from};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, streams};
-use crate::assessments::{health, lease, streaming, zone_survival};
+use crate::assessments::{health, home_regions, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
@@ -98,9 +98,14 @@ pub(crate) fn plan(
     let marked = || cluster.members.values().filter(|member| member.standing == Standing::Leaving);
     if marked().count() < too_many {
         let moved = view.staying().find(|member| moves.ready.contains(&member.id));
+        // With `members_in`, a usable member in the right region stays. If only the leader is in the wrong one, it hands over first.
+        let misplaced = home_regions::misplaced(cluster, observed);
+        let is_wanted = |member: &MemberRecord| !misplaced.is_empty() && !misplaced.contains(&member.id);
         let free = view.staying().filter(|member| !moves.waiting.contains(&member.id));
-        let next =
-            moved.or_else(|| free.min_by_key(|member| (view.shortfall_without(member, None), view.usefulness(member))));
+        let free = free.filter(|member| !(is_wanted(member) && view.is_usable(member)));
+        let order =
+            |member: &&MemberRecord| (view.shortfall_without(member, None), is_wanted(member), view.usefulness(member));
+        let next = moved.or_else(|| free.min_by_key(order));
         return next.map_or(moves.plan, |member| {
             Plan::change(ClusterChange::MarkLeaving { member: member.id, instead_of: None })
         });

@@ -9,7 +9,9 @@ use super::{
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{acknowledging, streams};
-use crate::assessments::{health, healthy_since, lease, missing_software, slots, streaming, zone_survival};
+use crate::assessments::{
+    health, healthy_since, home_regions, lease, missing_software, slots, streaming, zone_survival,
+};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -135,6 +137,7 @@ fn under_running_leader(
         && config.target.is_none()
         && !zone_survival::counts_neighbours(cluster, observed)
         && remove_members::are_as_asked(cluster, primary)
+        && home_regions::misplaced(cluster, observed).is_empty()
         && remove_members::volumes_are_as_asked(cluster, observed)
         && config.sync_set.needed == cluster.spec.needed()
         && config.asynchronous == cluster.spec.is_asynchronous()

@@ -4,7 +4,7 @@ use super::soft_delete;
 use super::switchover::LAG_MAX;
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
-use crate::assessments::{lease, missing_software, slots, streaming};
+use crate::assessments::{home_regions, lease, missing_software, slots, streaming};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Standing};
@@ -101,7 +101,7 @@ fn cascaded_lag(
     Some(primary.flushed.bytes_since(position.lsn))
 }
 
-/// The standby that could take over soonest in a switchover.
+/// The standby that could take over soonest in a switchover. Among those that are close enough, the best home region comes first.
 pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<MemberId> {
     let primary = leading(cluster, observed, policy)?;
     let leader = cluster.leadership.leader();
@@ -112,7 +112,9 @@ pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
     let ranked = standbys.filter_map(|member| {
-        Some((unfit.contains(&member.id), replay_lags(member.id), lag(primary, member)?, member.id))
+        let lag = lag(primary, member)?;
+        let home = (lag > LAG_MAX, home_regions::preference(cluster, observed, member));
+        Some((unfit.contains(&member.id), replay_lags(member.id), home, lag, member.id))
     });
     ranked.min().map(|(.., id)| id)
 }

@@ -17,6 +17,13 @@ const SESSIONS_TIMEOUT: Duration = Duration::from_secs(4);
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// Who asks for a switchover. Only an operator's choice of a leader overrides `leader_regions`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AskedBy {
+    Operator,
+    Drain,
+}
+
 impl NodeBackend {
     /// Returns the controller's view, with its clocks set to now.
     fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
@@ -90,6 +97,7 @@ impl NodeBackend {
         &self,
         cluster: ClusterId,
         asked: SwitchoverAsked,
+        by: AskedBy,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
@@ -103,7 +111,11 @@ impl NodeBackend {
         let (true, Some(to)) = (check.is_clear(overrule), check.to) else {
             return Err(Rejected::Conflict { why: blocked(&check.findings) });
         };
-        self.change(cluster, revision, ClusterChange::RequestSwitchover { operation, to }).await?;
+        let change = match by == AskedBy::Operator && asked.to.is_some() {
+            true => self.cluster(cluster)?.chosen_switchover(operation, to),
+            false => ClusterChange::RequestSwitchover { operation, to },
+        };
+        self.change(cluster, revision, change).await?;
         Ok(Accepted { operation, cluster })
     }
 

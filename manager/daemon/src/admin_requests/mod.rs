@@ -9,6 +9,7 @@ pub mod client_rules;
 mod client_sessions;
 pub mod forking;
 mod gateway_sessions;
+mod home_regions;
 pub mod in_progress;
 mod lacking_software;
 pub mod leader_changes;

@@ -2,6 +2,7 @@
 //! drain. The current controller starts the moves that a drain needs.
 
 use super::in_progress::drains::Key;
+use super::leader_changes::AskedBy;
 use super::node_backend::NodeBackend;
 use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
@@ -171,10 +172,12 @@ impl NodeBackend {
             facts.is_reachable(*node) && record.nodes.get(node).is_some_and(|node| node.service.is_open())
         };
         let others = cluster.members.values().filter(|member| member.id != leader.id && stays(&member.node));
+        let mut others: Vec<&MemberRecord> = others.collect();
+        others.sort_by_key(|member| record.nodes.get(&member.node).map(|node| cluster.spec.home_rank(&node.region)));
         let mut refused = None;
         for member in others {
             let asked = SwitchoverAsked { to: Some(member.id), when: None, overrule: false };
-            match self.begin_switchover(cluster.id, asked, Some(cluster.revision)).await {
+            match self.begin_switchover(cluster.id, asked, AskedBy::Drain, Some(cluster.revision)).await {
                 Err(why) => refused = Some(why),
                 begun => return begun,
             }

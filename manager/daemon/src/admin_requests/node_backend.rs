@@ -17,7 +17,7 @@ use crate::storage::{Pools, SnapshotRequest};
 use bytes::Bytes;
 use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
-use pgstead_core::{Connection, PlacementRequest, Policy, place};
+use pgstead_core::{Connection, PlacementRequest, Policy, check_regions, place};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::record::{
     BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
@@ -25,7 +25,7 @@ use pgstead_types::record::{
 };
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, VolumeId, WallTime};
+use pgstead_types::{ClusterId, Finding, MemberId, NodeId, OperationId, VolumeId, WallTime};
 use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -48,6 +48,8 @@ pub struct NodeBackend {
     pub draining: Draining,
     pub rollbacks: PendingRollbacks,
     pub forks: Forks,
+    /// Why leaders are not at home, and why members have not moved to their regions. Only the controller has entries.
+    pub region_findings: watch::Sender<Vec<Finding>>,
     pub audit: Audit,
     pub backups: Backups,
     pub drills: Drills,
@@ -239,6 +241,9 @@ impl NodeBackend {
         let record = self.consensus.record();
         if record.cluster_named(&spec.name).is_some() {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
+        }
+        if matches!(placement, PlacementRequest::New) {
+            check_regions(&record, None, &spec).map_err(|why| Rejected::Conflict { why })?;
         }
         let placed = place(&record, &self.facts()?, &spec, placement);
         if let Some(why) = super::lacking_software::describe_lacking_software(&record, &placed) {

@@ -3,7 +3,7 @@
 use super::move_members::new_members;
 use super::node_backend::{NODES_AGAIN, NodeBackend};
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Observed, Placed, PlacementRequest, is_spread_for, place};
+use pgstead_core::{Facts, Observed, Placed, PlacementRequest, check_regions, is_spread_for, place};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
@@ -72,8 +72,9 @@ impl NodeBackend {
     }
 
     /// Refuses a spec that asks to survive the loss of a zone or region if the cluster's current members are not spread widely enough for
-    /// that.
+    /// that. Also refuses regions that have too few nodes.
     pub(crate) fn check_spread(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
+        check_regions(&self.consensus.record(), Some(cluster), spec).map_err(|why| Rejected::Conflict { why })?;
         if spec.survive.is_host() || is_spread_for(&self.consensus.record(), &self.facts()?, cluster, spec) {
             return Ok(());
         }

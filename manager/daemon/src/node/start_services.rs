@@ -86,7 +86,12 @@ pub fn start_controller(
 }
 
 fn policy(host: &LocalHost) -> Policy {
-    let policy = Policy { suspicion: Duration::from_millis(host.config.timing.suspicion_ms()), ..Policy::default() };
+    let timing = &host.config.timing;
+    let policy = Policy {
+        suspicion: Duration::from_millis(timing.suspicion_ms()),
+        home_after: timing.home_after(),
+        ..Policy::default()
+    };
     if std::env::var_os("PGSTEAD_TEST_SHORT_WAITS").is_none() {
         return policy;
     }
@@ -190,6 +195,7 @@ impl<'a> Services<'a> {
             draining: Draining::default(),
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
+            region_findings: Default::default(),
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
@@ -260,6 +266,7 @@ impl<'a> Services<'a> {
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
         self.audit.start(stop);
         tokio::spawn(backend.clone().drain(stop.clone()));
+        tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
         tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));

@@ -401,6 +401,24 @@ pub enum ClusterChange {
         operation: OperationId,
         to: MemberId,
     },
+    /// Like `RequestSwitchover`, to a member that an operator named in a cluster with `leader_regions`. This kind and the next two need
+    /// the format version [`super::REGIONS`].
+    ChooseLeader {
+        operation: OperationId,
+        to: MemberId,
+    },
+    /// Begins the switchover that brings the leader back to a home region.
+    ReturnHome {
+        at: WallTime,
+        operation: OperationId,
+        to: MemberId,
+    },
+    /// Lets the leader return home again, after an operator had chosen another one.
+    ResumeHome {
+        operation: OperationId,
+        /// The same request has changed the spec, and `operation` is that change. Otherwise it is new, and succeeds at once.
+        with_update: bool,
+    },
     /// Schedules a switchover for a later time.
     ScheduleSwitchover {
         scheduled: ScheduledSwitchover,

@@ -16,6 +16,7 @@ pub use command::{ClusterChange, Command, NewCluster};
 pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::home::Home;
 pub use state::leadership::{
     EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
     SetChange, SyncSet,

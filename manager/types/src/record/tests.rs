@@ -10,6 +10,7 @@ pub(super) mod access_tokens;
 mod ca_rotation;
 mod edges;
 mod exposure;
+mod home;
 mod lock_out;
 mod node_keys;
 mod recovered;

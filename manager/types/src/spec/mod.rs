@@ -12,6 +12,7 @@ pub mod locale;
 mod names;
 pub mod objects;
 mod owned_settings;
+mod regions;
 mod spread;
 pub mod tls;
 
@@ -40,6 +41,7 @@ pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
 pub use names::check_name;
+pub use regions::{MembersIn, members_in_as_text, members_of, parse_members_in};
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.
@@ -147,6 +149,12 @@ pub struct ClusterSpec {
     /// Members are placed only in these regions. An empty list allows all regions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
+    /// The home regions of the leader, the preferred one first. The leader returns there by a switchover.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub leader_regions: Vec<String>,
+    /// The number of members in each region. The counts add up to `members`, and no member is placed in another region.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub members_in: MembersIn,
     /// The minimum number of zones over which the members are spread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zones_min: Option<u8>,
@@ -223,6 +231,8 @@ impl ClusterSpec {
             build_from: None,
             replace_after: ReplaceAfter::default(),
             regions: BTreeSet::new(),
+            leader_regions: Vec::new(),
+            members_in: MembersIn::new(),
             zones_min: None,
             storage_class: None,
             placement_weights: PlacementWeights::default(),
@@ -253,7 +263,7 @@ impl ClusterSpec {
 
     /// Whether the spec has a key that needs the record format `REGIONS`.
     pub fn names_region_keys(&self) -> bool {
-        self.gateway.reads.is_some() || self.gateway.shared_port || self.gateway.edges
+        self.names_home() || self.gateway.reads.is_some() || self.gateway.shared_port || self.gateway.edges
     }
 
     pub fn backups_in_words(&self) -> String {
@@ -359,6 +369,7 @@ impl ClusterSpec {
         self.tls.check()?;
         self.check_bounds()?;
         self.check_placement()?;
+        self.check_home()?;
         if self.repositories.len() > REPOSITORIES_MAX {
             let why = format!("there are too many; expected at most {REPOSITORIES_MAX}");
             return Err(SpecError::OutOfBounds { key: "repositories", why });

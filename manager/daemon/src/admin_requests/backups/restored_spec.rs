@@ -42,9 +42,11 @@ pub fn for_restore(
     let base = match live {
         Some(live) => live.spec.clone(),
         // A restored copy does not inherit the source cluster's regions, zones or storage class, because the hosts that these were chosen
-        // for may be lost.
+        // for may be lost. It does stay within the regions of `members_in`, until the operator names others.
         None => ClusterSpec {
-            regions: Default::default(),
+            regions: source.members_in.keys().cloned().collect(),
+            members_in: Default::default(),
+            leader_regions: Vec::new(),
             zones_min: None,
             survive: Default::default(),
             storage_class: None,
@@ -59,7 +61,7 @@ pub fn for_restore(
         RestorePurpose::NewCluster => {
             change.check_size(&base).map_err(|why| Rejected::Invalid { why })?;
             change.check_schedule(&base).map_err(|why| Rejected::Invalid { why })?;
-            change.members = asked.members.or(change.members);
+            change.members = asked.members.or(change.members_asked());
             let spec = change.apply_to(fork_spec(&base, &name("restored")?, change.members.unwrap_or(1)));
             crate::admin_requests::settings_change::refuse_apply_delay(&base.settings, &spec.settings)?;
             let left_out = left_out(source, &spec, &change);
@@ -107,6 +109,22 @@ mod tests {
         assert!(matches!(for_restore(&Record::default(), None, &source, &asked), Err(Rejected::Invalid { .. })));
         source = change.apply_to(source);
         for_restore(&Record::default(), None, &source, &asked).unwrap();
+    }
+
+    #[test]
+    fn copies_stay_within_the_regions_of_members_in() {
+        let members_in = [("eu".to_string(), 2), ("ch".to_string(), 1)].into();
+        let source = ClusterSpec { members_in, leader_regions: vec!["eu".into()], ..ClusterSpec::named("app") };
+        let (restored, _) = for_restore(&Record::default(), None, &source, &RestoreBody::default()).unwrap();
+        for copy in
+            [restored, fork_spec(&source, "one", 1), fork_spec(&source, "three", 3), taker_spec(&source, "next")]
+        {
+            copy.check().unwrap();
+            assert_eq!(Vec::from_iter(copy.regions_for_copies()), ["ch", "eu"], "{}", copy.name);
+        }
+        let anywhere = SpecChange { regions: Some(Default::default()), ..SpecChange::default() };
+        let asked = RestoreBody { spec: Some(anywhere), ..RestoreBody::default() };
+        assert!(for_restore(&Record::default(), None, &source, &asked).unwrap().0.regions_for_copies().is_empty());
     }
 
     #[test]

@@ -232,13 +232,18 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
     let mut settings = source.settings.clone();
     // A fork has no logical replication workers until an operator sets some, so that its subscriptions consume no changes.
     settings.retain(|name, _| !name.eq_ignore_ascii_case("max_logical_replication_workers"));
+    let is_same_size = members == source.members;
     ClusterSpec {
         name: name.to_string(),
         members,
+        // A fork of another size cannot keep the counts of `members_in`, but its data must stay within those regions.
+        regions: if is_same_size { source.regions.clone() } else { source.regions_for_copies() },
+        members_in: if is_same_size { source.members_in.clone() } else { Default::default() },
+        leader_regions: if is_same_size { source.leader_regions.clone() } else { Vec::new() },
         repositories: BTreeSet::new(),
         build_from: None,
-        survive: if members == source.members { source.survive } else { Default::default() },
-        sync_replicas: source.sync_replicas.filter(|_| members == source.members),
+        survive: if is_same_size { source.survive } else { Default::default() },
+        sync_replicas: source.sync_replicas.filter(|_| is_same_size),
         zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,
         // The server names lead to the source, often through a load balancer that knows only the source's ports.

@@ -1,6 +1,7 @@
 //! The data that the record holds about clusters, members, operations and repositories. Only `transitions` changes it.
 
 pub(super) mod cluster;
+pub(super) mod home;
 pub(super) mod leadership;
 pub(super) mod member;
 mod neighbours;

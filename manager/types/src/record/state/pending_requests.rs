@@ -1,5 +1,6 @@
 //! Operators' requests that are stored in a cluster's record: switchovers, restarts, rollbacks, new settings and deletion.
 
+use super::home::Home;
 use crate::ids::{ClusterId, MemberId, OperationId};
 use crate::position::Epoch;
 use crate::settings::Settings;
@@ -48,6 +49,9 @@ pub struct Planned {
     /// The operation that restarts all members in the next maintenance window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<OperationId>,
+    /// The leader's returns to `leader_regions`. It needs the format version [`crate::record::REGIONS`].
+    #[serde(default, skip_serializing_if = "Home::is_default")]
+    pub home: Home,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

@@ -201,6 +201,8 @@ impl Record {
         let mut outcome = Outcome::default();
         cluster.change(change, &mut outcome)?;
         self.check_repositories(&cluster.spec)?;
+        self.check_members_in(&cluster.spec, added)?;
+        self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.drop_invalid_upstreams();
         cluster.revision += 1;
         cluster.note_returned(&before);

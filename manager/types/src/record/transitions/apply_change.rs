@@ -99,11 +99,14 @@ impl ClusterRecord {
             ClusterChange::ReleaseData { member, session, snapshots } => {
                 self.release_data(*member, *session, snapshots, outcome)
             }
-            ClusterChange::RequestSwitchover { operation, to } => {
-                self.check_idle()?;
-                self.begin_switchover(*operation, *to, false, outcome)?;
-                outcome.start = Some((*operation, OperationKind::Switchover));
-                Ok(())
+            ClusterChange::RequestSwitchover { operation, to } => self.request_switchover(*operation, *to, outcome),
+            ClusterChange::ChooseLeader { operation, to } => {
+                self.note_chosen(*operation);
+                self.request_switchover(*operation, *to, outcome)
+            }
+            ClusterChange::ReturnHome { at, operation, to } => self.return_home(*at, *operation, *to, outcome),
+            ClusterChange::ResumeHome { operation, with_update } => {
+                self.resume_home((!with_update).then_some(*operation), outcome)
             }
             ClusterChange::RestartLeader { to } => {
                 let operation = self.restart.as_ref().ok_or_else(|| conflict("no restart is under way"))?.operation;

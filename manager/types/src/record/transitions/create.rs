@@ -37,6 +37,7 @@ impl Record {
             return Err(not_found("node", unknown));
         }
         nodes.iter().try_for_each(|node| self.check_not_locked_out(*node))?;
+        self.check_members_in(&new.spec, &new.members)?;
         let taken = |port: u16| {
             self.clusters.values().any(|cluster| {
                 [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only].contains(&port)

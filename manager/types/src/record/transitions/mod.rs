@@ -10,6 +10,7 @@ mod cascade;
 mod certificate_stage;
 mod create;
 mod epoch;
+mod home;
 mod lock_out;
 pub(super) mod members;
 mod moves;

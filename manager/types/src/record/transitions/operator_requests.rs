@@ -71,6 +71,9 @@ impl ClusterRecord {
         self.check_idle()?;
         match self.planned.scheduled.take() {
             Some(held) if held.operation == operation && held.to.is_none_or(|asked| asked == to) => {
+                if held.to.is_some() {
+                    self.note_chosen(operation);
+                }
                 self.begin_switchover(operation, to, false, outcome)
             }
             _ => Err(conflict("no such switchover is scheduled (any more)")),

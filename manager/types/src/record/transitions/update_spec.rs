@@ -40,6 +40,8 @@ impl ClusterRecord {
         kept.snapshots = self.spec.snapshots;
         kept.replace_after = self.spec.replace_after;
         kept.regions.clone_from(&self.spec.regions);
+        kept.leader_regions.clone_from(&self.spec.leader_regions);
+        kept.members_in.clone_from(&self.spec.members_in);
         kept.zones_min = self.spec.zones_min;
         kept.storage_class.clone_from(&self.spec.storage_class);
         kept.placement_weights = self.spec.placement_weights;
@@ -56,7 +58,7 @@ impl ClusterRecord {
             return Err(conflict(
                 "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
-                 recovery_window, drills, build_from, replace_after, regions, zones_min, storage_class, \
+                 recovery_window, drills, build_from, replace_after, regions, leader_regions, members_in, zones_min, storage_class, \
                  placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
                  changed separately, and everything else was fixed when it was made",
             ));
@@ -182,5 +184,7 @@ fn placed(spec: &ClusterSpec) -> String {
         false => format!(", placement_weights = {}", spec.placement_weights),
     };
     let survive = if spec.survive.is_host() { String::new() } else { format!(", survive = {}", spec.survive) };
-    format!("{survive}{regions}{zones}{class}{weights}")
+    let list = |key: &str, text: String| if text.is_empty() { text } else { format!(", {key} = {text}") };
+    let home = list("leader_regions", spec.leader_regions.join(",")) + &list("members_in", spec.members_in_as_text());
+    format!("{survive}{regions}{home}{zones}{class}{weights}")
 }

@@ -1,0 +1,63 @@
+//! Compares the members' regions with the spec's `leader_regions` and `members_in`.
+
+use super::promises::Promises;
+use crate::observed::Observed;
+use pgstead_types::MemberId;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::report::PromiseAnswer;
+use std::collections::BTreeSet;
+
+/// The recorded region of a member's node. It is empty, which is no region's name, if the node is unknown.
+pub(crate) fn region_of<'a>(observed: &'a Observed, member: &MemberRecord) -> &'a str {
+    observed.places.get(&member.node).map_or("", |place| &place.region)
+}
+
+/// Whether `members_in` allows no member at all in this member's region.
+pub(crate) fn is_outside(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> bool {
+    cluster.spec.members_allowed_in(region_of(observed, member)) == Some(0)
+}
+
+/// A sort key whose minimum is the member that should lead. `leader_regions` does not count while an operator has suspended it.
+pub(crate) fn preference(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> (bool, usize) {
+    let rank = cluster.spec.home_rank(region_of(observed, member));
+    (is_outside(cluster, observed, member), if cluster.planned.home.suspended { 0 } else { rank })
+}
+
+/// The members in regions that have more than `members_in` asks for. Members that are leaving or being replaced do not count.
+pub(crate) fn misplaced(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    let is_crowded = |region: &str| {
+        let there = cluster.lasting_members().filter(|member| region_of(observed, member) == region);
+        cluster.spec.members_allowed_in(region).is_some_and(|allowed| there.count() > allowed)
+    };
+    cluster.lasting_members().filter(|member| is_crowded(region_of(observed, member))).map(|member| member.id).collect()
+}
+
+/// Returns a candidate in a better region if it has exactly the WAL of `best`, and otherwise `best`. So the choice cannot lose a commit.
+/// The region never outweighs another reason to prefer or to avoid a candidate.
+pub(crate) fn among_equals(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    promises: &Promises,
+    best: PromiseAnswer,
+    preferred: Option<MemberId>,
+    passed_over: &BTreeSet<MemberId>,
+) -> PromiseAnswer {
+    if !cluster.spec.names_home() || preferred == Some(best.incarnation.member) {
+        return best;
+    }
+    let last_leader = cluster.configs.last().map(|config| config.leader.member);
+    let is_equal = |answer: &PromiseAnswer| {
+        let member = answer.incarnation.member;
+        answer.position == best.position
+            && Some(member) != last_leader
+            && !passed_over.contains(&member)
+            && !cluster.is_leaving(member)
+            && !cluster.precedes_fork(answer.incarnation, answer.position)
+    };
+    let order = |answer: &PromiseAnswer| {
+        let member = cluster.members.get(&answer.incarnation.member);
+        member.map_or((true, usize::MAX), |member| preference(cluster, observed, member))
+    };
+    // The first of several minima wins, so `best` stays unless another region is strictly better.
+    std::iter::once(best).chain(promises.values().copied().filter(is_equal)).min_by_key(order).unwrap_or(best)
+}

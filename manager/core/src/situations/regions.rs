@@ -1,0 +1,37 @@
+//! Brings a cluster to the regions of its spec: moves members for `members_in`, and returns the leader to `leader_regions`.
+//!
+//! Each step is an ordinary move or switchover. The daemon starts it, because it must first place the new member or check the leader's
+//! sessions. No timer here depends on the cluster's revision, which changes with every step of a flapping region.
+
+mod memory;
+mod moves;
+mod return_home;
+
+pub use memory::{RegionMemory, RegionPlan, RegionStep};
+
+use crate::observed::Observed;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, Lifecycle, Record};
+
+/// Decides the next step for one cluster. The caller reports the outcome of the step to `memory`.
+pub fn decide_regions(
+    record: &Record,
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut RegionMemory,
+) -> RegionPlan {
+    let serves = cluster.lifecycle == Lifecycle::Active && cluster.creating.is_none() && cluster.aside.is_none();
+    let leader = cluster.leader().filter(|_| serves && cluster.is_confirmed() && cluster.spec.names_home());
+    memory.observe(cluster, observed, policy);
+    let Some(leader) = leader else { return RegionPlan::default() };
+    let mut plan = moves::plan(record, cluster, observed, policy, memory, leader);
+    let home = return_home::plan(record, cluster, observed, policy, memory, leader);
+    plan.step = plan.step.or(home.step);
+    plan.findings =
+        plan.findings.into_iter().chain(home.findings).map(|finding| finding.on_cluster(cluster.id)).collect();
+    plan
+}
+
+#[cfg(test)]
+mod tests;
