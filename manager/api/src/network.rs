@@ -12,4 +12,7 @@ pub trait NetworkService: Send + Sync {
     /// Waits until gateways and members present certificates with the names that are recorded now. Call it after a change that adds one.
     /// Returns the names of the nodes that have not confirmed this: unreachable ones at once, others after 10 s.
     async fn await_certificates(&self) -> Vec<String>;
+
+    /// The lines as this node's gateway knows them. It sends no ping.
+    fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines>;
 }

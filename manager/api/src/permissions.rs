@@ -59,6 +59,10 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
+    // The domain.
+    ("GET", "/v1/dns", Viewer, Deployment),
+    ("PUT", "/v1/dns", Admin, Deployment),
+    ("DELETE", "/v1/dns", Admin, Deployment),
     // CAs and certificates.
     ("GET", "/v1/ca", Viewer, Filtered),
     ("POST", "/v1/ca/steps", Admin, Deployment),

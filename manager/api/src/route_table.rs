@@ -13,6 +13,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::access_tokens::routes())
         .merge(routes::clusters::routes())
         .merge(routes::clients::routes())
+        .merge(routes::dns::routes())
         .merge(routes::sessions::routes())
         .merge(routes::certificates::routes())
         .merge(routes::members::routes())

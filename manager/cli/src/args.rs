@@ -7,6 +7,7 @@ mod clients;
 mod cluster;
 mod common;
 mod connection;
+mod dns;
 mod gateway;
 mod home;
 mod io_limits;
@@ -28,6 +29,7 @@ pub use clients::ClientsArgs;
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
 pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;
+pub use dns::DnsCommands;
 pub use gateway::GatewayKeyArgs;
 pub use io_limits::IoLimitArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
@@ -63,6 +65,9 @@ pub enum Commands {
     /// Show and rotate the certificate authorities of the deployment and of clusters
     #[command(subcommand)]
     Ca(CaCommands),
+    /// Give clusters names under a domain, and show the nodes that answer DNS queries
+    #[command(subcommand)]
+    Dns(DnsCommands),
     /// List the secrets that are still to be changed after a break-in
     #[command(subcommand)]
     Exposure(ExposureCommands),

@@ -85,6 +85,7 @@ impl Backend for NodeBackend {
                 observations.members.insert(report.member, MemberSeen { report: report.clone(), age_ms, reachable });
             }
             observations.findings.extend(seen.report.findings.iter().cloned());
+            observations.dns.extend(seen.report.dns.clone().map(|dns| (*node, dns)));
             if let Some(storage) = &seen.report.storage {
                 observations.storage.insert(*node, storage.clone());
             }

@@ -8,6 +8,7 @@ mod addresses;
 mod backend;
 mod checks;
 mod connections;
+mod dns;
 mod gateway;
 mod handover;
 mod http_backends;

@@ -69,6 +69,7 @@ impl RoutesFeed {
             _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => {}
             () = self.follow_for_ever() => {}
             never = answer_all(requests, succession.clone()) => match never {},
+            never = succession.dns.run(succession.stage.subscribe()) => match never {},
             outcome = succession.run() => drop(finished.send(outcome)),
         }
         succession.listeners.lock().await.close().await;
@@ -109,6 +110,7 @@ impl RoutesFeed {
         let mut parking = self.shared.registry.reports();
         let mut hidden_state = self.shared.pools.hidden_state();
         let mut computed_names = self.shared.catalogs.computed_names();
+        let mut dns = self.succession.dns.seen();
         let hello = Hello {
             v: 1,
             pid: std::process::id(),
@@ -141,6 +143,7 @@ impl RoutesFeed {
                                },
                            },
                            _ = distrust_changed => {}
+                           Ok(()) = dns.changed() => {}
                            Ok(()) = parking.changed() => {}
                            Ok(()) = hidden_state.changed() => {}
                            Ok(()) = computed_names.changed() => {}
@@ -214,6 +217,7 @@ impl RoutesFeed {
         Status {
             applied: table.revision,
             stage: self.stage(),
+            dns: self.succession.dns.seen().borrow().clone(),
             hidden_state: hidden_state.take(FINDINGS_MAX).collect(),
             computed_names: computed_names.take(FINDINGS_MAX).collect(),
             report: GatewayReport {

@@ -406,6 +406,7 @@ impl State {
                     round_trip_us: None,
                     version: None,
                     software: None,
+                    dns: None,
                     record_form: 0,
                     findings: Vec::new(),
                     parking: Default::default(),

@@ -322,6 +322,7 @@ impl World {
             round_trip_us: None,
             version: None,
             software: None,
+            dns: None,
             record_form: pgstead_types::record::FORM,
             parking,
             trust: TrustSeen { gateway_form, ..TrustSeen::default() },

@@ -22,6 +22,8 @@ pub struct Observations {
     pub members: BTreeMap<MemberId, MemberSeen>,
     /// The findings of the controller and of the nodes. The members' findings are in their reports.
     pub findings: Vec<Finding>,
+    /// The DNS server of each node that has one.
+    pub dns: BTreeMap<NodeId, pgstead_types::network::dns::DnsSeen>,
     /// The storage of each node that has reported it.
     pub storage: BTreeMap<NodeId, StorageSeen>,
     /// The state of each cluster's backups, as its current leader's node reports it.

@@ -215,8 +215,8 @@ impl Client {
     }
     /// The connection strings for a database and a role whose password is recorded.
     pub async fn connection_of(&self, cluster: &str, asked: &ConnectionParams) -> Result<ConnectionView, ClientError> {
-        let ConnectionParams { role, database } = asked;
-        let asked = [("role", role), ("database", database)]
+        let ConnectionParams { role, database, from_region, name } = asked;
+        let asked = [("role", role), ("database", database), ("from_region", from_region), ("name", name)]
             .into_iter()
             .filter_map(|(key, value)| Some(format!("{key}={}", encode(value.as_ref()?))));
         let asked: Vec<String> = asked.collect();

@@ -9,6 +9,7 @@ mod backups;
 mod calls;
 mod certificates;
 mod clients;
+mod dns;
 mod error;
 mod events;
 mod https;

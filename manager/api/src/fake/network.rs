@@ -18,4 +18,8 @@ impl NetworkService for Fake {
     async fn await_certificates(&self) -> Vec<String> {
         Vec::new()
     }
+
+    fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines> {
+        Default::default()
+    }
 }

@@ -240,6 +240,7 @@ pub fn observations(record: &Record) -> Observations {
     let storage = StorageSeen { pool: pool(), others: vec![second], orphans: Vec::new(), snapshots: Vec::new() };
     let members = [with(report(1, primary), slots), with(report(2, standby(0)), copies), report(3, standby(4096))];
     Observations {
+        dns: Default::default(),
         archives: Vec::new(),
         at: WallTime(1_700_000_100_000),
         nodes: (1..=3).map(|n| (node(n), seen(n))).collect(),

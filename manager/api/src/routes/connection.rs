@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::audit::sender::requester;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::view::{ConnectionView, Login};
+use crate::view::{ConnectionView, Entry, Login};
 use axum::Json;
 use axum::extract::State;
 use http::request::Parts;
@@ -30,6 +30,10 @@ pub struct ConnectionParams {
     pub role: Option<String>,
     /// The cluster's own database if absent.
     pub database: Option<String>,
+    /// The clients' region. Near hosts come first, and `named` has the region's name under the domain.
+    pub from_region: Option<String>,
+    /// The name or address for `named`. The gateways' certificates must have it.
+    pub name: Option<String>,
 }
 
 /// Connection strings, the password and the CA.
@@ -41,7 +45,7 @@ pub struct ConnectionParams {
 async fn show(
     State(app): State<App>,
     Asked(asked): Asked,
-    Params(ConnectionParams { role, database }): Params<ConnectionParams>,
+    Params(ConnectionParams { role, database, from_region, name: server_name }): Params<ConnectionParams>,
     parts: Parts,
 ) -> Result<Json<ConnectionView>, Problem> {
     let record = app.record();
@@ -63,7 +67,11 @@ async fn show(
         );
         return Err(Problem::new(Code::Conflict, text));
     }
-    let view = ConnectionView::new(&record, cluster, &login);
+    let lines = app.network().steady_lines();
+    let near = from_region.as_deref().map(|region| (region, &*lines));
+    let entry =
+        Entry::asked(&record, cluster, server_name.as_deref(), near).map_err(|why| Problem::new(Code::Invalid, why))?;
+    let view = ConnectionView::through(&record, cluster, &login, &entry);
     if record.knows_access() {
         let consumer = view.consumer.as_ref().map(|consumer| (&consumer.user, consumer.method));
         for (role, _) in

@@ -7,6 +7,7 @@ mod client_warnings;
 pub mod clients;
 pub mod clusters;
 pub mod connection;
+pub mod dns;
 pub mod events;
 mod gateway_warnings;
 pub mod health;

@@ -63,6 +63,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
         "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
+        "enableDns" => json!({ "domain": "pg.internal" }),
         "createExtension" => json!({ "name": "hstore" }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
         "stepCa" | "stepClusterCa" => json!({ "step": "rotate" }),

@@ -1,5 +1,6 @@
 //! How applications connect. The only answer with a password in it.
 
+use super::connection_hosts::Entry;
 use crate::authority::authority;
 use crate::percent::encode;
 use pgstead_types::record::{ClusterRecord, Record};
@@ -46,7 +47,8 @@ pub struct ConnectionView {
     pub consumer: Option<ConsumerView>,
     /// The cluster's own CA, or the old and the new one during a rotation, and the root of the user's certificate if there is one.
     pub ca_pem: String,
-    /// The strings with the first of the spec's `tls.names`; absent if it has none.
+    /// The strings with one name: the requested one, or the first of the spec's `tls.names`, or the cluster's name under the domain.
+    /// It is absent if there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub named: Option<NamedView>,
 }
@@ -128,13 +130,18 @@ impl ConnectionView {
     }
 
     pub fn new(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Self {
+        Self::through(record, cluster, login, &Entry::usual(record, cluster))
+    }
+
+    pub(crate) fn through(record: &Record, cluster: &ClusterRecord, login: &Login<'_>, entry: &Entry<'_>) -> Self {
         let host_of = |node: &pgstead_types::NodeId| {
             record.nodes.get(node).filter(|_| !record.is_locked_out(*node)).map(|at| at.host.clone())
         };
         let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
         let others = record.accepted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
-        let gateways: Vec<String> = members.iter().cloned().chain(others).collect();
+        let gateways: Vec<String> = members.iter().cloned().chain(others).chain(entry.edges(record, cluster)).collect();
+        let (members, gateways) = (entry.sort(record, members), entry.sort(record, gateways));
         let end = |hosts: &[String], port, more: &str| {
             // A host that the shared certificate does not name yet would fail verify-full.
             let named = |host: &&String| {
@@ -150,7 +157,7 @@ impl ConnectionView {
             password: login.password.to_string(),
             method: login.method,
             consumer: consumer(cluster, login.database, &read_write, CA_FILE),
-            named: by_name(record, cluster, login),
+            named: by_name(record, cluster, login, entry),
             read_write,
             read_only: end(&gateways, cluster.ports.read_only, THROUGH_GATEWAYS),
             direct: match login.method {
@@ -162,20 +169,24 @@ impl ConnectionView {
     }
 }
 
-fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>) -> Option<NamedView> {
-    let name = cluster.spec.tls.names.first()?;
+fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>, entry: &Entry<'_>) -> Option<NamedView> {
+    let [read_write, read_only] = entry.named(record, cluster)?;
+    let name = &read_write.0;
     let covered = cluster.names_of_own_certificate(record);
     let own = cluster.secrets.trust.certificate.as_ref().filter(|_| !covered.is_empty());
     let is_address = name.parse::<std::net::IpAddr>().is_ok();
     let presented = own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) });
     let ca_pem = presented.is_none_or(|own| own.root_pem.is_some()).then(|| cluster.client_bundle());
-    let (hosts, ca) = (std::slice::from_ref(name), if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS });
-    let end = |port| Endpoints { url: url(login, hosts, port, ca, THROUGH_GATEWAYS), hosts: hosts.to_vec(), port };
-    let read_write = end(cluster.ports.read_write);
+    let ca = if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS };
+    let end = |(host, port): (String, u16)| {
+        let hosts = vec![host];
+        Endpoints { url: url(login, &hosts, port, ca, THROUGH_GATEWAYS), hosts, port }
+    };
+    let read_write = end(read_write);
     Some(NamedView {
         consumer_url: consumer(cluster, login.database, &read_write, ca).map(|consumer| consumer.url),
         read_write,
-        read_only: end(cluster.ports.read_only),
+        read_only: end(read_only),
         ca_pem,
         without_sni: own.is_some_and(|own| own.without_sni),
     })

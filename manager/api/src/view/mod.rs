@@ -8,6 +8,8 @@ mod certificates;
 mod clients;
 mod cluster;
 mod connection;
+mod connection_hosts;
+mod dns;
 mod durability;
 mod events;
 mod finding;
@@ -43,6 +45,8 @@ pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, Ports
 pub use connection::{
     CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView, SYSTEM_CAS,
 };
+pub(crate) use connection_hosts::Entry;
+pub use dns::{DnsServerView, DnsView};
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::FindingView;

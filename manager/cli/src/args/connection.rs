@@ -21,6 +21,12 @@ pub struct ConnectionArgs {
     /// List the nodes' hosts in the strings, although the cluster has a server name
     #[arg(long)]
     pub hosts: bool,
+    /// Put the hosts of this region first, then the nearest others. With a domain, use the region's name
+    #[arg(long, value_name = "REGION")]
+    pub from_region: Option<String>,
+    /// Connect to this name: one of the cluster's server names, a shared address, or a name under the domain
+    #[arg(long = "name", value_name = "NAME", conflicts_with = "hosts")]
+    pub server_name: Option<String>,
     /// Print one connection string, in the format for this driver or program
     #[arg(long, value_enum, value_name = "FORM")]
     pub format: Option<Format>,

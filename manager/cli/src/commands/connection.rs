@@ -13,7 +13,13 @@ use serde_json::json;
 use std::path::Path;
 
 pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let view = of(client, &args.name, args.role.as_ref(), args.database.as_ref()).await?;
+    let asked = ConnectionParams {
+        role: args.role.clone(),
+        database: args.database.clone(),
+        from_region: args.from_region.clone(),
+        name: args.server_name.clone(),
+    };
+    let view = of(client, &args.name, &asked).await?;
     let mut view = if args.hosts { ConnectionView { named: None, ..view } } else { by_server_name(view) };
     if args.ca {
         return screen.text(&view.ca_pem);
@@ -64,15 +70,12 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
 }
 
 /// A node of an earlier version knows no other login than the owner's: it is asked for one only where one is named.
-pub(super) async fn of(
-    client: &Client,
-    name: &str,
-    role: Option<&String>,
-    database: Option<&String>,
-) -> Result<ConnectionView, Failure> {
-    Ok(match (role, database) {
-        (None, None) => client.connection(name).await?,
-        _ => client.connection_of(name, &ConnectionParams { role: role.cloned(), database: database.cloned() }).await?,
+pub(super) async fn of(client: &Client, name: &str, asked: &ConnectionParams) -> Result<ConnectionView, Failure> {
+    Ok(match asked {
+        ConnectionParams { role: None, database: None, from_region: None, name: None } => {
+            client.connection(name).await?
+        }
+        _ => client.connection_of(name, asked).await?,
     })
 }
 

@@ -9,6 +9,7 @@ mod cluster;
 mod connection;
 mod deletion;
 pub mod dialog;
+mod dns;
 mod events;
 mod leaders;
 pub mod lock_out;
@@ -61,6 +62,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
             screen.show(&serde_json::json!({ "revoked": id }), |_, _| format!("join token {id} is revoked"))
         }
         Commands::Ca(command) => ca::run(command, client, screen).await,
+        Commands::Dns(command) => dns::run(command, client, screen).await,
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,

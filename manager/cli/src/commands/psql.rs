@@ -3,6 +3,7 @@
 
 use crate::args::PsqlArgs;
 use crate::exit::{Exit, Failure};
+use pgstead_api::ConnectionParams;
 use pgstead_api::client::Client;
 use pgstead_api::view::ConnectionView;
 use rustix::io::{FdFlags, fcntl_setfd};
@@ -19,7 +20,8 @@ pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
         let environment = super::superuser::environment(args, &client.cluster(&args.name).await?)?;
         return outcome(spawn(environment, &args.args).await?);
     }
-    let connection = super::connection::of(client, &args.name, args.role.as_ref(), args.database.as_ref()).await?;
+    let asked = ConnectionParams { role: args.role.clone(), database: args.database.clone(), ..Default::default() };
+    let connection = super::connection::of(client, &args.name, &asked).await?;
     let failed = |error: std::io::Error| {
         Failure::failed(format!("the files for psql cannot be written: {error}; check the temporary directory"))
     };

@@ -5,6 +5,7 @@ mod backups;
 mod certificates;
 mod clients;
 mod cluster;
+mod dns;
 mod layout;
 mod leaders;
 mod lists;
@@ -23,6 +24,7 @@ pub use backups::{
 pub use certificates::{ca, certificate};
 pub use clients::{admission, clients, sessions};
 pub use cluster::{cluster, clusters, connection, connection_strings, describe_steps, members};
+pub use dns::dns;
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};

@@ -163,6 +163,7 @@ impl World {
             round_trip_us: None,
             version: None,
             software: None,
+            dns: None,
             record_form: 0,
             findings: vec![],
             parking: Default::default(),

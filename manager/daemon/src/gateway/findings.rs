@@ -16,6 +16,7 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
         );
         findings.insert(Finding::error("port_taken", text));
     }
+    findings.extend(table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning("dns_not_served", text)));
     findings.extend(table.in_stage(Stage::Retired).map(|(process, known)| retiring(process.pid, known)));
     for status in table.0.values().filter_map(|known| known.status.as_ref()) {
         findings.extend(status.hidden_state.iter().map(hidden_state));

@@ -3,6 +3,7 @@
 use super::findings;
 use super::table::ProcessTable;
 use pgstead_replication::proc::ProcessId;
+use pgstead_types::network::dns::DnsSeen;
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::trust::seen::TrustSeen;
 use pgstead_types::{ClusterId, Finding, NodeId};
@@ -59,6 +60,10 @@ impl GatewayHealth {
     /// The sessions of each cluster with a planned change, summed over the processes. It changes only when a sum does.
     pub fn parking(&self) -> watch::Receiver<BTreeMap<ClusterId, ParkReport>> {
         self.parking.subscribe()
+    }
+
+    pub fn dns(&self) -> Option<DnsSeen> {
+        self.table.borrow().dns().cloned()
     }
 
     /// The gateway process that accepts connections.

@@ -37,6 +37,7 @@ pub(super) fn routes(
             listen_host: listen.map_or_else(|| here.host.clone(), |address| address.to_string()),
             directory: record.directory(),
             lines: Default::default(),
+            dns_listen: None,
         },
     }
 }

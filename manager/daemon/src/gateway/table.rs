@@ -3,6 +3,7 @@
 use pgstead_gateway::processes::{Hello, Stage, Status};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::ClusterId;
+use pgstead_types::network::dns::DnsSeen;
 use pgstead_types::routes::GatewayReport;
 use pgstead_types::routes::sessions::ParkReport;
 use std::collections::BTreeMap;
@@ -30,6 +31,11 @@ impl ProcessTable {
     pub fn serving(&self) -> Option<(ProcessId, &Known)> {
         let serving = self.in_stage(Stage::Serving).filter(|(_, known)| known.connection.is_some());
         serving.max_by_key(|(process, _)| process.start_time)
+    }
+
+    /// The DNS server of the process that accepts clients.
+    pub fn dns(&self) -> Option<&DnsSeen> {
+        self.serving()?.1.status.as_ref()?.dns.as_ref()
     }
 
     pub fn in_stage(&self, stage: Stage) -> impl Iterator<Item = (ProcessId, &Known)> {

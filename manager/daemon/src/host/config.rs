@@ -1,5 +1,6 @@
 //! Reads and validates the node's configuration file, `node.toml`. Each kind of mistake has a one-sentence error.
 
+use super::dns_config::DnsConfig;
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
@@ -56,6 +57,8 @@ pub struct NodeConfig {
     pub timing: TimingConfig,
     #[serde(default)]
     pub gateway: GatewayConfig,
+    #[serde(default, skip_serializing_if = "DnsConfig::is_empty")]
+    pub dns: DnsConfig,
     #[serde(default, skip_serializing_if = "ApiConfig::is_empty")]
     pub api: ApiConfig,
 }
@@ -338,6 +341,7 @@ impl NodeConfig {
     fn check(&self) -> Result<(), String> {
         let named = |result: Result<(), pgstead_types::spec::SpecError>| result.map_err(|error| error.to_string());
         named(check_name("node name", &self.name))?;
+        self.dns.check(self.port, self.ports.first..=self.ports.last)?;
         named(check_name("region", &self.region))?;
         named(check_name("zone", &self.zone))?;
         self.api.check()?;

@@ -2,6 +2,7 @@
 
 pub mod command;
 pub mod config;
+pub mod dns_config;
 pub mod files;
 pub mod identity;
 pub mod saved_keys;

@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
-const TOML_TABLES: [&str; 5] = ["pool", "ports", "timing", "gateway", "api"];
+const TOML_TABLES: [&str; 6] = ["pool", "dns", "ports", "timing", "gateway", "api"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
@@ -17,6 +17,7 @@ fn type_name(expected: &str) -> &'static str {
         "a string" | "string or map" => "string",
         "path string" => "path",
         "IP address" => "IP address",
+        "socket address" => "address and port",
         "a boolean" => "boolean",
         "a sequence" => "list",
         "u8" | "u16" | "u32" | "u64" | "usize" => "integer",
@@ -66,6 +67,7 @@ fn the_node_file_page_has_every_key() {
         set_table(&mut page, "pool", &pool, &pool_keys),
         set_table(&mut page, "ports", &node.ports, &Value::Null),
         set_table(&mut page, "timing", &node.timing, &Value::Null),
+        set_table(&mut page, "dns", &node.dns, &Value::Null),
         set_table(&mut page, "gateway", &node.gateway, &Value::Null),
         set_table(&mut page, "api", &node.api, &Value::Null),
     ]

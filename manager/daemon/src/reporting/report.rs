@@ -151,6 +151,7 @@ impl Reporter {
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             backups,
+            dns: self.gateway.dns(),
             record_form: pgstead_types::record::FORM,
             trust: crate::network::own_trust::seen(&self.peers, &record),
             parking: self.gateway.parking().borrow().clone(),

@@ -1,6 +1,7 @@
 //! Takes a process through its stages: it takes the listening sockets over, serves, and hands them on.
 
 use super::sockets;
+use crate::dns::DnsServer;
 use crate::listener::Listeners;
 use crate::processes::{Request, Slot, Stage, connect, write_message};
 use crate::shared::Shared;
@@ -28,6 +29,7 @@ pub struct Succession {
     pub shared: Arc<Shared>,
     pub state_dir: Arc<StateDir>,
     pub listeners: Mutex<Listeners>,
+    pub dns: DnsServer,
     pub stage: watch::Sender<Stage>,
     /// Held during a handover, so that two new processes cannot both get the sockets.
     handing_over: Mutex<()>,
@@ -41,6 +43,7 @@ impl Succession {
             listeners.open(Default::default());
         }
         Self {
+            dns: DnsServer::new(shared.routes.subscribe()),
             shared,
             state_dir: Arc::new(state_dir),
             listeners: Mutex::new(listeners),
@@ -69,10 +72,11 @@ impl Succession {
         let stream = connect(&self.shared.options.state_dir, predecessor).await?;
         let mut stream = stream.ok_or(TakeOverError::NoPredecessor(predecessor))?;
         write_message(&mut stream, &Request::HandOver).await?;
-        let (sockets, lock) = sockets::take(&mut stream, STEP_DEADLINE).await?;
+        let (mut sockets, lock) = sockets::take(&mut stream, STEP_DEADLINE).await?;
         tracing::info!(sockets = sockets.len(), "took over from the previous gateway process");
         self.state_dir.adopt_lock(lock);
         let mut listeners = self.listeners.lock().await;
+        self.dns.inherit(&mut sockets);
         listeners.open(sockets);
         self.stage.send_replace(Stage::Serving);
         let table = self.shared.routes.borrow().clone();
@@ -84,7 +88,8 @@ impl Succession {
     pub async fn hand_over(&self, stream: &mut UnixStream) -> io::Result<()> {
         let _only = self.handing_over.try_lock().map_err(|_| io::Error::other("another handover is under way"))?;
         let lock = self.state_dir.copy_lock()?;
-        let sockets = self.listeners.lock().await.copy_sockets()?;
+        let mut sockets = self.listeners.lock().await.copy_sockets()?;
+        sockets.extend(self.dns.copy_sockets()?);
         sockets::give(stream, sockets, lock, STEP_DEADLINE).await?;
         self.state_dir.release_lock();
         self.listeners.lock().await.close().await;

@@ -2,6 +2,7 @@
 
 use super::slot::Slot;
 use pgstead_types::ClusterId;
+use pgstead_types::network::dns::DnsSeen;
 use pgstead_types::routes::GatewayReport;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
@@ -40,6 +41,8 @@ pub struct Status {
     pub applied: u64,
     #[serde(default)]
     pub stage: Stage,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<DnsSeen>,
     #[serde(default)]
     pub listening: Vec<String>,
     #[serde(default)]

@@ -3,6 +3,7 @@
 pub mod addresses;
 pub mod certified;
 pub mod directory;
+pub mod dns;
 pub mod edges;
 pub mod lines;
 pub mod mesh;

@@ -58,6 +58,9 @@ pub struct NodeReport {
     pub backups: BackupsSeen,
     #[serde(default)]
     pub trust: TrustSeen,
+    /// The node's DNS server, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dns: Option<crate::network::dns::DnsSeen>,
     /// The sessions at the node's gateway, for each cluster that has a planned change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parking: BTreeMap<ClusterId, ParkReport>,

@@ -17,6 +17,9 @@ pub struct RouteNetwork {
     pub listen_host: String,
     pub directory: Directory,
     pub lines: Lines,
+    /// Where the gateway answers DNS queries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dns_listen: Option<SocketAddr>,
 }
 
 impl RouteNetwork {

@@ -30,7 +30,7 @@ async fn row(bed: &Bed, list: &str, name: &str) -> anyhow::Result<String> {
 }
 
 async fn logs_in(bed: &Bed, role: &str, password: &str) -> anyhow::Result<()> {
-    let asked = ConnectionParams { role: Some(role.to_string()), database: None };
+    let asked = ConnectionParams { role: Some(role.to_string()), ..Default::default() };
     let connection = bed.client()?.connection_of("app", &asked).await?;
     ensure!(connection.password == password, "another password is recorded");
     session(&Target::of(&connection, &connection.read_write)?).await.map(drop)

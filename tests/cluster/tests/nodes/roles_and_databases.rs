@@ -20,7 +20,8 @@ extensions = ["plpgsql"]
 "#;
 
 async fn login(bed: &Bed, role: &str, database: &str) -> anyhow::Result<Target> {
-    let asked = ConnectionParams { role: Some(role.to_string()), database: Some(database.to_string()) };
+    let asked =
+        ConnectionParams { role: Some(role.to_string()), database: Some(database.to_string()), ..Default::default() };
     let connection = bed.client()?.connection_of("app", &asked).await?;
     Ok(Target::of(&connection, &connection.read_write)?)
 }

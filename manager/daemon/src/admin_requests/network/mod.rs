@@ -21,4 +21,8 @@ impl NetworkService for NodeBackend {
     async fn await_certificates(&self) -> Vec<String> {
         self.await_new_names().await
     }
+
+    fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines> {
+        Default::default()
+    }
 }

@@ -66,8 +66,10 @@ async fn every_method_works_through_a_gateway_and_a_change_ends_refused_sessions
     let spec = "members = 1\n[roles]\nerp = {}\netl = {}\nann = {}\n";
     bed.pgstead_with(&["cluster", "create", "app", "--file", "-"], spec).await?.output()?;
     let (app, folder) = (bed.connection("app").await?, bed.folder());
-    let erp =
-        bed.client()?.connection_of("app", &ConnectionParams { role: Some("erp".into()), database: None }).await?;
+    let erp = bed
+        .client()?
+        .connection_of("app", &ConnectionParams { role: Some("erp".into()), ..Default::default() })
+        .await?;
     let (gateway, direct) = (app.read_write.port, app.direct.port);
     std::fs::write(folder.join("app-ca.pem"), &app.ca_pem)?;
     let (ours, foreign) = (Authority::new("ours")?, Authority::new("foreign")?);

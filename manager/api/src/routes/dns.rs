@@ -1,0 +1,74 @@
+//! `/v1/dns`: the domain under which clusters have names.
+
+use crate::app::App;
+use crate::extract::Body;
+use crate::problem::{Code, Problem};
+use crate::view::DnsView;
+use axum::Json;
+use axum::extract::State;
+use pgstead_types::network::dns::parse_domain;
+use pgstead_types::network::settings::NetworkChange;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(show, enable, disable))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct DomainBody {
+    /// Such as `pg.internal`. The cluster `app` then has the name `app.pg.internal`.
+    pub domain: String,
+}
+
+/// The domain, and the nodes that answer DNS queries.
+#[utoipa::path(get, path = "/v1/dns", tag = "network", operation_id = "getDns", responses(
+    (status = 200, body = DnsView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn show(State(app): State<App>) -> Json<DnsView> {
+    Json(view(&app).await)
+}
+
+/// Gives every cluster names under a domain, in place of an earlier domain.
+///
+/// It answers when the certificates of all reachable nodes have the names. `warnings` lists the other nodes.
+#[utoipa::path(put, path = "/v1/dns", tag = "network", operation_id = "enableDns", request_body = DomainBody, responses(
+    (status = 200, body = DnsView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn enable(State(app): State<App>, Body(body): Body<DomainBody>) -> Result<Json<DnsView>, Problem> {
+    let domain = parse_domain(&body.domain).map_err(|why| Problem::new(Code::Invalid, why))?;
+    let replaced = app.record().network.domain.clone().filter(|before| *before != domain);
+    app.network().change_network(NetworkChange::SetDomain { domain: Some(domain) }).await?;
+    let behind = app.network().await_certificates().await;
+    let mut view = view(&app).await;
+    view.warnings.extend(replaced.map(|before| format!("the names under {before} do not work any more")));
+    if !behind.is_empty() {
+        view.warnings.push(format!(
+            "the certificates on {} may not have the names yet, so clients cannot verify them there; `pgstead status` shows those nodes",
+            behind.join(", ")
+        ));
+    }
+    Ok(Json(view))
+}
+
+/// Takes the names under the domain away, from DNS and from certificates. Open sessions go on.
+#[utoipa::path(delete, path = "/v1/dns", tag = "network", operation_id = "disableDns", responses(
+    (status = 200, body = DnsView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn disable(State(app): State<App>) -> Result<Json<DnsView>, Problem> {
+    app.network().change_network(NetworkChange::SetDomain { domain: None }).await?;
+    Ok(Json(view(&app).await))
+}
+
+async fn view(app: &App) -> DnsView {
+    let observed = app.observed().await;
+    DnsView::new(&app.record(), observed.as_ref().map(|observed| &observed.dns))
+}

@@ -1,0 +1,192 @@
+//! Chooses the nodes that a name stands for. The choice never depends on the answering node, because resolvers ask any server.
+
+use pgstead_types::NodeId;
+use pgstead_types::network::directory::{DirectoryCluster, DirectoryNode};
+use pgstead_types::network::names::{ClusterName, Meaning};
+use pgstead_types::routes::network::RouteNetwork;
+use std::time::Duration;
+
+/// The labels that precede a name in an SRV query (RFC 2782).
+const SERVICE: &str = "_postgresql._tcp.";
+const PROTOCOL: &str = "_tcp.";
+
+pub enum Found<'a> {
+    Unknown,
+    /// The name has no records, but names below it have. NXDOMAIN would hide those (RFC 8020).
+    Parent,
+    Name(Target<'a>),
+    /// `_postgresql._tcp.` before a name.
+    Service(Target<'a>),
+}
+
+pub struct Target<'a> {
+    pub cluster: &'a DirectoryCluster,
+    /// Empty for `leader.` during a change of leader, and for `replicas.` without a standby.
+    pub nodes: Vec<&'a DirectoryNode>,
+    pub port: u16,
+}
+
+type Listed<'a> = (&'a NodeId, &'a DirectoryNode);
+
+/// `name` is in lower case, and below `domain`.
+pub fn find<'a>(network: &'a RouteNetwork, domain: &str, name: &str) -> Found<'a> {
+    let target = |name: &str| calc_target(network, &ClusterName::parse(name, domain)?);
+    let found = match (name.strip_prefix(SERVICE), name.strip_prefix(PROTOCOL)) {
+        (Some(rest), _) => target(rest).map(Found::Service),
+        (None, Some(rest)) => target(rest).map(|_| Found::Parent),
+        (None, None) => target(name).map(Found::Name),
+    };
+    found.unwrap_or(Found::Unknown)
+}
+
+fn calc_target<'a>(network: &'a RouteNetwork, name: &ClusterName) -> Option<Target<'a>> {
+    let directory = &network.directory;
+    let (_, cluster) = directory.cluster_named(&name.cluster)?;
+    let (nodes, port) = match &name.meaning {
+        Meaning::ReadWrite { region } => (gateways(network, cluster, region.as_deref())?, cluster.read_write_port),
+        Meaning::ReadOnly { region } => (gateways(network, cluster, region.as_deref())?, cluster.read_only_port),
+        // Never `last_leader`: that member may be a standby by now.
+        Meaning::Leader => {
+            let leader = cluster.leader.and_then(|leader| directory.node_of(cluster, leader));
+            (leader.into_iter().map(|(_, node)| node).collect(), cluster.postgres_port)
+        }
+        Meaning::Replicas => {
+            let all: Vec<_> =
+                cluster.replicas.iter().filter_map(|member| directory.node_of(cluster, *member)).collect();
+            let healthy = prefer(all, |(id, _)| !network.lines.unhealthy_gateways.contains(id));
+            (healthy.into_iter().map(|(_, node)| node).collect(), cluster.postgres_port)
+        }
+    };
+    Some(Target { cluster, nodes, port })
+}
+
+/// The healthy gateways of `region`, by default the leader's, or else of the nearest region that has one. `None` for an unknown region.
+fn gateways<'a>(
+    network: &'a RouteNetwork,
+    cluster: &DirectoryCluster,
+    region: Option<&str>,
+) -> Option<Vec<&'a DirectoryNode>> {
+    let directory = &network.directory;
+    if region.is_some_and(|region| directory.nodes.values().all(|node| node.region != region)) {
+        return None;
+    }
+    let all: Vec<Listed<'a>> = directory.nodes.iter().filter(|(_, node)| !node.is_edge || cluster.on_edges).collect();
+    let is_healthy = |(id, _): &Listed<'_>| !network.lines.unhealthy_gateways.contains(*id);
+    // If no gateway seems healthy, the measurements are more likely wrong than all gateways are down.
+    if !all.iter().any(is_healthy) {
+        return Some(all.into_iter().map(|(_, node)| node).collect());
+    }
+    let healthy: Vec<_> = all.into_iter().filter(is_healthy).map(|(_, node)| node).collect();
+    let mut chosen: Vec<&DirectoryNode> = prefer(healthy, |node: &&DirectoryNode| !node.is_draining);
+    let leader_region = directory.leader_region(cluster);
+    if let Some(wanted) = region.or(leader_region) {
+        let rank = |other: &&str| {
+            let distance = network.lines.between_regions(wanted, other).unwrap_or(Duration::MAX);
+            (*other != wanted, distance, Some(*other) != leader_region, other.to_string())
+        };
+        let nearest = chosen.iter().copied().map(|node| node.region.as_str()).min_by_key(rank);
+        chosen.retain(|node| Some(node.region.as_str()) == nearest);
+    }
+    Some(chosen)
+}
+
+/// The good items, or all items if none is good.
+fn prefer<T>(mut all: Vec<T>, is_good: impl Fn(&T) -> bool) -> Vec<T> {
+    if all.iter().any(&is_good) {
+        all.retain(is_good);
+    }
+    all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{APP, DOMAIN, network, node};
+    use super::*;
+    use proptest::prelude::*;
+
+    /// The names of the nodes, or `None` for an unknown name.
+    fn named(network: &RouteNetwork, name: &str) -> Option<String> {
+        match find(network, DOMAIN, &format!("{name}.{DOMAIN}")) {
+            Found::Name(target) => {
+                Some(target.nodes.iter().map(|node| node.name.as_str()).collect::<Vec<_>>().join(" "))
+            }
+            _ => None,
+        }
+    }
+
+    fn without(unhealthy: &[u128]) -> RouteNetwork {
+        let mut network = network();
+        network.lines.unhealthy_gateways = unhealthy.iter().copied().map(node).collect();
+        network
+    }
+
+    #[test]
+    fn each_name_has_its_nodes() {
+        for (name, nodes) in [
+            ("app", "a1 a2"),
+            ("ro.app", "a1 a2"),
+            ("c.app", "c4"),
+            ("b.ro.app", "b3"),
+            ("leader.app", "a1"),
+            ("replicas.app", "b3 c4"),
+        ] {
+            assert_eq!(named(&network(), name).as_deref(), Some(nodes), "{name}");
+        }
+        for unknown in ["shop", "z.app", "z.ro.app", "a.leader.app", "a.shop"] {
+            assert_eq!(named(&network(), unknown), None, "{unknown}");
+        }
+    }
+
+    #[test]
+    fn a_region_without_a_healthy_gateway_gets_the_nearest_one_and_then_all() {
+        assert_eq!(named(&without(&[1]), "app").unwrap(), "a2");
+        assert_eq!(named(&without(&[1, 2]), "app").unwrap(), "b3");
+        assert_eq!(named(&without(&[4]), "c.app").unwrap(), "b3");
+        assert_eq!(named(&without(&[4]), "replicas.app").unwrap(), "b3");
+        assert_eq!(named(&without(&[1, 2, 3, 4]), "c.app").unwrap(), "a1 a2 b3 c4");
+        let mut unmeasured = without(&[4]);
+        unmeasured.lines.region_round_trips_us.clear();
+        assert_eq!(named(&unmeasured, "c.app").unwrap(), "a1 a2", "the leader's region");
+    }
+
+    #[test]
+    fn a_draining_node_is_named_only_as_the_last_healthy_one() {
+        let mut network = without(&[3, 4]);
+        network.directory.nodes.get_mut(&node(1)).unwrap().is_draining = true;
+        assert_eq!(named(&network, "app").unwrap(), "a2");
+        network.lines.unhealthy_gateways.insert(node(2));
+        assert_eq!(named(&network, "app").unwrap(), "a1");
+    }
+
+    #[test]
+    fn an_edge_is_named_only_with_consent() {
+        let mut network = network();
+        assert_eq!(named(&network, "x.app").unwrap(), "c4");
+        network.directory.clusters.get_mut(&APP).unwrap().on_edges = true;
+        assert_eq!(named(&network, "x.app").unwrap(), "x5");
+    }
+
+    #[test]
+    fn during_a_change_of_leader_the_gateways_stay_and_no_member_is_called_leader() {
+        let mut network = network();
+        network.directory.clusters.get_mut(&APP).unwrap().leader = None;
+        assert_eq!(named(&network, "app").unwrap(), "a1 a2");
+        assert_eq!(named(&network, "leader.app").unwrap(), "");
+        network.directory.clusters.get_mut(&APP).unwrap().last_leader = None;
+        assert_eq!(named(&network, "app").unwrap(), "a1 a2 b3 c4");
+    }
+
+    proptest! {
+        #[test]
+        fn every_node_names_the_same_gateways_and_at_least_one(
+            unhealthy in prop::collection::vec(1..=5u128, 0..8),
+            here in 1..=5u128,
+            name in prop::sample::select(vec!["app", "a.app", "b.ro.app", "c.app", "x.app"]),
+        ) {
+            let answer = named(&without(&unhealthy), name).unwrap();
+            prop_assert!(!answer.is_empty() && !answer.contains('x'));
+            let elsewhere = RouteNetwork { here: node(here), ..without(&unhealthy) };
+            prop_assert_eq!(named(&elsewhere, name).unwrap(), answer);
+        }
+    }
+}
