@@ -15,6 +15,7 @@ use crate::routes_feed::RoutesFeed;
 use crate::shared::{Shared, Stopping};
 use crate::state::Catalogs;
 use crate::state_dir::{StateDir, StateDirError};
+use crate::tunnel::probes;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -55,6 +56,7 @@ impl Gateway {
             rate_limits: RateLimits::default(),
             stopping,
             cancels,
+            foreign_cancels: Default::default(),
             snapshots: SharedSnapshots::default(),
             verifiers: Verifiers::default(),
             catalogs,
@@ -63,6 +65,13 @@ impl Gateway {
             distrusting: watch::Sender::default(),
             _alive: alive,
         });
+        // The task must not keep the state alive, because a shutdown waits for its last holder.
+        let weak = Arc::downgrade(&shared);
+        tokio::spawn(probes::follow(shared.routes.subscribe(), move |cuts| {
+            if let Some(shared) = weak.upgrade() {
+                shared.put_cuts(cuts);
+            }
+        }));
         let (mut feed, requests) = RoutesFeed::new(shared.clone(), state_dir)?;
         feed.resume().await;
         let (finish, finished) = oneshot::channel();

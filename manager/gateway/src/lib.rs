@@ -26,9 +26,11 @@ mod routes_feed;
 mod routing_table;
 mod session;
 mod shared;
+mod shared_port;
 mod state;
 mod state_dir;
 mod tls;
+mod tunnel;
 
 pub use gateway::Gateway;
 pub use handover::TakeOverError;

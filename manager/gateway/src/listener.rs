@@ -182,7 +182,14 @@ async fn listen(
                         });
                     }
                     Service::Cluster(cluster, access) => {
-                        let to = (address.clone(), cluster, access);
+                        let to = (address.clone(), Some((cluster, access)));
+                        tokio::spawn(async move {
+                            session::serve(shared, stream, from, to, permit).await;
+                            drop(open);
+                        });
+                    }
+                    Service::SharedPort => {
+                        let to = (address.clone(), None);
                         tokio::spawn(async move {
                             session::serve(shared, stream, from, to, permit).await;
                             drop(open);

@@ -1,5 +1,6 @@
 //! The current routes of all clusters, and what they say about a session's member. Each change replaces the whole table.
 
+use crate::connections::cuts::{CutOff, Cuts};
 use crate::connections::leader_opening::Opening;
 use crate::connections::member::Member;
 use crate::tls::cluster::{ClusterTls, is_same_tls};
@@ -32,24 +33,30 @@ pub enum Access {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Service {
     Cluster(ClusterId, Access),
+    SharedPort,
     /// HTTP requests, for the replay with this name.
     Replay(String),
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct RouteTable {
     pub revision: u64,
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
     /// The trust serial of the newest routes whose certificates could all be loaded.
     pub trust_serial: u64,
     pub network: Arc<RouteNetwork>,
+    /// The gateway's own findings. They change without new routes.
+    pub cuts: Arc<Cuts>,
     signer: Option<Arc<Signer>>,
 }
 
+#[derive(Clone)]
 pub struct Cluster {
     pub route: ClusterRoute,
     /// The other hosts and the lines to them, from the same routes.
     pub network: Arc<RouteNetwork>,
+    pub cuts: Arc<Cuts>,
+    cut_off: CutOff,
     /// `None` when the certificate in the routes cannot be used and there was none before.
     pub tls: Option<ClusterTls>,
     /// Whether the leader in these routes has begun to accept clients.
@@ -95,6 +102,7 @@ impl RouteTable {
             },
         });
         let network = Arc::new(routes.network.clone());
+        let cuts = Arc::new(self.cuts.still_down(&network));
         let mut clusters = BTreeMap::new();
         for route in &routes.clusters {
             let before = self.clusters.get(&route.cluster);
@@ -121,6 +129,8 @@ impl RouteTable {
             let cluster = Cluster {
                 route: route.clone(),
                 network: network.clone(),
+                cuts: cuts.clone(),
+                cut_off: cuts.calc_cut_off(route, &network),
                 tls,
                 opening,
                 phase_began,
@@ -130,7 +140,42 @@ impl RouteTable {
             clusters.insert(route.cluster, Arc::new(cluster));
         }
         let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
-        Ok((Self { revision: routes.revision, clusters, trust_serial, network, signer }, errors))
+        Ok((Self { revision: routes.revision, clusters, trust_serial, network, cuts, signer }, errors))
+    }
+
+    /// The same routes with other findings about the lines.
+    pub fn with_cuts(&self, cuts: &Cuts) -> Self {
+        let mut next = Self { cuts: Arc::new(cuts.still_down(&self.network)), ..self.clone() };
+        for cluster in next.clusters.values_mut().map(Arc::make_mut) {
+            cluster.cut_off = next.cuts.calc_cut_off(&cluster.route, &cluster.network);
+            cluster.cuts = next.cuts.clone();
+        }
+        next
+    }
+
+    /// Whether both tables have the same hosts and cuts. Sessions depend on these, beside their cluster's route.
+    pub fn has_same_hosts(&self, other: &Self) -> bool {
+        self.cuts == other.cuts && self.network.directory.nodes.keys().eq(other.network.directory.nodes.keys())
+    }
+
+    pub fn is_edge(&self) -> bool {
+        self.network.own_node().is_some_and(|node| node.is_edge)
+    }
+
+    pub fn signer(&self) -> Option<&Signer> {
+        self.signer.as_deref()
+    }
+
+    /// The shared port, and on an edge the ports of the clusters that consent to edges.
+    fn directory_addresses(&self) -> impl Iterator<Item = (String, Service)> {
+        let directory = &self.network.directory;
+        let on_edge = directory.clusters.iter().filter(|(_, cluster)| cluster.on_edges && self.is_edge());
+        let ports = on_edge.flat_map(|(id, cluster)| {
+            [(cluster.read_write_port, Access::ReadWrite), (cluster.read_only_port, Access::ReadOnly)]
+                .map(|(port, access)| (port, Service::Cluster(*id, access)))
+        });
+        let ports = ports.chain(directory.settings.shared_port.map(|port| (port, Service::SharedPort)));
+        ports.map(|(port, service)| (self.network.listen_address(port), service))
     }
 
     /// The addresses to listen on, each with its service.
@@ -145,6 +190,7 @@ impl RouteTable {
         let network = &self.network;
         let mut all: BTreeMap<_, _> =
             self.clusters.values().flat_map(pair).filter(|(address, _)| !address.is_empty()).collect();
+        all.extend(self.directory_addresses());
         for (name, replay) in network.directory.replays_on(network.here) {
             all.insert(network.listen_address(replay.port), Service::Replay(name.clone()));
         }
@@ -230,8 +276,21 @@ impl Cluster {
         target.leads.is_none() && change.is_some_and(|change| change.leaving.contains(&target.member.endpoint.member))
     }
 
+    /// Whether the member's line is down, and its sessions have another way.
+    pub fn is_cut_off(&self, target: &Target) -> bool {
+        self.cut_off.members.contains(&target.member.endpoint.member)
+    }
+
+    /// Whether only another gateway can serve this access.
+    pub fn needs_detour(&self, access: Access) -> bool {
+        if access == Access::ReadWrite { self.cut_off.leader } else { self.cut_off.all }
+    }
+
     /// Whether a session with this target may go on.
     pub fn still_serves(&self, target: &Target) -> bool {
+        if self.is_cut_off(target) {
+            return false;
+        }
         match target.leads {
             Some(epoch) => epoch == self.route.epoch && self.route.leader.as_ref() == Some(&target.member.endpoint),
             None => self.route.replicas.contains(&target.member.endpoint),

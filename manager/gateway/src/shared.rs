@@ -3,6 +3,7 @@
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
+use crate::connections::cuts::Cuts;
 use crate::http_backends::HttpBackends;
 use crate::login::lookup::Verifiers;
 use crate::login::trusted::TrustedLogins;
@@ -14,6 +15,7 @@ use crate::replicas::Replicas;
 use crate::routing_table::{Cluster, RouteTable};
 use crate::state::Catalogs;
 use crate::tls::distrust::note_distrust;
+use crate::tunnel::cancels::CancelForwarder;
 use pgstead_types::routes::Distrusting;
 use pgstead_types::{ClusterId, WallTime};
 use std::collections::BTreeMap;
@@ -34,6 +36,7 @@ pub struct Shared {
     pub routes: watch::Sender<Arc<RouteTable>>,
     pub stopping: watch::Sender<Stopping>,
     pub cancels: CancelKeys,
+    pub foreign_cancels: CancelForwarder,
     pub snapshots: SharedSnapshots,
     pub admission: Admission,
     pub registry: Registry,
@@ -61,6 +64,17 @@ impl Shared {
     pub fn put_routes(&self, next: Arc<RouteTable>) {
         let before = self.routes.send_replace(next.clone());
         self.registry.on_routes(&before, &next);
+    }
+    /// Puts new findings about the lines in force. The table is changed in place, so routes that arrive meanwhile are not lost.
+    pub fn put_cuts(&self, cuts: &Cuts) {
+        let mut tables = None;
+        self.routes.send_modify(|table| {
+            let next = Arc::new(table.with_cuts(cuts));
+            tables = Some((std::mem::replace(table, next.clone()), next));
+        });
+        if let Some((before, next)) = tables {
+            self.registry.on_routes(&before, &next);
+        }
     }
     pub fn on_distrust(&self, cluster: ClusterId, address: IpAddr) {
         let client = Distrusting { address, last_at: WallTime::now() };

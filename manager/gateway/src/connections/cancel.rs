@@ -1,5 +1,6 @@
 //! Cancel keys. A client gets a key of the gateway's own making, which names its session. The session sends a CancelRequest on to
 //! its current backend, with that backend's key. A key of another gateway process on this node is passed to that process.
+//! The key's process id has 3 bits for that process, 8 bits for the node, and 20 random bits.
 
 use super::member::{self, Member};
 use super::signals::Signals;
@@ -9,6 +10,8 @@ use crate::protocol::messages::backend_key_data;
 use crate::protocol::startup::CancelKey;
 use crate::protocol::wire::CANCEL_REQUEST;
 use crate::tls::provider::fill_random;
+use pgstead_types::NodeId;
+use sha2::{Digest, Sha256};
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,10 +21,30 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 /// A member that does not take a cancel within this is as good as gone.
 const DELIVERY_DEADLINE: Duration = Duration::from_secs(5);
 /// How long a client's cancel connection waits for its session. It covers connecting to the member, and the delivery.
-const SESSION_DEADLINE: Duration = Duration::from_secs(12);
+pub const SESSION_DEADLINE: Duration = Duration::from_secs(12);
 
 /// A backend ignores a cancel that arrives before it has read its statement, so a second one follows after this time.
 const SECOND_CANCEL_AFTER: Duration = Duration::from_millis(300);
+
+const TAG_SHIFT: u32 = 20;
+
+/// The bits of a cancel key that name its node. They come from the node's id, so no number has to be agreed. Two nodes may share a tag.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct NodeTag(u8);
+
+impl NodeTag {
+    pub fn of(node: NodeId) -> Self {
+        Self(Sha256::digest(node.as_uuid().as_bytes())[0])
+    }
+
+    pub fn of_session(id: u32) -> Self {
+        Self((id >> TAG_SHIFT) as u8)
+    }
+
+    fn put_into(self, random: u32) -> u32 {
+        (u32::from(self.0) << TAG_SHIFT) | (random & ((1 << TAG_SHIFT) - 1))
+    }
+}
 
 /// All keys in use.
 #[derive(Clone, Default)]
@@ -51,12 +74,13 @@ impl CancelKeys {
     }
 
     /// Makes a key for a session. The secret must be as long as a member's, because the protocol version demands that.
-    pub fn issue(&self, secret_bytes: usize, session: Arc<Signals>) -> KeyLease {
+    pub fn issue(&self, node: NodeId, secret_bytes: usize, session: Arc<Signals>) -> KeyLease {
+        let tag = NodeTag::of(node);
         let mut secret = vec![0; secret_bytes];
         fill_random(&mut secret);
         let mut issued = self.issued();
         let pid = loop {
-            let pid = self.random_pid();
+            let pid = self.random_pid(tag);
             if pid != 0 && !issued.contains_key(&pid) {
                 break pid;
             }
@@ -65,15 +89,20 @@ impl CancelKeys {
         KeyLease { keys: self.clone(), key: CancelKey { pid, secret } }
     }
 
-    fn random_pid(&self) -> u32 {
+    fn random_pid(&self, tag: NodeTag) -> u32 {
         let mut bytes = [0; 4];
         fill_random(&mut bytes);
-        self.siblings.own.session_id(u32::from_be_bytes(bytes))
+        self.siblings.own.session_id(tag.put_into(u32::from_be_bytes(bytes)))
     }
 
     fn session(&self, key: &CancelKey) -> Option<Arc<Signals>> {
         let issued = self.issued();
         issued.get(&key.pid).filter(|found| is_equal(&found.secret, &key.secret)).map(|found| found.session.clone())
+    }
+
+    /// Whether the key is of a session of this process.
+    pub fn has(&self, key: &CancelKey) -> bool {
+        self.session(key).is_some()
     }
 
     /// Hands a client's cancel to its session, and returns when the session has dealt with it. The protocol has no answer to it.
@@ -177,8 +206,9 @@ mod tests {
     fn a_key_names_its_session_until_the_lease_ends() {
         for length in [4, 32, 256] {
             let (keys, session) = (CancelKeys::default(), Arc::new(Signals::default()));
-            let lease = keys.issue(length, session.clone());
+            let lease = keys.issue(NodeId::from_u128(7), length, session.clone());
             let key = lease.key().clone();
+            assert_eq!(NodeTag::of_session(key.pid), NodeTag::of(NodeId::from_u128(7)));
             assert_eq!(key.secret.len(), length);
             assert!(Arc::ptr_eq(&keys.session(&key).unwrap(), &session));
             let mut wrong = key.clone();

@@ -1,15 +1,15 @@
 //! A client's connection, with or without TLS.
 
+use super::transport::Transport;
 use crate::tls::stream::TlsStream;
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 
 pub enum ClientStream {
-    Plain(TcpStream),
-    Encrypted(TlsStream),
+    Plain(Transport),
+    Encrypted(TlsStream<Transport>),
 }
 
 impl AsyncRead for ClientStream {

@@ -19,7 +19,7 @@ pub struct Choices {
 
 /// The error is a sentence for the client.
 pub fn choose(startup: &Startup, sessions: &RouteSessions, access: Access) -> Result<Choices, &'static str> {
-    let (options, spec) = (startup.options, &sessions.spec);
+    let (options, spec) = (&startup.options, &sessions.spec);
     if access == Access::ReadWrite && options.forward {
         return Err("pgstead.writes=forward works only on the read-only port; use that port, or remove the option");
     }

@@ -2,6 +2,7 @@
 //! certificate with which the gateway introduces it to a member.
 
 use super::choices::{self, Choices};
+use super::door::Door;
 use super::lookup::{Lookup, Verifiers};
 use crate::connections::member::{self, ConnectError, Greeted, Member, Rejection};
 use crate::protocol::startup::Startup;
@@ -21,6 +22,7 @@ pub struct Visitor {
     pub startup: Startup,
     /// `None` for a client without TLS.
     pub handshake: Option<Handshake>,
+    pub door: Door,
 }
 
 /// A client that may be introduced to a member. With the method `cert`, its certificate was valid at this time.
@@ -53,6 +55,7 @@ impl Visitor {
 
     /// Returns the role's login method, or why the rules refuse the client.
     pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
+        self.door.judge(cluster)?;
         let address = self.address.to_canonical();
         if cluster.route.access.denied.contains(&address) {
             return Err(format!("{address} belonged to a node that was locked out, so its connections are refused"));

@@ -9,19 +9,24 @@ const PREFIX: &[u8] = b"pgstead.";
 const QUOTED_BYTES_MAX: usize = 63;
 
 /// The options that a client has given. `None` leaves the choice to its role and the spec.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct SessionOptions {
     pub pool: Option<PoolMode>,
     pub sessions: Option<SessionPolicy>,
     pub max_lag: Option<Duration>,
     /// `pgstead.writes=forward`.
     pub forward: bool,
+    /// `pgstead.cluster`: the cluster that a client of the shared port asks for.
+    pub cluster: Option<Box<str>>,
+    /// `pgstead.access`.
+    pub read_only: Option<bool>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum BadOption {
     #[error(
-        "unknown connection option {0:?}; expected pgstead.pool, pgstead.sessions, pgstead.max_lag or pgstead.writes"
+        "unknown connection option {0:?}; expected pgstead.pool, pgstead.sessions, pgstead.max_lag, pgstead.writes, \
+         pgstead.cluster or pgstead.access"
     )]
     Name(String),
     #[error("invalid value {value:?} for the connection option {name}; expected {expected}")]
@@ -48,6 +53,11 @@ impl SessionOptions {
             ("pgstead.writes", "forward") => self.forward = true,
             ("pgstead.writes", "refuse") => self.forward = false,
             ("pgstead.writes", _) => return Err(bad("forward or refuse")),
+            ("pgstead.cluster", "") => return Err(bad("the name of a cluster")),
+            ("pgstead.cluster", name) => self.cluster = Some(name.into()),
+            ("pgstead.access", "read-write") => self.read_only = Some(false),
+            ("pgstead.access", "read-only") => self.read_only = Some(true),
+            ("pgstead.access", _) => return Err(bad("read-write or read-only")),
             ("pgstead.max_lag", time) => {
                 let expected = "0, or a whole number with ms, s or m, such as 2s, and at most 60m";
                 self.max_lag = Some(time.parse::<Wait>().map_err(|_| bad(expected))?.0);
@@ -126,7 +136,7 @@ mod tests {
     fn every_spelling_of_postgres_is_understood() {
         let expected = SessionOptions { max_lag: Some(Duration::from_secs(2)), ..SessionOptions::default() };
         for text in ["-c pgstead.max_lag=2s", "-cpgstead.max_lag=2s", " --PgStead.max-lag=2\\ S "] {
-            assert_eq!(take(text), Ok((expected, Some(String::new()))), "{text}");
+            assert_eq!(take(text), Ok((expected.clone(), Some(String::new()))), "{text}");
         }
     }
 

@@ -2,7 +2,8 @@
 //! Layout: a 4-byte length that counts itself, a 4-byte code or version, then the body.
 
 use super::session_options::{BadOption, SessionOptions};
-use super::wire::{CANCEL_REQUEST, Fatal, GSSENC_REQUEST, SSL_REQUEST};
+use super::wire::{CANCEL_REQUEST, Fatal, GSSENC_REQUEST, SSL_REQUEST, TUNNEL_REQUEST};
+use pgstead_types::NodeId;
 use pgstead_types::settings::is_on;
 
 /// Postgres' own limit (`MAX_STARTUP_PACKET_LENGTH`); a larger one is no client of ours.
@@ -20,6 +21,12 @@ pub enum Request {
     GssEncryption,
     Cancel(CancelKey),
     Startup(Startup),
+    /// The gateway of this node or edge opens a tunnel. TLS follows at once, and has to prove the id.
+    Tunnel(NodeId),
+}
+
+pub fn tunnel_request(caller: NodeId) -> Vec<u8> {
+    [&24u32.to_be_bytes()[..], &TUNNEL_REQUEST.to_be_bytes(), caller.as_uuid().as_bytes()].concat()
 }
 
 /// The key in a CancelRequest: a process id and its secret.
@@ -145,6 +152,10 @@ pub fn try_parse(packet: &[u8]) -> Result<Request, Malformed> {
         SSL_REQUEST if body.is_empty() => Ok(Request::Ssl),
         GSSENC_REQUEST if body.is_empty() => Ok(Request::GssEncryption),
         CANCEL_REQUEST => try_parse_cancel(body).map(Request::Cancel),
+        TUNNEL_REQUEST => {
+            let id = <[u8; 16]>::try_from(body).map_err(|_| Malformed::Length(u32::from_be_bytes(*word)))?;
+            Ok(Request::Tunnel(NodeId::from_u128(u128::from_be_bytes(id))))
+        }
         version if version >> 16 == 3 => try_parse_startup(packet, body).map(Request::Startup),
         version => Err(Malformed::Version { major: (version >> 16) as u16, minor: (version & 0xffff) as u16 }),
     }
@@ -223,6 +234,8 @@ mod tests {
     fn knows_every_kind_of_first_packet() {
         assert_eq!(try_parse(&packet(SSL_REQUEST, &[])), Ok(Request::Ssl));
         assert_eq!(try_parse(&packet(GSSENC_REQUEST, &[])), Ok(Request::GssEncryption));
+        let caller = NodeId::from_u128(7);
+        assert_eq!(try_parse(&tunnel_request(caller)), Ok(Request::Tunnel(caller)));
         let cancel = try_parse(&packet(CANCEL_REQUEST, &[0, 0, 0, 7, 1, 2, 3, 4])).unwrap();
         assert_eq!(cancel, Request::Cancel(CancelKey { pid: 7, secret: vec![1, 2, 3, 4] }));
         let bytes = packet(3 << 16, b"user\0ann\0database\0app\0options\0\0\0");
@@ -311,7 +324,7 @@ mod tests {
 
         #[test]
         fn never_panics_on_framed_bytes(code in prop_oneof![
-            Just(3u32 << 16), Just(196_610), Just(CANCEL_REQUEST), Just(SSL_REQUEST), any::<u32>(),
+            Just(3u32 << 16), Just(196_610), Just(CANCEL_REQUEST), Just(SSL_REQUEST), Just(TUNNEL_REQUEST), any::<u32>(),
         ], body in proptest::collection::vec(prop_oneof![Just(0u8), any::<u8>()], 0..400)) {
             if let Ok(Request::Startup(startup)) = try_parse(&packet(code, &body)) {
                 prop_assert!(startup.packet.len() <= PACKET_BYTES_MAX);

@@ -7,6 +7,8 @@ use std::fmt;
 pub const CANCEL_REQUEST: u32 = 80_877_102;
 pub const SSL_REQUEST: u32 = 80_877_103;
 pub const GSSENC_REQUEST: u32 = 80_877_104;
+/// pgstead's own: another gateway opens a tunnel. It reads as version 1234.28775, which Postgres and older gateways refuse.
+pub const TUNNEL_REQUEST: u32 = 0x04d2_7067;
 
 /// The SSLRequest packet, which the gateway sends to members.
 pub const SSL_REQUEST_PACKET: [u8; 8] = [0, 0, 0, 8, 0x04, 0xd2, 0x16, 0x2f];

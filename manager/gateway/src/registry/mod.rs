@@ -86,11 +86,14 @@ impl Registry {
         for id in next.clusters.keys() {
             rosters.entry(*id).or_default();
         }
+        let has_same_hosts = before.has_same_hosts(next);
         rosters.retain(|id, roster| {
             let route = next.clusters.get(id).map(|cluster| &cluster.route);
             if route != before.clusters.get(id).map(|cluster| &cluster.route) {
                 roster.on_route(route);
                 self.0.publish(*id, roster);
+                roster.raise(Signal::Routes);
+            } else if !has_same_hosts {
                 roster.raise(Signal::Routes);
             }
             route.is_some() || !roster.is_empty()

@@ -113,7 +113,7 @@ impl<'a> Attach<'a> {
         }
         let cluster = self.read_routes()?;
         let mut targets = self.login.shared.replicas.choose(&cluster, self.wish.access, self.wish.need).await;
-        targets.retain(|target| !is_held(&cluster, target, self.wish.listens));
+        targets.retain(|target| !is_held(&cluster, target, self.wish.listens) && !cluster.is_cut_off(target));
         let has_targets = !targets.is_empty();
         // An idle session needs no backend on a leader that is about to stop, unless that change does not come.
         let now = Tick::now();

@@ -99,7 +99,9 @@ impl Entry<'_> {
     /// Returns `None` unless the gateway may answer this client itself. The search for a member explains any refusal.
     fn gate(&self) -> Option<(Arc<LoginGate>, Cleared)> {
         let cluster = self.shared.cluster(self.cluster).filter(|_| self.choices.pool == PoolMode::Transaction)?;
-        let is_served = cluster.route.closed.is_none() && cluster.address(self.access) == self.address;
+        let is_served = cluster.route.closed.is_none()
+            && cluster.address(self.access) == self.address
+            && !cluster.needs_detour(self.access);
         let cleared = self.visitor.try_clear(&cluster).ok().filter(|_| is_served)?;
         let gate = || self.shared.trusted_logins.gate(self.visitor.pool_key(&cluster), self.access, Tick::now());
         matches!(cleared.method(), Method::Scram | Method::Cert).then(|| (gate(), cleared))

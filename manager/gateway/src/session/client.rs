@@ -192,6 +192,9 @@ impl Session {
         let Login { shared, visitor, cleared, access, .. } = &*self.login;
         let cause = if *access == Access::ReadWrite { Cause::LeaderChanged } else { Cause::StandbyLeft };
         self.cluster = shared.cluster(self.login.cluster).ok_or_else(|| cause.ends(None))?;
+        if self.cluster.needs_detour(*access) {
+            return Err(Cause::LineDown.ends(None));
+        }
         visitor.judge_again(*cleared, &self.cluster, &mut self.checked).map_err(Ending::RulesChanged)?;
         let choices = visitor.choose(&self.cluster, *access).map_err(|why| Ending::RulesChanged(why.message))?;
         self.choices = Choices { pool: self.choices.pool, ..choices };
@@ -367,6 +370,7 @@ impl Session {
         // pg_dump ends within its transaction. Without its Terminate, Postgres would log a lost client.
         let terminates = is_safe || (matches!(ending, Ending::ClientLeft) && self.relay.is_at_terminate());
         let Self { relay, stream, cluster, .. } = self;
+        let is_cut_off = backend.as_ref().is_some_and(|backend| cluster.is_cut_off(&backend.target));
         let farewell = async {
             if flushes {
                 relay.write_passed(stream).await;
@@ -383,6 +387,8 @@ impl Session {
         };
         let release = async {
             match backend {
+                // After an ordinary close, the kernel would deliver a waiting COMMIT when the line heals, long after the client's error.
+                Some(backend) if is_cut_off => backend.stream.reset(),
                 // The relay has ended, so the client cannot see a success that follows a cancelled wait for standbys.
                 Some(backend) if must_stop => relay::stop_backend(*backend).await,
                 Some(backend) if terminates => backend.close().await,

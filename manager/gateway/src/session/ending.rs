@@ -41,6 +41,8 @@ pub enum Cause {
     StandbyLeft,
     StandbyLost,
     Stale,
+    /// Only another gateway reaches the member.
+    LineDown,
 }
 
 impl Cause {
@@ -67,6 +69,9 @@ impl Unmoved {
             Cause::StandbyLeft => format!("this standby of cluster {cluster} left"),
             Cause::StandbyLost => format!("the connection to this standby of cluster {cluster} was lost"),
             Cause::Stale => format!("this member of cluster {cluster} lags by more than max_lag"),
+            Cause::LineDown => {
+                format!("this gateway's line to cluster {cluster} is down, and new connections take a detour")
+            }
         };
         let why = match (self.obstacle.map(Obstacle::explain), &self.detail) {
             (Some(obstacle), Some(detail)) => format!(" ({obstacle}: {detail})"),
@@ -74,7 +79,11 @@ impl Unmoved {
             (None, _) => String::new(),
         };
         let error = Fatal::new("57P01", format!("{what}; reconnect{why}"));
-        if matches!(self.cause, Cause::LeaderChanged | Cause::LeaderLost) { error.hint(UNKNOWN_OUTCOME) } else { error }
+        if matches!(self.cause, Cause::LeaderChanged | Cause::LeaderLost | Cause::LineDown) {
+            error.hint(UNKNOWN_OUTCOME)
+        } else {
+            error
+        }
     }
 }
 
@@ -115,6 +124,11 @@ pub fn stopped() -> Fatal {
 /// The error for a session whose member the routes have dropped, if the gateway keeps no sessions or the login is not complete.
 pub fn deposed(cluster: &str, target: &Target) -> Fatal {
     Unmoved { cause: Cause::dropped(target), obstacle: None, detail: None }.error(cluster)
+}
+
+/// The error for a client that has ended its TLS here before the line went down. It cannot be passed on any more.
+pub fn line_down(cluster: &str) -> Fatal {
+    Fatal::new("57P03", Unmoved { cause: Cause::LineDown, obstacle: None, detail: None }.error(cluster).message)
 }
 
 /// How a backend has ended.

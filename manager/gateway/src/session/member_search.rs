@@ -1,6 +1,6 @@
 //! Finds the member that serves a new connection, and holds the connection until there is one.
 
-use super::ending::stopped;
+use super::ending::{line_down, stopped};
 use crate::checks::shared_snapshots::Reader;
 use crate::connections::member::{self, ConnectError, Greeted, Rejection};
 use crate::login::visitor::{Cleared, Visitor, greet_as};
@@ -85,6 +85,9 @@ pub async fn search(
         if let Some(to) = moved.filter(|to| *to != id) {
             return Err(NoMember::Moved(to));
         }
+        if cluster.needs_detour(access) {
+            return Err(NoMember::Told(line_down(&cluster.route.name)));
+        }
         // The rules may change while the client waits.
         let cleared = visitor.try_clear(&cluster).map_err(NoMember::Refused)?;
         let is_lasting = rejected_since.is_some_and(|since| Tick::now().since(since) >= REJECTED_MAX);
@@ -98,7 +101,7 @@ pub async fn search(
             targets.insert(0, exporter);
         }
         // A login would delay the parking, and its commits would end the listeners that have not attached yet.
-        targets.retain(|target| !cluster.holds(target, Tick::now()));
+        targets.retain(|target| !cluster.holds(target, Tick::now()) && !cluster.is_cut_off(target));
         // The read-only port refuses writes while it has standbys, even if they are too stale or about to stop.
         let is_read_only = access == Access::ReadOnly
             && !cluster.route.replicas.is_empty()

@@ -1,4 +1,5 @@
-//! A client connection from its first byte to its last. `opening` logs the client in. Then one of two drivers serves it:
+//! A client connection from its first byte to its last. `entrance` may pass it to another gateway, and `opening` logs the client in.
+//! Then one of two drivers serves it:
 //! `dedicated` with a backend of its own, or `pooled` with shared backends. `decision` says when a session parks, moves or ends.
 
 mod attach;
@@ -7,17 +8,18 @@ mod client;
 mod decision;
 mod dedicated;
 mod ending;
+mod entrance;
 mod member_search;
 mod opening;
 mod pooled;
 
-use crate::routing_table::Access;
-use crate::shared::Shared;
+use crate::shared::{Shared, Stopping};
 use crate::state::Tracker;
+use crate::tunnel::passage::Passage;
 use dedicated::Leave;
 use ending::Ending;
-use opening::Opened;
-use pgstead_types::ClusterId;
+use entrance::Port;
+use opening::{Open, Opened};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::TcpStream;
@@ -29,10 +31,15 @@ pub async fn serve(
     shared: Arc<Shared>,
     stream: TcpStream,
     from: SocketAddr,
-    to: (String, ClusterId, Access),
+    to: (String, Port),
     starting: OwnedSemaphorePermit,
 ) {
-    let Some(mut opened) = Box::pin(opening::open(shared, stream, from, to, starting)).await else { return };
+    let open = Box::pin(opening::open(shared.clone(), stream, from, to, starting)).await;
+    let mut opened = match open {
+        Some(Open::Session(opened)) => opened,
+        Some(Open::Passed(passage)) => return Box::pin(pass(shared, passage)).await,
+        None => return,
+    };
     let Opened { session, backend, parameters, .. } = &mut *opened;
     let parameters = std::mem::take(parameters);
     let ending = if backend.is_some() {
@@ -45,4 +52,11 @@ pub async fn serve(
         Box::pin(pooled::drive(session, backend, parameters)).await
     };
     Box::pin(session.finish(ending, backend.take())).await;
+}
+
+/// The gateway cannot see whether a passed session is idle, so each one gets the whole time for draining.
+async fn pass(shared: Arc<Shared>, passage: Box<Passage>) {
+    let mut stopping = shared.stopping.subscribe();
+    let stopped = async { drop(stopping.wait_for(|stopping| *stopping == Stopping::Now).await) };
+    passage.run(shared.routes.subscribe(), stopped).await;
 }

@@ -2,13 +2,13 @@
 
 use super::authentication::{self, Admitted, Entry};
 use super::client::{Login, Session, reader};
+use super::entrance::{Entered, Entrance, Outcome, Port};
 use super::member_search::{self, NoMember};
 use crate::backend::Backend;
 use crate::connections::admission;
 use crate::connections::cancel::KeyLease;
-use crate::connections::client::{self, Arrived, Refused};
+use crate::connections::client::{self, Deadline, Refused};
 use crate::connections::client_stream::ClientStream;
-use crate::connections::sockets;
 use crate::login::choices::Choices;
 use crate::login::visitor::Visitor;
 use crate::protocol::messages::{Parameters, READY_IDLE};
@@ -16,6 +16,8 @@ use crate::protocol::wire::Fatal;
 use crate::relay::{Relay, Signals};
 use crate::routing_table::{Access, Cluster};
 use crate::shared::{Shared, Stopping};
+use crate::tunnel::handshake;
+use crate::tunnel::passage::Passage;
 use pgstead_types::ClusterId;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -36,39 +38,51 @@ pub struct Opened {
     _slot: admission::Admitted,
 }
 
+/// A connection that goes on after its start-up.
+pub enum Open {
+    Session(Box<Opened>),
+    Passed(Box<Passage>),
+}
+
 /// Returns `None` for a cancel request, and for a connection that has ended.
 pub async fn open(
     shared: Arc<Shared>,
     stream: TcpStream,
     from: SocketAddr,
-    (address, cluster, access): (String, ClusterId, Access),
+    (address, port): (String, Port),
     starting: OwnedSemaphorePermit,
-) -> Option<Box<Opened>> {
-    if let Err(why) = sockets::ensure_alive_checked(&stream, &sockets::CLIENT) {
-        tracing::debug!(%from, %why, "the client disconnected at once");
-        return None;
-    }
-    let tls = shared.cluster(cluster).and_then(|cluster| cluster.tls.as_ref().map(|tls| tls.server.clone()));
+) -> Option<Open> {
+    let deadline = Deadline::after(shared.options.startup_deadline);
+    let mut entrance = Entrance { shared: &shared, address, port, from, deadline };
     let mut stopping = shared.stopping.subscribe();
-    let arrived = tokio::select! {
-        arrived = client::receive(stream, tls, shared.options.startup_deadline) => arrived,
+    let outcome = tokio::select! {
+        outcome = entrance.enter(stream) => outcome,
         _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return None,
     };
-    match arrived {
-        Ok(Arrived::Session(stream, startup, handshake)) => {
+    // A tunnel has replaced the address by its client's.
+    let from = entrance.from;
+    match outcome {
+        Ok(Outcome::Session(Entered { stream, visitor, address, cluster, access })) => {
             drop(starting);
-            let visitor = Visitor { address: from.ip().to_canonical(), startup, handshake };
-            return Arrival { shared, stream, from, visitor, address, access, early: Vec::new() }.open(cluster).await;
+            let arrival = Arrival { shared: shared.clone(), stream, from, visitor, address, access, early: Vec::new() };
+            return arrival.open(cluster).await.map(Open::Session);
         }
-        Ok(Arrived::Cancel(key, mut stream)) => {
-            shared.cancels.forward(key).await;
+        Ok(Outcome::Passed(passage)) => return Some(Open::Passed(passage)),
+        Ok(Outcome::Cancel(key, mut stream)) => {
+            Box::pin(entrance.cancel(key)).await;
             client::close(&mut stream).await;
         }
-        Err(why @ Refused::Distrusts) => {
-            tracing::info!(%from, %cluster, %why, "a connection ended without a session");
-            shared.on_distrust(cluster, from.ip().to_canonical());
+        Ok(Outcome::ForwardedCancel(key, mut tunnel)) => {
+            shared.cancels.forward(key).await;
+            let _ = handshake::confirm(&mut tunnel).await;
+            client::close(&mut tunnel).await;
         }
-        Err(Refused::Told(why)) => tracing::info!(%from, %why, "refused a connection"),
+        Ok(Outcome::Done) => {}
+        Err(why @ (Refused::Distrusts | Refused::Nameless | Refused::Tunnel(_))) => {
+            tracing::info!(%from, cluster = ?port.map(|(id, _)| id), %why, "a connection ended without a session");
+        }
+        // The reason may quote the client's options, so it is logged with escapes.
+        Err(Refused::Told(why)) => tracing::info!(%from, why = ?why.to_string(), "refused a connection"),
         Err(why) => tracing::debug!(%from, %why, "a connection ended without a session"),
     }
     None
@@ -152,7 +166,7 @@ impl Arrival {
         let (user, database) = (&visitor.startup.user, &visitor.startup.database);
         tracing::debug!(cluster = %cluster.route.name, %from, user, database, "a session begins");
         let signals = Arc::new(Signals::default());
-        let key = shared.cancels.issue(secret_bytes, signals.clone());
+        let key = shared.cancels.issue(cluster.network.here, secret_bytes, signals.clone());
         let mut relay = Relay::new(signals.clone(), &early);
         relay.say(&[&greeting[..], &key.message(), READY_IDLE].concat());
         let login =

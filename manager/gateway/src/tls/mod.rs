@@ -4,6 +4,7 @@ pub(crate) mod client_ca;
 pub(crate) mod cluster;
 pub(crate) mod distrust;
 pub(crate) mod end_point;
+pub(crate) mod gateways;
 mod handshake_thread;
 pub(crate) mod member_check;
 pub(crate) mod pem;

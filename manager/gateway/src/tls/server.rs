@@ -14,7 +14,7 @@ use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoClientAuth, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::SingleCertAndKey;
 use std::sync::Arc;
-use tokio::net::TcpStream;
+use tokio::io::{AsyncRead, AsyncWrite};
 
 /// A certificate that the gateway presents to clients, with its key.
 pub struct Identity {
@@ -63,7 +63,7 @@ impl Own {
 }
 
 /// Compares DNS names. A leading `*` in `name` stands for one label.
-fn is_same_name(name: &str, asked: &str) -> bool {
+pub fn is_same_name(name: &str, asked: &str) -> bool {
     let (name, asked) = (name.trim_end_matches('.'), asked.trim_end_matches('.'));
     match name.strip_prefix("*.") {
         Some(domain) => asked.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
@@ -94,8 +94,10 @@ pub enum HandshakeError {
 }
 
 impl ServerTls {
-    pub async fn accept(&self, stream: TcpStream) -> Result<(TlsStream, Handshake), HandshakeError> {
-        let mut hello = Hello::new(stream);
+    pub async fn accept<Socket: AsyncRead + AsyncWrite + Unpin>(
+        &self,
+        mut hello: Hello<Socket>,
+    ) -> Result<(TlsStream<Socket>, Handshake), HandshakeError> {
         let own = match &self.own {
             Some(own) => {
                 let name = hello.read_server_name().await.map_err(HandshakeError::Failed)?;

@@ -25,6 +25,8 @@ pub enum Subject {
     Pool(Option<String>),
     /// `O=gateway, CN=pgstead_gateway`: the gateway itself, which reads a verifier.
     Gateway,
+    /// `O=gateway, OU=tunnel`: the gateway towards another gateway.
+    Tunnel,
 }
 
 pub struct Signer {
@@ -86,6 +88,7 @@ impl Signer {
                 }
             }
             Subject::Gateway => name.push(DnType::CommonName, GATEWAY_ROLE),
+            Subject::Tunnel => name.push(DnType::OrganizationalUnitName, "tunnel"),
         }
         let mut serial = [0; 16];
         fill_random(&mut serial);

@@ -34,7 +34,17 @@ pub struct Hello<Socket = TcpStream> {
 
 impl<Socket: AsyncRead + AsyncWrite + Unpin> Hello<Socket> {
     pub fn new(socket: Socket) -> Self {
-        Self { socket, incoming: Vec::new() }
+        Self::after(socket, Vec::new())
+    }
+
+    /// `incoming` are the first bytes of the handshake, which have been read already.
+    pub fn after(socket: Socket, incoming: Vec<u8>) -> Self {
+        Self { socket, incoming }
+    }
+
+    /// The bytes that have been read.
+    pub fn into_incoming(self) -> Vec<u8> {
+        self.incoming
     }
 
     /// Reads the ClientHello for the name that the client asks for. A malformed one has no name, and [`Self::accept`] refuses it.
@@ -129,7 +139,8 @@ fn poll_drain(
         }
     }
     buffer::give_back(outgoing);
-    Poll::Ready(Ok(()))
+    // A tunnel keeps the bytes that its own socket did not take. For TCP this does nothing.
+    Pin::new(socket).poll_flush(context)
 }
 
 impl<Socket: AsyncRead + AsyncWrite + Unpin> AsyncRead for TlsStream<Socket> {

@@ -49,6 +49,8 @@ pub struct DirectoryCluster {
     pub replicas: BTreeSet<MemberId>,
     /// Why the cluster refuses clients, as in [`crate::routes::ClusterRoute::closed`].
     pub closed: Option<String>,
+    /// A rollback has set the cluster aside. It keeps its `names`, and takes no clients.
+    pub is_aside: bool,
     pub continuity: Option<Continuity>,
     pub change: Option<PlannedChange>,
     pub timeline: Option<Timeline>,

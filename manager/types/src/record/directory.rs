@@ -78,6 +78,7 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
             let (until, name) = (deleted.until, &cluster.spec.name);
             format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
         }),
+        is_aside: cluster.aside.is_some(),
         continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
         change: cluster.planned_change().filter(|_| takes_clients),
         timeline: cluster.config().map(|config| config.timeline),

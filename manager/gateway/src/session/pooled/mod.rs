@@ -84,6 +84,10 @@ impl Driver {
                     *own = Some(Box::new(shared.backend));
                     return Err(ending);
                 }
+                Err(ending) if session.cluster.is_cut_off(&shared.backend.target) => {
+                    *own = Some(Box::new(shared.backend));
+                    return Err(ending);
+                }
                 Err(ending) => {
                     slot.abandon(shared.backend);
                     return Err(ending);

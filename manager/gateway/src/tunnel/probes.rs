@@ -1,0 +1,113 @@
+//! Probes the hosts whose line is down, directly and through another gateway. Nothing runs while all lines are up.
+//! The daemon's word that a peer reaches the host is up to a second old, so it cannot tell a broken line from a host that has just died.
+
+use super::choice::{other_gateways, rank_bypasses};
+use super::handshake::{Hop, dial, round_trip};
+use super::header::Header;
+use crate::connections::cuts::{Cuts, Verdict};
+use crate::routing_table::RouteTable;
+use pgstead_types::{NodeId, Tick};
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::ErrorKind;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+
+/// The pause between two probes of one host.
+const PAUSE: Duration = Duration::from_secs(1);
+/// The kernel of a busy host answers a SYN well within this, beyond the round trips.
+const SLACK: Duration = Duration::from_millis(200);
+/// The longest wait for another gateway's own probe.
+const ONWARD_MAX: Duration = Duration::from_secs(1);
+/// The mesh needs up to 2 s to route around a broken line, and TCP then has to repeat its packets.
+const MESH_GRACE: Duration = Duration::from_secs(5);
+
+type Routes = watch::Receiver<Arc<RouteTable>>;
+
+/// Calls `publish` whenever the verdicts differ from those in the routes. Returns when the routes are gone.
+pub async fn follow(mut routes: Routes, publish: impl Fn(&Cuts)) {
+    let (found, mut verdicts) = watch::channel(Cuts::default());
+    let (mut tasks, mut probing) = (JoinSet::new(), BTreeMap::<NodeId, AbortHandle>::new());
+    loop {
+        let table = routes.borrow_and_update().clone();
+        let network = &table.network;
+        let down: BTreeSet<NodeId> = other_gateways(network).filter(|node| network.lines.is_down(*node)).collect();
+        probing.retain(|node, task| {
+            if !down.contains(node) {
+                task.abort();
+            }
+            down.contains(node)
+        });
+        for node in &down {
+            probing.entry(*node).or_insert_with(|| tasks.spawn(probe_for_ever(routes.clone(), *node, found.clone())));
+        }
+        found.send_modify(|cuts| cuts.0.retain(|node, _| down.contains(node)));
+        let cuts = verdicts.borrow_and_update().still_down(network);
+        if cuts != *table.cuts {
+            publish(&cuts);
+        }
+        drop(table);
+        tokio::select! {
+            changed = routes.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+            }
+            _ = verdicts.changed() => {}
+            Some(_) = tasks.join_next() => {}
+        }
+    }
+}
+
+async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>) {
+    let began = Tick::now();
+    loop {
+        let table = routes.borrow().clone();
+        let has_mesh = table.network.directory.settings.has_mesh() && !table.is_edge();
+        let waits_for_mesh = has_mesh && Tick::now().since(began) < MESH_GRACE;
+        if let Some(port) = find_port(&table).filter(|_| !waits_for_mesh) {
+            let verdict = probe(&table, Hop { node, port }).await;
+            if found.send_if_modified(|cuts| cuts.0.insert(node, verdict) != Some(verdict)) {
+                let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
+                tracing::info!(node, ?verdict, "probed a host whose line is down");
+            }
+        }
+        drop(table);
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+/// A port on which the other gateways listen, and which the firewalls let this one reach.
+pub fn find_port(table: &RouteTable) -> Option<u16> {
+    let mut clusters = table.network.directory.clusters.values();
+    clusters.find(|cluster| cluster.on_edges || !table.is_edge()).map(|cluster| cluster.read_write_port)
+}
+
+async fn probe(table: &RouteTable, to: Hop) -> Verdict {
+    let through_another = async {
+        // An edge has no sessions of its own, so it needs no bypass.
+        let gateways = if table.is_edge() { Vec::new() } else { rank_bypasses(&table.network, &[vec![to.node]]) };
+        for node in gateways {
+            let header = Header::Probe { node: to.node };
+            if dial(table, Hop { node, ..to }, &header, &[], ONWARD_MAX).await.is_ok() {
+                return Verdict::Bypassed;
+            }
+        }
+        Verdict::Silent
+    };
+    let (answers, otherwise) = tokio::join!(host_answers(table, to), through_another);
+    if answers { Verdict::Answers } else { otherwise }
+}
+
+/// Whether the host's kernel accepts or refuses a connection in time.
+pub async fn host_answers(table: &RouteTable, to: Hop) -> bool {
+    let Some(node) = table.network.directory.nodes.get(&to.node).filter(|node| !node.is_edge) else { return false };
+    let connect = TcpStream::connect((node.host.as_str(), to.port));
+    match tokio::time::timeout(2 * round_trip(table, to.node) + SLACK, connect).await {
+        Ok(Ok(_)) => true,
+        Ok(Err(why)) => why.kind() == ErrorKind::ConnectionRefused,
+        Err(_) => false,
+    }
+}
