@@ -63,6 +63,10 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/dns", Viewer, Deployment),
     ("PUT", "/v1/dns", Admin, Deployment),
     ("DELETE", "/v1/dns", Admin, Deployment),
+    // Shared addresses.
+    ("GET", "/v1/addresses", Viewer, Deployment),
+    ("PUT", "/v1/addresses/{address}", Admin, Deployment),
+    ("DELETE", "/v1/addresses/{address}", Admin, Deployment),
     // CAs and certificates.
     ("GET", "/v1/ca", Viewer, Filtered),
     ("POST", "/v1/ca/steps", Admin, Deployment),

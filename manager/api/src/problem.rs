@@ -101,6 +101,7 @@ impl Problem {
             "access token" => "GET /v1/access-tokens",
             "join token" => "GET /v1/tokens",
             "node" => "GET /v1/nodes",
+            "shared address" => "GET /v1/addresses",
             "snapshot" => "GET /v1/snapshots",
             "volume" | "orphaned volume" => "GET /v1/volumes",
             "repository" => "GET /v1/repositories",

@@ -9,6 +9,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::nodes::routes())
         .merge(routes::lock_outs::routes())
+        .merge(routes::addresses::routes())
         .merge(routes::tokens::routes())
         .merge(routes::access_tokens::routes())
         .merge(routes::clusters::routes())

@@ -1,6 +1,7 @@
 //! Everything that can be typed. The texts are the manual.
 
 mod access;
+mod address;
 mod backups;
 mod certificates;
 mod clients;
@@ -20,6 +21,7 @@ mod since;
 mod time_forms;
 
 pub use access::AccessCommands;
+pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
 pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
@@ -62,6 +64,9 @@ pub enum Commands {
     /// Create, list and revoke join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),
+    /// Add, list and remove IP addresses that the gateways share
+    #[command(subcommand)]
+    Address(AddressCommands),
     /// Show and rotate the certificate authorities of the deployment and of clusters
     #[command(subcommand)]
     Ca(CaCommands),

@@ -15,6 +15,7 @@ use pgstead_types::{Epoch, Finding, OperationId, Secret, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
+mod addresses;
 mod advice;
 mod gateway_keys;
 mod sessions;

@@ -84,6 +84,9 @@ impl Backend for NodeBackend {
             for report in &seen.report.members {
                 observations.members.insert(report.member, MemberSeen { report: report.clone(), age_ms, reachable });
             }
+            if reports {
+                observations.addresses.insert(*node, seen.report.addresses.clone());
+            }
             observations.findings.extend(seen.report.findings.iter().cloned());
             observations.dns.extend(seen.report.dns.clone().map(|dns| (*node, dns)));
             if let Some(storage) = &seen.report.storage {
@@ -100,6 +103,7 @@ impl Backend for NodeBackend {
             observations.findings.extend(finding);
         }
         observations.findings.extend(pgstead_core::sessions_not_kept(&record, &view.observed, &self.policy));
+        observations.findings.extend(pgstead_core::address_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));
         observations
             .findings

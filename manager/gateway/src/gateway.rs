@@ -44,6 +44,7 @@ impl Gateway {
         let routes = watch::Sender::new(Arc::default());
         let catalogs = Arc::<Catalogs>::default();
         let shared = Arc::new(Shared {
+            addresses: Arc::default(),
             admission: Admission::new(options.connections_max),
             // Refusals and cancels need a start-up too, also when all places are taken.
             startups: Arc::new(Semaphore::new(options.connections_max.max(16))),

@@ -172,7 +172,8 @@ async fn listen(
                 // At the limit of unfinished start-ups, close new connections without an answer. The clients that fill it are still
                 // anonymous.
                 let Ok(permit) = shared.startups.clone().try_acquire_owned() else { continue };
-                let (shared, open) = (shared.clone(), connections.subscribe());
+                let tracked = shared.addresses.track(&shared.routes.borrow().network, &stream);
+                let (shared, open) = (shared.clone(), (connections.subscribe(), tracked));
                 // Each service has its own task, so that a session's task stays small.
                 match service.clone() {
                     Service::Replay(name) => {

@@ -1,6 +1,7 @@
 //! Receives the routes from the daemon, as one JSON line at every change. Without the daemon, the last routes stay in force.
 //! It reports back the applied revision and trust serial, the process's stage, the sessions during a planned change, and problems.
 
+use crate::addresses;
 use crate::handover::{Succession, TakeOverError, answer_all};
 use crate::listener::Listening;
 use crate::processes::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};
@@ -65,6 +66,14 @@ impl RoutesFeed {
         let mut stopping = self.shared.stopping.subscribe();
         let succession = self.succession.clone();
         let saver = tokio::spawn(save_each(succession.state_dir.clone(), self.save.subscribe()));
+        let inputs = addresses::Inputs {
+            board: self.shared.addresses.clone(),
+            routes: self.shared.routes.subscribe(),
+            stage: succession.stage.subscribe(),
+            listening: succession.listeners.lock().await.subscribe(),
+        };
+        let (keep_addresses, ended) = oneshot::channel::<()>();
+        let keepers = tokio::spawn(addresses::keep_all(inputs, ended));
         tokio::select! {
             _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => {}
             () = self.follow_for_ever() => {}
@@ -72,6 +81,9 @@ impl RoutesFeed {
             never = succession.dns.run(succession.stage.subscribe()) => match never {},
             outcome = succession.run() => drop(finished.send(outcome)),
         }
+        // The shared addresses leave before the ports close, so that their clients are sent to another node and not refused.
+        drop(keep_addresses);
+        let _ = keepers.await;
         succession.listeners.lock().await.close().await;
         drop(self);
         let _ = saver.await;
@@ -87,7 +99,9 @@ impl RoutesFeed {
                 Ok(stream) => {
                     tracing::info!("connected to the daemon");
                     (pause, lost) = (RECONNECT_FIRST, false);
+                    self.shared.addresses.on_daemon_connected();
                     let why = self.converse(stream).await;
+                    self.shared.addresses.on_daemon_lost();
                     tracing::warn!(%why, "lost the daemon; serving from the last routes");
                 }
                 Err(why) if !lost => {
@@ -111,6 +125,7 @@ impl RoutesFeed {
         let mut hidden_state = self.shared.pools.hidden_state();
         let mut computed_names = self.shared.catalogs.computed_names();
         let mut dns = self.succession.dns.seen();
+        let mut addresses = self.shared.addresses.seen.subscribe();
         let hello = Hello {
             v: 1,
             pid: std::process::id(),
@@ -145,6 +160,7 @@ impl RoutesFeed {
                            _ = distrust_changed => {}
                            Ok(()) = dns.changed() => {}
                            Ok(()) = parking.changed() => {}
+                           Ok(()) = addresses.changed() => {}
                            Ok(()) = hidden_state.changed() => {}
                            Ok(()) = computed_names.changed() => {}
                            // A process that has just taken over saves the routes that it got before.
@@ -225,6 +241,7 @@ impl RoutesFeed {
                 trust_serial: table.trust_serial,
                 distrusting,
                 parking,
+                addresses: self.shared.addresses.seen.borrow().clone(),
             },
             listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),
             errors: taken.chain(self.certificate_errors.iter().cloned()).chain(refused).collect(),

@@ -1,5 +1,6 @@
 //! The state that all listeners and sessions of a gateway share.
 
+use crate::addresses::Board;
 use crate::checks::shared_snapshots::SharedSnapshots;
 use crate::connections::admission::Admission;
 use crate::connections::cancel::CancelKeys;
@@ -38,6 +39,7 @@ pub struct Shared {
     pub cancels: CancelKeys,
     pub foreign_cancels: CancelForwarder,
     pub snapshots: SharedSnapshots,
+    pub addresses: Arc<Board>,
     pub admission: Admission,
     pub registry: Registry,
     pub pools: Pools,

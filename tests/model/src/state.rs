@@ -396,6 +396,7 @@ impl State {
         for hears in 0u8..(1 << self.members.len()) {
             let nodes = (0..self.members.len()).filter(|n| hears & (1 << n) != 0).map(|n| {
                 let report = NodeReport {
+                    addresses: Default::default(),
                     backups: Default::default(),
                     node: node_id(n),
                     session: 1,

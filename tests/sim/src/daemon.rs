@@ -311,6 +311,7 @@ impl World {
         }
         let session = daemon.session;
         let mut report = NodeReport {
+            addresses: Default::default(),
             backups: Default::default(),
             node: id,
             session,

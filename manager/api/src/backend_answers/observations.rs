@@ -1,6 +1,7 @@
 //! The controller's observations of nodes and members. They are not part of the record.
 
 use pgstead_types::backups::ArchiveSeen;
+use pgstead_types::network::addresses::AddressesSeen;
 use pgstead_types::report::MemberReport;
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{Finding, MemberId, NodeId, WallTime};
@@ -24,6 +25,8 @@ pub struct Observations {
     pub findings: Vec<Finding>,
     /// The DNS server of each node that has one.
     pub dns: BTreeMap<NodeId, pgstead_types::network::dns::DnsSeen>,
+    /// The shared addresses at the gateway of each node whose reports arrive.
+    pub addresses: BTreeMap<NodeId, AddressesSeen>,
     /// The storage of each node that has reported it.
     pub storage: BTreeMap<NodeId, StorageSeen>,
     /// The state of each cluster's backups, as its current leader's node reports it.

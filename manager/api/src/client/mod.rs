@@ -4,6 +4,7 @@
 //! A write that may have been sent is retried only if an id or an `Idempotency-Key` makes the repetition harmless.
 
 mod access;
+mod addresses;
 mod answer;
 mod backups;
 mod calls;

@@ -241,6 +241,7 @@ pub fn observations(record: &Record) -> Observations {
     let members = [with(report(1, primary), slots), with(report(2, standby(0)), copies), report(3, standby(4096))];
     Observations {
         dns: Default::default(),
+        addresses: BTreeMap::new(),
         archives: Vec::new(),
         at: WallTime(1_700_000_100_000),
         nodes: (1..=3).map(|n| (node(n), seen(n))).collect(),

@@ -1,6 +1,7 @@
 //! One file per resource. Each offers `routes()`, and `router` adds the middleware.
 
 pub mod access_tokens;
+pub mod addresses;
 pub mod backups;
 pub mod certificates;
 mod client_warnings;

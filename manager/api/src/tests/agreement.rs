@@ -64,6 +64,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
+        "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
         "createExtension" => json!({ "name": "hstore" }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
         "stepCa" | "stepClusterCa" => json!({ "step": "rotate" }),
@@ -165,6 +166,7 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
+    let path = path.replace("{address}", "db");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 

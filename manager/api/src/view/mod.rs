@@ -3,6 +3,7 @@
 //! Field names end in their unit; times are RFC 3339 in UTC. A field that only observations can fill is `null` without.
 
 mod access;
+mod address;
 mod backups;
 mod certificates;
 mod clients;
@@ -35,6 +36,7 @@ mod writes;
 
 pub(crate) use access::node_named;
 pub use access::{AccessTokenView, IssuedTokenView, JoinTokenView, PasswordReadView, RevokedView};
+pub use address::{AddressBody, AddressNodeView, AddressView};
 pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,

@@ -1,7 +1,9 @@
 //! Runs the commands, with one file per noun.
 
 pub mod access;
+mod address;
 pub mod backup;
+mod bird;
 pub mod ca;
 mod certificate;
 mod clients;
@@ -61,6 +63,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
             client.revoke_join_token(*id).await?;
             screen.show(&serde_json::json!({ "revoked": id }), |_, _| format!("join token {id} is revoked"))
         }
+        Commands::Address(command) => address::run(command, client, screen).await,
         Commands::Ca(command) => ca::run(command, client, screen).await,
         Commands::Dns(command) => dns::run(command, client, screen).await,
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,

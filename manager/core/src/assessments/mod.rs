@@ -1,6 +1,7 @@
 //! Assessments of a member or a cluster that several situations need, such as whether a standby has caught up. They do not change the
 //! record.
 
+pub mod addresses;
 pub mod candidate_ranking;
 pub mod evacuation;
 pub mod gateways;

@@ -153,6 +153,7 @@ impl World {
             trust_serial: 0,
         };
         let report = NodeReport {
+            addresses: Default::default(),
             backups: Default::default(),
             node: node(name),
             session: 1,

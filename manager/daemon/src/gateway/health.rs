@@ -1,9 +1,11 @@
 //! Shares the state of this node's gateway processes with the rest of the daemon.
 
-use super::findings;
 use super::table::ProcessTable;
+use super::{addresses, findings};
 use pgstead_replication::proc::ProcessId;
+use pgstead_types::network::addresses::AddressesSeen;
 use pgstead_types::network::dns::DnsSeen;
+use pgstead_types::network::settings::NetworkSettings;
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::trust::seen::TrustSeen;
 use pgstead_types::{ClusterId, Finding, NodeId};
@@ -64,6 +66,13 @@ impl GatewayHealth {
 
     pub fn dns(&self) -> Option<DnsSeen> {
         self.table.borrow().dns().cloned()
+    }
+
+    /// The shared addresses, as the process that accepts connections has reported them.
+    pub fn addresses(&self, settings: &NetworkSettings) -> AddressesSeen {
+        let table = self.table.borrow();
+        let status = table.serving().and_then(|(_, known)| known.status.as_ref());
+        addresses::confirm(status.map(|status| status.report.addresses.clone()).unwrap_or_default(), settings)
     }
 
     /// The gateway process that accepts connections.

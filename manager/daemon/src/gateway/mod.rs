@@ -1,5 +1,6 @@
 //! Starts this node's gateway, replaces it after an upgrade, sends it the routes to the clusters' members, and reads its sessions.
 
+mod addresses;
 mod findings;
 pub mod health;
 mod leaves;

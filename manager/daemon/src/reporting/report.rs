@@ -150,6 +150,7 @@ impl Reporter {
             round_trip_us: round_trip.and_then(|took| u64::try_from(took.as_micros()).ok()),
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
+            addresses: self.gateway.addresses(&record.network),
             backups,
             dns: self.gateway.dns(),
             record_form: pgstead_types::record::FORM,

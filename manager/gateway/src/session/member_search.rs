@@ -138,6 +138,9 @@ pub async fn search(
                         if leads && greeted.kind == b'R' {
                             cluster.opening.note_open();
                         }
+                        if leads {
+                            shared.addresses.on_leader_found(id);
+                        }
                         return Ok(Found { cleared, cluster, target, greeted, under_way });
                     }
                     Some(Err(why)) => {
@@ -150,6 +153,9 @@ pub async fn search(
                 },
                 () = until_deposed(shared, id, &target) => {}
             }
+        }
+        if access == Access::ReadWrite {
+            shared.addresses.on_leader_missed(id);
         }
         let left = hold.saturating_sub(Tick::now().since(began));
         if left.is_zero() {

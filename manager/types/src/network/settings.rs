@@ -55,7 +55,7 @@ pub enum NetworkChange {
         domain: Option<String>,
     },
 
-    /// Adds the address, or replaces the one with this name.
+    /// Adds the address, or replaces its DNS names.
     PutAddress {
         name: String,
         address: SharedAddress,

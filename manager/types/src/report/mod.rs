@@ -9,6 +9,7 @@ pub mod storage;
 use crate::backups::BackupsSeen;
 use crate::finding::Finding;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId};
+use crate::network::addresses::AddressesSeen;
 use crate::position::{Bytes, Epoch, Lsn, Position, Timeline};
 use crate::record::{ClusterRecord, SyncSet};
 use crate::routes::sessions::ParkReport;
@@ -64,6 +65,9 @@ pub struct NodeReport {
     /// The sessions at the node's gateway, for each cluster that has a planned change.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parking: BTreeMap<ClusterId, ParkReport>,
+    /// The shared addresses at the node's gateway.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: AddressesSeen,
 }
 
 /// One member as its own node sees it.

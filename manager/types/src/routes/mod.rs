@@ -5,6 +5,7 @@ pub mod session_list;
 pub mod sessions;
 
 use crate::ids::ClusterId;
+use crate::network::addresses::AddressesSeen;
 use crate::position::Epoch;
 use crate::secret::Secret;
 use crate::spec::clients::ClientRules;
@@ -111,4 +112,6 @@ pub struct GatewayReport {
     pub distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
     /// The sessions of the clusters that have a planned change.
     pub parking: BTreeMap<ClusterId, ParkReport>,
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub addresses: AddressesSeen,
 }

@@ -1,6 +1,6 @@
 //! Adds and removes shared addresses.
 
-use crate::network::addresses::SharedAddress;
+use crate::network::addresses::{ADDRESSES_MAX, SharedAddress};
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::time::WallTime;
@@ -10,6 +10,32 @@ impl Record {
         let mut others = self.network.addresses.iter().filter(|(other, _)| *other != name);
         if let Some((other, _)) = others.find(|(_, held)| held.address == address.address) {
             return Err(conflict(format!("{} is the shared address {other}; choose another", address.address)));
+        }
+        let hosts = self.nodes.values().map(|node| (&node.name, &node.host));
+        let mut hosts = hosts.chain(self.network.edges.values().map(|edge| (&edge.name, &edge.host)));
+        let is_taken = |host: &str| {
+            host.parse() == Ok(address.address) || address.names.iter().any(|name| name.eq_ignore_ascii_case(host))
+        };
+        if let Some((node, host)) = hosts.find(|(_, host)| is_taken(host)) {
+            return Err(conflict(format!(
+                "{host} is the host of node {node}; expected an address and names that no host has"
+            )));
+        }
+        match self.network.addresses.get(name) {
+            Some(held) if held == address => return Ok(()),
+            // A typing mistake must not take a serving address from its clients.
+            Some(held) if (held.address, held.kind) != (address.address, address.kind) => {
+                let (kind, held) = (held.kind.as_str(), held.address);
+                return Err(conflict(format!(
+                    "{name} is the {kind} address {held}; choose another name, or run `pgstead address remove {name}` first"
+                )));
+            }
+            None if self.network.addresses.len() >= ADDRESSES_MAX => {
+                return Err(conflict(format!(
+                    "a deployment has at most {ADDRESSES_MAX} shared addresses; remove one first"
+                )));
+            }
+            _ => {}
         }
         self.network.addresses.insert(name.to_string(), address.clone());
         // Gateways repeat the serial once their certificates name the address.

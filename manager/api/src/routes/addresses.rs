@@ -1,0 +1,73 @@
+//! `/v1/addresses`: the IP addresses that belong to the gateways together.
+
+use super::Look;
+use crate::app::App;
+use crate::backend::Rejected;
+use crate::extract::{Asked, Body};
+use crate::problem::{Code, Problem};
+use crate::view::{AddressBody, AddressView};
+use axum::Json;
+use axum::extract::State;
+use http::StatusCode;
+use pgstead_types::network::addresses::SharedAddress;
+use pgstead_types::network::settings::NetworkChange;
+use pgstead_types::spec::check_name;
+use std::collections::BTreeSet;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(list)).routes(routes!(put, remove))
+}
+
+/// All shared addresses, with their state at each node.
+#[utoipa::path(get, path = "/v1/addresses", tag = "nodes", operation_id = "listAddresses", responses(
+    (status = 200, body = Vec<AddressView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list(State(app): State<App>) -> Json<Vec<AddressView>> {
+    let Look { record, observed, .. } = Look::take(&*app).await;
+    let all = record.network.addresses.iter();
+    Json(all.map(|(name, shared)| AddressView::new(&record, observed.as_ref(), name, shared)).collect())
+}
+
+/// Adds a shared address, or replaces its DNS names.
+///
+/// The answer waits until the gateways' certificates name the address. It does not wait until a gateway holds it.
+#[utoipa::path(put, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "putAddress",
+    params(("address" = String, Path, description = "Name")), request_body = AddressBody, responses(
+    (status = 200, body = AddressView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn put(
+    State(app): State<App>,
+    Asked(name): Asked,
+    Body(body): Body<AddressBody>,
+) -> Result<Json<AddressView>, Problem> {
+    check_name("address name", &name).map_err(Rejected::from)?;
+    let names: BTreeSet<String> =
+        body.names.iter().map(|name| name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase()).collect();
+    let address = SharedAddress { address: body.address, kind: body.kind, names: names.into_iter().collect() };
+    address.check().map_err(|why| Problem::new(Code::Invalid, why))?;
+    app.network().change_network(NetworkChange::PutAddress { name: name.clone(), address: address.clone() }).await?;
+    let unconfirmed = app.network().await_certificates().await;
+    let warning = |node| format!("{node} has not confirmed its new certificates; `sslmode=verify-full` may fail there");
+    let Look { record, observed, .. } = Look::take(&*app).await;
+    let view = AddressView::new(&record, observed.as_ref(), &name, &address);
+    Ok(Json(AddressView { warnings: unconfirmed.into_iter().map(warning).collect(), ..view }))
+}
+
+/// Removes a shared address. Gateways give it up, which disconnects its clients.
+#[utoipa::path(delete, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "removeAddress",
+    params(("address" = String, Path, description = "Name")), responses(
+    (status = 204, description = "Removed"),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
+    check_name("address name", &name).map_err(Rejected::from)?;
+    app.network().change_network(NetworkChange::RemoveAddress { name }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
