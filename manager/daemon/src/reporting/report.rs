@@ -21,15 +21,19 @@ use pgstead_types::report::NodeReport;
 use pgstead_types::software::SoftwareSeen;
 use pgstead_types::timing::TimingConfig;
 use pgstead_types::{Finding, NodeId, Tick};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 
 /// The time limit for sending a report, plus one round trip. One hanging report and its retry take much less than the silence after which
 /// the controller suspects a node.
 const SEND_TIMEOUT: Duration = Duration::from_millis(700);
 /// How soon a report is sent again after its delivery has failed.
 const RETRY: Duration = Duration::from_millis(100);
+/// From this round trip on, a report does not wait for the answer to the previous one. Nearer nodes wait, which spares a busy controller.
+const FAR: Duration = Duration::from_millis(5);
+/// The most unanswered reports to a far controller. A promise makes about five.
+const IN_FLIGHT_MAX: usize = 16;
 
 /// Which storage inventory the controller last received. The inventory may be large, so reports omit it while it is unchanged.
 #[derive(Default)]
@@ -45,14 +49,20 @@ struct StorageSent {
 /// An unchanged storage inventory is sent again after this many reports, in case the controller has lost it.
 const RESEND_EVERY: u32 = 10;
 
-impl StorageSent {
-    fn look_for(&mut self, controller: (NodeId, u64)) -> u64 {
-        self.since += 1;
-        if self.controller == Some(controller) && self.since < RESEND_EVERY { self.look } else { 0 }
+/// Reports in flight share it.
+#[derive(Clone, Default)]
+struct SharedStorageSent(Arc<Mutex<StorageSent>>);
+
+impl SharedStorageSent {
+    fn look_for(&self, controller: (NodeId, u64)) -> u64 {
+        let mut sent = self.0.lock().expect("nothing panics while it holds the state");
+        sent.since += 1;
+        if sent.controller == Some(controller) && sent.since < RESEND_EVERY { sent.look } else { 0 }
     }
-    fn told(&mut self, controller: (NodeId, u64), look: u64, said: bool) {
+    fn told(&self, controller: (NodeId, u64), look: u64, said: bool) {
         if said {
-            *self = Self { controller: Some(controller), look, since: 0 };
+            let mut sent = self.0.lock().expect("nothing panics while it holds the state");
+            *sent = StorageSent { controller: Some(controller), look, since: 0 };
         }
     }
 }
@@ -80,12 +90,12 @@ impl Reporter {
         let mut leadership = self.consensus.watch_leadership();
         let mut parking = self.gateway.parking();
         let mut sequence = 0;
-        let mut told = StorageSent::default();
+        let (told, in_flight) = (SharedStorageSent::default(), Arc::new(Semaphore::new(IN_FLIGHT_MAX)));
         loop {
             sequence += 1;
             let begun = Tick::now();
             parking.mark_unchanged();
-            let delivered = self.send(sequence, &mut told).await;
+            let delivered = self.send(sequence, &told, &in_flight).await;
             // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
             // sooner.
             let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
@@ -117,7 +127,7 @@ impl Reporter {
         findings
     }
 
-    async fn send(&self, sequence: u64, told: &mut StorageSent) -> bool {
+    async fn send(&self, sequence: u64, told: &SharedStorageSent, in_flight: &Arc<Semaphore>) -> bool {
         let leadership = self.consensus.leadership();
         let Some(leader) = leadership.leader else { return false };
         let controller = (leader, leadership.term);
@@ -170,7 +180,7 @@ impl Reporter {
                 self.controller.arrived(arrived);
             }
             told.told(controller, look, says);
-            self.tell_software(controller, software);
+            tell_software(&self.software, controller, software);
             return true;
         }
         let Some(node) = record.nodes.get(&leader) else { return false };
@@ -200,21 +210,32 @@ impl Reporter {
             });
             return true;
         }
-        match self.peers.post_json(&to, Lane::Report, "/internal/report", body, limit).await {
-            Ok(answer) => {
-                let delivered = answer.status().is_success();
-                note_quorum(&self.reachability, &answer);
-                if delivered {
-                    told.told(controller, look, says);
-                    self.tell_software(controller, software);
-                }
-                delivered
+        let (peers, reachability) = (self.peers.clone(), self.reachability.clone());
+        let (told, own_software) = (told.clone(), self.software.clone());
+        let delivery = async move {
+            let answer = peers.post_json(&to, Lane::Report, "/internal/report", body, limit).await;
+            let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot report to the controller"));
+            let Ok(answer) = answer else { return false };
+            note_quorum(&reachability, &answer);
+            if answer.status().is_success() {
+                told.told(controller, look, says);
+                tell_software(&own_software, controller, software);
             }
-            Err(error) => {
-                tracing::debug!(%error, "cannot report to the controller");
-                false
-            }
+            answer.status().is_success()
+        };
+        if round_trip.is_none_or(|took| took < FAR) {
+            return delivery.await;
         }
+        // A promise must not wait for the answer to the report before it. The controller ignores a report that a later one has overtaken.
+        let (permit, changed) = (in_flight.clone().acquire_owned().await, self.reports.changed.clone());
+        tokio::spawn(async move {
+            if !delivery.await {
+                tokio::time::sleep(RETRY).await;
+                changed.notify_one();
+            }
+            drop(permit);
+        });
+        true
     }
 }
 
@@ -224,11 +245,9 @@ fn note_quorum(reachability: &Reachability, answer: &http::Response<bytes::Bytes
     reachability.note_controller_quorum(why.map(str::to_string));
 }
 
-impl Reporter {
-    fn tell_software(&self, controller: (NodeId, u64), said: Option<(u64, Arc<SoftwareSeen>)>) {
-        if let Some((change, _)) = said {
-            self.software.told(controller, change);
-        }
+fn tell_software(software: &Software, controller: (NodeId, u64), said: Option<(u64, Arc<SoftwareSeen>)>) {
+    if let Some((change, _)) = said {
+        software.told(controller, change);
     }
 }
 
