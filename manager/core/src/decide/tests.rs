@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 mod election;
+mod far_standbys;
 mod planned_operations;
 mod sessions;
 mod zone_survival;

@@ -5,12 +5,12 @@ use super::new_epoch::{begin, hold};
 use super::{fetch_wal, forced_failover};
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
-use crate::assessments::{health, home_regions, lease, missing_software, recovered_record};
+use crate::assessments::{far_standbys, health, home_regions, lease, missing_software, recovered_record};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, EpochReason};
+use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason};
 use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
 use pgstead_types::{Finding, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
@@ -104,7 +104,8 @@ pub(crate) fn plan(
         return Plan::wait(lease::awaits_stopped(cluster, leader));
     }
     let since = *memory.electable.get_or_insert(observed.now);
-    let awaited = Awaited { reason, preferred, chosen: chosen.incarnation };
+    let late = far_standbys::late_followers(cluster, observed, policy, chosen);
+    let awaited = Awaited { reason, preferred, chosen: chosen.incarnation, late: &late };
     if let Some(until) = worth_waiting(cluster, observed, policy, &promises, &awaited, since) {
         let text = "enough members have promised; waiting a moment for the others that are here";
         return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
@@ -124,7 +125,13 @@ pub(crate) fn plan(
     let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
     let loss = lease::possible_loss(cluster, memory, &promises, chosen);
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
-    Plan::change(choice(cluster, &promises, chosen, &rebuild, &neighbours, loss))
+    let mut change = choice(cluster, &promises, chosen, &rebuild, &neighbours, loss);
+    if let ClusterChange::Choose { sync_set, .. } = &mut change
+        && sync_set.needed > 0
+    {
+        sync_set.members.extend(late.iter().filter(|standby| !rebuild.contains(&standby.member)));
+    }
+    Plan::change(change)
 }
 
 /// The finding for a fork whose candidates all have only their seeds, which are older than the forked state.
@@ -149,11 +156,13 @@ fn arriving(cluster: &ClusterRecord) -> Finding {
 }
 
 /// An election that has enough promises to choose a leader now, but may wait for more.
-struct Awaited {
+struct Awaited<'a> {
     reason: EpochReason,
     preferred: Option<MemberId>,
     /// The member that would be elected if the election waited for no further promises.
     chosen: Incarnation,
+    /// The members that join the new sync set without their promise.
+    late: &'a BTreeSet<Incarnation>,
 }
 
 /// How long to wait for more promises than necessary: the preferred leader's, or those of running standbys, which enlarge the new sync set.
@@ -164,14 +173,15 @@ fn worth_waiting(
     observed: &Observed,
     policy: &Policy,
     promises: &Promises,
-    about: &Awaited,
+    about: &Awaited<'_>,
     since: Tick,
 ) -> Option<Tick> {
-    let Awaited { reason, preferred, chosen } = *about;
+    let Awaited { reason, preferred, chosen, late } = *about;
     let suspect = cluster.configs.last().map(|config| config.leader.member);
     let reachable = could_promise(cluster, observed, policy);
     let others = promises.keys().filter(|incarnation| Some(incarnation.member) != suspect).count();
-    let suspect_counts = reason.is_planned() && others <= usize::from(cluster.spec.needed());
+    let joins_late = late.iter().any(|standby| Some(standby.member) == suspect);
+    let suspect_counts = reason.is_planned() && others <= usize::from(cluster.spec.needed()) && !joins_late;
     let awaited = |incarnation: &Incarnation| {
         (Some(incarnation.member) != suspect || suspect_counts)
             && !promises.contains_key(incarnation)

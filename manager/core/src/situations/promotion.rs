@@ -4,7 +4,7 @@ use super::new_epoch::leave_set;
 use super::{change_leader, isolated_leader, new_epoch, sync_set};
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
-use crate::assessments::{evacuation, health, lease, streaming, zone_survival};
+use crate::assessments::{evacuation, far_standbys, health, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
@@ -149,7 +149,7 @@ pub(crate) fn await_confirmation(
     {
         return plan;
     }
-    let flushed = flushed_past(cluster, primary, promotion);
+    let flushed = flushed_past(cluster, observed, policy, primary, promotion);
     if flushed >= usize::from(config.sync_set.needed) {
         memory.cut = None;
         memory.set.interrupted();
@@ -296,12 +296,17 @@ fn set_away(cluster: &ClusterRecord) -> Finding {
 }
 
 /// The number of standbys in the sync set that have flushed the end of recovery. Several WAL senders with one name count once.
-fn flushed_past(cluster: &ClusterRecord, primary: &PrimarySeen, promotion: &HistoryEntry) -> usize {
+fn flushed_past(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    primary: &PrimarySeen,
+    promotion: &HistoryEntry,
+) -> usize {
     let Some(config) = cluster.config() else { return 0 };
-    config
-        .sync_set
-        .members
-        .iter()
-        .filter(|incarnation| streaming::flushed_past(primary, **incarnation, promotion.end_of_recovery))
-        .count()
+    let has_flushed = |standby: &&Incarnation| {
+        streaming::flushed_past(primary, **standby, promotion.end_of_recovery)
+            || far_standbys::reports_promotion(cluster, observed, policy, **standby, promotion)
+    };
+    config.sync_set.members.iter().filter(has_flushed).count()
 }
