@@ -17,7 +17,8 @@ pub enum Action {
         incarnation: Incarnation,
     },
     DiscardPartial,
-    /// Copies the data from the leader of `epoch`. Complete data of an older incarnation is set aside until the copy has finished.
+    /// Copies the data from the leader of `epoch`, or from a nearer standby of that leader. Complete data of an older incarnation is set
+    /// aside until the copy has finished.
     Clone {
         incarnation: Incarnation,
         from: MemberId,
@@ -68,7 +69,7 @@ pub enum Action {
     Follow {
         of: Upstream,
     },
-    /// Lets exactly the `admitted` members stream from this standby, in the epoch in which it streams itself.
+    /// Lets exactly the `admitted` members stream or copy from this standby, in the epoch in which it streams itself.
     Relay {
         epoch: Epoch,
         admitted: BTreeSet<Incarnation>,

@@ -3,7 +3,8 @@
 use crate::action::Action;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{DataSeen, MemberReport};
-use pgstead_types::{Epoch, Finding, Timeline, Trouble};
+use pgstead_types::{Epoch, Finding, Incarnation, Timeline, Trouble};
+use std::collections::BTreeSet;
 
 /// The agent's decision for a member: at most one action, and findings for the operator.
 #[derive(Clone, PartialEq, Debug, Default)]
@@ -29,6 +30,8 @@ pub(crate) struct MemberContext<'a> {
     pub cluster: &'a ClusterRecord,
     pub member: &'a MemberRecord,
     pub seen: &'a MemberReport,
+    /// The new members that copy their data from this standby.
+    pub copiers: &'a BTreeSet<Incarnation>,
 }
 
 impl MemberContext<'_> {

@@ -5,19 +5,30 @@ use crate::context::{MemberContext, Next, data_lost, may_replace_lost_data};
 use crate::{leader, promise, standby};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, Incarnation, MemberId};
+use std::collections::BTreeSet;
 
 /// Returns the next action for `member`, given the record and the member's current state. A member that matches the record gets none.
 pub fn decide(cluster: &ClusterRecord, member: MemberId, seen: &MemberReport) -> Next {
+    decide_while_serving(cluster, member, seen, &BTreeSet::new())
+}
+
+/// Like [`decide`], for a standby that has agreed to serve a copy of its data to the `copiers`, in the record's epoch.
+pub fn decide_while_serving(
+    cluster: &ClusterRecord,
+    member: MemberId,
+    seen: &MemberReport,
+    copiers: &BTreeSet<Incarnation>,
+) -> Next {
     let Some(member) = cluster.members.get(&member) else {
         // The member has left the cluster. The agent cleans up its volume only while the record still lists it as departed.
         let departed = cluster.departed.get(&member);
         return departed.map_or_else(Next::wait, |left| {
             let released = left.released == Some(seen.session);
-            leave(&MemberContext { cluster, member: &left.member, seen }, released)
+            leave(&MemberContext { cluster, member: &left.member, seen, copiers }, released)
         });
     };
-    let context = MemberContext { cluster, member, seen };
+    let context = MemberContext { cluster, member, seen, copiers };
     match cluster.lifecycle {
         Lifecycle::Active => {}
         Lifecycle::Deleted(_) => return stale_order(&context).unwrap_or_else(|| stop(&context)),
@@ -81,7 +92,7 @@ fn stale_order(context: &MemberContext<'_>) -> Option<Next> {
 /// Whether the member may adopt a volume that holds another cluster's data, as a fork's first member does once.
 /// The seed of a fork's standby is first marked as partial data, so that it is never mistaken for that member's own data.
 fn adopts(context: &MemberContext<'_>) -> bool {
-    let MemberContext { cluster, member, seen } = context;
+    let MemberContext { cluster, member, seen, .. } = context;
     let begins = cluster.begins() && cluster.forked.as_ref().is_some_and(|forked| forked.first == member.id);
     let is_new = (begins && member.incarnation == 1) || context.awaits_adoption();
     is_new && matches!(seen.postgres, PostgresSeen::Down { .. })

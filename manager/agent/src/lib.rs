@@ -3,6 +3,7 @@
 
 mod action;
 mod context;
+pub mod copy_source;
 mod decide;
 pub mod hand_over;
 mod leader;
@@ -13,4 +14,4 @@ pub mod wal_budget;
 
 pub use action::Action;
 pub use context::Next;
-pub use decide::decide;
+pub use decide::{decide, decide_while_serving};

@@ -144,7 +144,11 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
             Some(Unfinished::Relay) | None => {}
         }
         // A relay forwards only the WAL that it streams itself. A promise or a new upstream ends the incoming and outgoing streams.
-        let admitted = context.cluster.relayed_by(context.member.id);
+        let mut admitted = context.cluster.relayed_by(context.member.id);
+        if relay.is_none() {
+            let recorded = context.cluster.members.values().map(|member| member.current());
+            admitted.extend(recorded.filter(|incarnation| context.copiers.contains(incarnation)));
+        }
         if standby.relays_to != admitted || !standby.slots.is_superset(&admitted) || standby.unfinished.is_some() {
             return Next::act(Action::Relay { epoch: context.epoch(), admitted });
         }

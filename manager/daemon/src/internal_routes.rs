@@ -9,8 +9,11 @@ use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
+use crate::member::near_copy::{self, CopyRequest};
 use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
+use crate::member::timeline_start::{self, TimelineRequest};
 use crate::member_state::instances::Instances;
+use crate::member_state::latest_reports::Reports;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
 use crate::network::callers::{self, forbidden};
@@ -48,6 +51,7 @@ pub struct Internal {
     pub consensus: Consensus<TokioRuntime>,
     pub controller: ControllerHandle,
     pub instances: Instances,
+    pub reports: Reports,
     pub refusal_requests: RefusalQueues,
     pub storage: Pools,
     pub peers: Peers,
@@ -74,6 +78,8 @@ pub fn router(internal: Internal) -> Router {
         .route(audit::JOURNAL_PATH, post(journal))
         .route("/internal/refusal", post(refusal))
         .route("/internal/log", post(wal_segment))
+        .route(timeline_start::PATH, post(timeline))
+        .route(near_copy::PATH, post(copy))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
@@ -207,6 +213,41 @@ async fn wal_segment(
     match internal.instances.segment(fetch.from.member, &request.segment).await {
         Ok(bytes) => bytes.into_response(),
         Err(why) => (StatusCode::NOT_FOUND, why).into_response(),
+    }
+}
+
+/// Whether the calling node hosts that member.
+fn hosts(internal: &Internal, connection: &Connection, cluster: ClusterId, member: MemberId) -> bool {
+    let record = internal.consensus.record();
+    let member = record.clusters.get(&cluster).and_then(|cluster| cluster.members.get(&member));
+    member.is_some_and(|member| is_from(connection, member.node))
+}
+
+/// Sends the start of a new leader's timeline to one of its standbys.
+async fn timeline(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(request): Json<TimelineRequest>,
+) -> Response {
+    if !hosts(&internal, &connection, request.cluster, request.standby.member) {
+        return forbidden();
+    }
+    timeline_start::serve(&request, &internal.instances).await.map(Json).into_response()
+}
+
+/// Lets a new member copy its data from a standby on this node.
+async fn copy(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(request): Json<CopyRequest>,
+) -> Response {
+    if !hosts(&internal, &connection, request.cluster, request.copier.member) {
+        return forbidden();
+    }
+    let cluster = || internal.consensus.record().clusters.get(&request.cluster).cloned();
+    match near_copy::serve(&request, cluster, &internal.instances, &internal.reports).await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }
 }
 

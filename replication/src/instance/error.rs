@@ -123,6 +123,10 @@ pub enum InstanceError {
     RewindLacksWal { from: Lsn, segment: String },
     #[error("segment {segment} of the WAL is refused: {why}")]
     SegmentRefused { segment: String, why: String },
+    #[error("the start of the leader's timeline is refused: {why}")]
+    TimelineStartRefused { why: String },
+    #[error("the leader has no replication slot for this member; raise max_replication_slots, or drop an unused slot")]
+    NoSlotOnLeader,
     #[error(
         "replay of the backup ended at {found}, expected {expected}; restore to an earlier time, or from another repository"
     )]

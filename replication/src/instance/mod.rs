@@ -48,3 +48,4 @@ pub use restore::prepared_transactions::PreparedTransaction;
 pub use restore::replay::Replayed;
 pub use wal::copy_segments::Segment;
 pub use wal::repository_wal::WalOnDisk;
+pub use wal::timeline_start::{StartOffer, TimelineStart};

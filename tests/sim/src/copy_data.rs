@@ -1,4 +1,4 @@
-//! Simulates the three ways in which a member gets its data: `initdb`, a base backup from the leader, and `pg_rewind`.
+//! Simulates the three ways in which a member gets its data: `initdb`, a base backup, and `pg_rewind`.
 
 use crate::daemon::Part;
 use crate::faults::FaultKind;
@@ -6,6 +6,7 @@ use crate::machine::{Data, Work};
 use crate::wal::Wal;
 use crate::world::{World, member_id};
 use pgstead_types::{Epoch, Incarnation, MemberId};
+use std::time::Duration;
 
 /// The number of recent WAL records that a base backup includes.
 const COPIED_WAL_RECORDS: usize = 20;
@@ -57,8 +58,20 @@ impl World {
         epoch: Epoch,
     ) -> Part {
         let took = self.rng.ms(200, 2000);
-        let Some(leader) = self.source(n, work, incarnation, from, epoch) else {
-            return Part::Failed("the leader cannot be copied from now".into());
+        if work.step == 0 && work.near_source.is_none() && self.source(n, work, incarnation, from, epoch).is_some() {
+            work.near_source = self.ask_near_source(n, incarnation, from, epoch);
+            if work.near_source.is_some() {
+                // The standby needs a moment to admit the member.
+                work.source = None;
+                return Part::Again(Duration::from_millis(100));
+            }
+        }
+        let source = match work.near_source {
+            Some(standby) => self.serves_copy(n, standby, work, incarnation, epoch).then_some(standby),
+            None => self.source(n, work, incarnation, from, epoch),
+        };
+        let Some(source) = source else {
+            return Part::Failed("the source cannot be copied from now".into());
         };
         if self.machines[n].full {
             return Part::Failed("no space is left on the device".into());
@@ -75,12 +88,15 @@ impl World {
             disk.data = Some(Data::begun(incarnation));
             return Part::Next(took);
         }
-        self.become_copy(n, leader, incarnation);
+        if work.near_source.is_some() {
+            self.count("copies from a nearer standby");
+        }
+        self.become_copy(n, source, incarnation);
         Part::Done
     }
 
-    fn become_copy(&mut self, n: usize, leader: usize, incarnation: Incarnation) {
-        let Some(source) = self.machines[leader].data().cloned() else { return };
+    fn become_copy(&mut self, n: usize, source: usize, incarnation: Incarnation) {
+        let Some(source) = self.machines[source].data().cloned() else { return };
         let copy = Data {
             complete: true,
             wal: source.wal.first(source.flushed),

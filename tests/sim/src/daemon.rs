@@ -54,6 +54,8 @@ impl World {
             refusing: None,
             findings: BTreeSet::new(),
             replay_paused_since: None,
+            served_copies: BTreeSet::new(),
+            tried_sources: BTreeSet::new(),
         });
         // A restarted daemon cannot know how much of a saved refusal has passed, so it counts the full time again.
         let own = self.own(n);
@@ -171,7 +173,8 @@ impl World {
         let held = record.clusters.get(&CLUSTER).filter(|cluster| cluster.held(member_id(n)).is_some());
         let seen = held.map(|cluster| {
             let seen = self.member_report(n, cluster);
-            let next = pgstead_agent::decide(cluster, member_id(n), &seen);
+            let next =
+                pgstead_agent::decide_while_serving(cluster, member_id(n), &seen, &self.copiers(n, cluster.epoch));
             (seen, next)
         });
         self.leave_volume(n, &record);
@@ -244,6 +247,7 @@ impl World {
             attempt,
             began: now,
             source: None,
+            near_source: None,
             lowers_max_connections: false,
         });
         self.count(crate::coverage::of_step(step));

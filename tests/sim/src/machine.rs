@@ -57,6 +57,10 @@ pub struct Daemon {
     pub last_sent: Option<NodeReport>,
     pub probe_due: bool,
     pub work: Option<Work>,
+    /// The copies that this daemon's standby has agreed to serve.
+    pub served_copies: BTreeSet<(Epoch, Incarnation)>,
+    /// The machines of the standbys from which this daemon has begun a copy.
+    pub tried_sources: BTreeSet<usize>,
     /// The step that failed last, and when to try again.
     pub failed: Option<(Working, Tick)>,
     pub controller: Option<Controller>,
@@ -92,6 +96,8 @@ pub struct Work {
     pub began: Tick,
     /// The id of the Postgres run from which this action copies data, so that the copy notices if its source restarts.
     pub source: Option<u64>,
+    /// The machine of the standby from which this action copies data, if the source is not the leader.
+    pub near_source: Option<usize>,
     /// Whether this action is running Postgres briefly as a primary without clients, in order to lower `max_connections`.
     pub lowers_max_connections: bool,
 }

@@ -69,6 +69,8 @@ pub(crate) fn reports_promotion(
     region(cluster, observed, standby.member) != region(cluster, observed, promotion.leader)
         && seen.is_some_and(|seen| {
             streaming::receives(cluster, seen, None)
-                && seen.position.is_some_and(|at| at.timeline == promotion.timeline && at.lsn >= promotion.end_of_recovery)
+                && seen
+                    .position
+                    .is_some_and(|at| at.timeline == promotion.timeline && at.lsn >= promotion.end_of_recovery)
         })
 }

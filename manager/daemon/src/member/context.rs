@@ -6,6 +6,7 @@ use crate::host::files::Layout;
 use crate::io_limits::Groups;
 use crate::lease::{Leases, RefusalQueues};
 use crate::member_state::instances::Instances;
+use crate::member_state::tried_sources::TriedSources;
 use crate::network::peers::Peers;
 use crate::pki::node_key::NodeSigner;
 use crate::storage::Pools;
@@ -43,4 +44,5 @@ pub struct NodeContext {
     pub leases: Leases,
     pub refusal_requests: RefusalQueues,
     pub backups: Backups,
+    pub tried_sources: TriedSources,
 }

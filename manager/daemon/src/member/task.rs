@@ -17,7 +17,7 @@ use crate::lease;
 use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
-use pgstead_agent::{Action, Next, decide};
+use pgstead_agent::{Action, Next, decide, decide_while_serving};
 use pgstead_replication::{GuardEvent, Instance};
 use pgstead_types::lease::RefusalAnswer;
 use pgstead_types::record::{ClusterRecord, Record};
@@ -336,7 +336,8 @@ impl MemberTask {
             );
         }
         seen.refusing = self.refusing();
-        let Next { action, findings } = decide(cluster, self.member, &seen);
+        let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
+        let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
             let own = leaves && seen.incarnation().is_some_and(|incarnation| cluster.is_abandoned(incarnation));

@@ -1,5 +1,6 @@
 //! The Postgres instances of this node's members, so that code outside the members' tasks can query them.
 
+use super::served_copies::ServedCopies;
 use pgstead_replication::Instance;
 use pgstead_replication::instance::{CloneProgress, WalNeeded};
 use pgstead_replication::proc::ProcessId;
@@ -12,21 +13,27 @@ use std::sync::{Arc, Mutex};
 
 /// The instance of each member on this node. Clones share the map.
 #[derive(Clone, Default)]
-pub struct Instances(Arc<Mutex<BTreeMap<MemberId, Arc<Instance>>>>);
+pub struct Instances {
+    by_member: Arc<Mutex<BTreeMap<MemberId, Arc<Instance>>>>,
+    served_copies: ServedCopies,
+}
 
 impl Instances {
+    pub fn served_copies(&self) -> &ServedCopies {
+        &self.served_copies
+    }
     pub fn put(&self, member: MemberId, instance: Arc<Instance>) {
-        self.0.lock().expect("nothing panics while it holds the instances").insert(member, instance);
+        self.by_member.lock().expect("nothing panics while it holds the instances").insert(member, instance);
     }
     pub fn remove(&self, member: MemberId) {
-        self.0.lock().expect("nothing panics while it holds the instances").remove(&member);
+        self.by_member.lock().expect("nothing panics while it holds the instances").remove(&member);
     }
     /// Whether the member has a task on this node.
     pub fn has(&self, member: MemberId) -> bool {
         self.get(member).is_ok()
     }
     pub(crate) fn get(&self, member: MemberId) -> Result<Arc<Instance>, String> {
-        let held = self.0.lock().expect("nothing panics while it holds the instances").get(&member).cloned();
+        let held = self.by_member.lock().expect("nothing panics while it holds the instances").get(&member).cloned();
         held.ok_or_else(|| "the member is not on this node".to_string())
     }
     /// The member's guard process, which is the parent of its postmaster, if a guard is running.

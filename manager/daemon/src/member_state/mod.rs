@@ -3,3 +3,5 @@
 pub mod durable_notes;
 pub mod instances;
 pub mod latest_reports;
+pub mod served_copies;
+pub mod tried_sources;

@@ -48,7 +48,7 @@ pub enum Lane {
     Raft,
     Report,
     Api,
-    /// WAL segments that a member fetches during an election.
+    /// WAL that a member fetches during a change of leader.
     Wal,
 }
 

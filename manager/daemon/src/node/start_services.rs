@@ -219,6 +219,7 @@ impl<'a> Services<'a> {
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),
             instances: self.instances.clone(),
+            reports: self.reports.clone(),
             refusal_requests: self.refusal_requests.clone(),
             storage: self.storage.clone(),
             peers: self.peers.clone(),
@@ -298,6 +299,7 @@ impl<'a> Services<'a> {
             refusal_requests: self.refusal_requests.clone(),
             session,
             backups: self.backups.clone(),
+            tried_sources: Default::default(),
         };
         tokio::spawn(self.storage.clone().run(stop.clone()));
         Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))

@@ -1,20 +1,27 @@
 //! Creates a member's data directory from its upstream with `pg_basebackup`.
 
+use super::rewind::checkpoint_on;
+use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, first_columns};
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
-    UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
+    UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
 };
 use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option};
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
+use crate::run::RunError;
 use pgstead_types::report::{DataIdentity, DataSeen};
+use pgstead_types::{Lsn, Timeline};
 use std::time::Duration;
 
 /// The time limit for `pg_basebackup`. It is practically unlimited, because the duration depends on the size of the data. The caller
 /// cancels a copy by dropping the future.
 const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The methods of compression, in the order of preference. At level 1, zstd compresses a few hundred MB per second on one core.
+const COMPRESSION_METHODS: [&str; 2] = ["zstd", "gzip"];
 
 impl Instance {
     /// Runs `pg_basebackup` from `source` for this incarnation. The data directory must be empty; the caller decides what happens to old
@@ -22,6 +29,53 @@ impl Instance {
     pub async fn copy_from(
         &self,
         source: &UpstreamSource,
+        progress: CloneProgress<'_>,
+    ) -> Result<DataIdentity, InstanceError> {
+        self.run_basebackup(source, None, progress).await
+    }
+
+    /// Like [`Instance::copy_from`], but the source compresses the data files, with the first method that both hosts' builds have.
+    pub async fn copy_compressed_from(
+        &self,
+        source: &UpstreamSource,
+        progress: CloneProgress<'_>,
+    ) -> Result<DataIdentity, InstanceError> {
+        for method in COMPRESSION_METHODS {
+            match self.run_basebackup(source, Some(method), progress).await {
+                Err(InstanceError::Program(RunError::Failed { stderr, .. })) if blames_method(&stderr, method) => {
+                    tracing::info!(method, %stderr, "the copy cannot use this compression, and begins again");
+                    self.discard_partial().await?;
+                }
+                done => return done,
+            }
+        }
+        self.copy_from(source, progress).await
+    }
+
+    /// Prepares a copy from a standby: writes a checkpoint on the leader, and returns its position. This member's slot on the leader is
+    /// older. So a copy of a standby that has replayed the checkpoint is on `timeline`, and the leader keeps all WAL that it lacks.
+    pub async fn checkpoint_for_copy(&self, leader: &UpstreamSource, timeline: Timeline) -> Result<Lsn, InstanceError> {
+        let config = self.config();
+        let client = connect_to_source(&config, leader).await?;
+        checkpoint_on(&client, timeline).await?;
+        let doing = "read this member's slot on the leader";
+        let text = format!(
+            "SELECT checkpoint_lsn FROM pg_control_checkpoint(), pg_replication_slots \
+             WHERE slot_name = '{}' AND restart_lsn <= checkpoint_lsn",
+            config.incarnation
+        );
+        let rows = tokio::time::timeout(STATEMENT_TIME_MAX, client.simple_query(&text))
+            .await
+            .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
+            .map_err(InstanceError::sql(doing))?;
+        let checkpoint = first_columns(rows).into_iter().flatten().next().and_then(|text| text.parse().ok());
+        checkpoint.ok_or(InstanceError::NoSlotOnLeader)
+    }
+
+    async fn run_basebackup(
+        &self,
+        source: &UpstreamSource,
+        compression: Option<&str>,
         progress: CloneProgress<'_>,
     ) -> Result<DataIdentity, InstanceError> {
         let config = self.config();
@@ -56,7 +110,8 @@ impl Instance {
                 progress(percent);
             }
         };
-        let args = args.into_iter().chain(prepare_waldir_option(&self.config()).await?);
+        let compress = compression.map(|method| format!("--compress=server-{method}:level=1"));
+        let args = args.into_iter().chain(compress).chain(prepare_waldir_option(&self.config()).await?);
         let run = config.programs().command(Program::PgBasebackup, args);
         let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         // Remove the client certificate that `pg_basebackup` used. `Instance::follow` later writes the certificate for streaming, for the
@@ -68,6 +123,11 @@ impl Instance {
     }
 }
 
+/// Whether `pg_basebackup` failed because of its compression. The messages of both ends name the method, in any language.
+fn blames_method(stderr: &str, method: &str) -> bool {
+    stderr.to_ascii_lowercase().contains(method)
+}
+
 /// Parses the percentage from a progress line such as `12345/67890 kB (18%), 0/1 tablespace`.
 pub fn percent_in(line: &str) -> Option<u8> {
     let before = line.split_once("%)")?.0;
@@ -77,6 +137,13 @@ pub fn percent_in(line: &str) -> Option<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_an_error_about_the_method_gives_up_compression() {
+        assert!(blames_method("pg_basebackup: error: this build does not support compression with ZSTD", "zstd"));
+        assert!(blames_method("ERROR:  zstd compression is not supported by this build", "zstd"));
+        assert!(!blames_method("pg_basebackup: error: could not read COPY data: server closed the connection", "zstd"));
+    }
 
     #[test]
     fn reads_the_progress_that_the_programs_print() {

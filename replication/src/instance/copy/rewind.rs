@@ -176,7 +176,7 @@ impl Instance {
 
 /// Runs a checkpoint on the leader and verifies its timeline. Right after a promotion, the leader's control file still shows the old
 /// timeline, and `pg_rewind` would find nothing to do.
-async fn checkpoint_on(client: &tokio_postgres::Client, expected: Timeline) -> Result<(), InstanceError> {
+pub(super) async fn checkpoint_on(client: &tokio_postgres::Client, expected: Timeline) -> Result<(), InstanceError> {
     let doing = "write a checkpoint on the leader";
     tokio::time::timeout(SOURCE_TIME_MAX, client.simple_query("CHECKPOINT"))
         .await

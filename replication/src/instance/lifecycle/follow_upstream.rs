@@ -6,6 +6,7 @@ use crate::instance::handle::upstream_source::{
     UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
 };
 use crate::instance::slots::member_slots::drop_slots;
+use crate::instance::wal::timeline_start::TimelineStart;
 use crate::instance::{Instance, InstanceError};
 use std::collections::BTreeSet;
 
@@ -13,6 +14,15 @@ impl Instance {
     /// Makes the standby stream from `source`. A stream from another upstream is cut first, as for a promise. The caller must have saved
     /// the epoch to disk. This also works before Postgres accepts connections, because it may need the stream to become consistent.
     pub async fn follow(&self, source: &UpstreamSource) -> Result<(), InstanceError> {
+        self.follow_with(source, None).await
+    }
+
+    /// Like [`Instance::follow`], but first installs the start of the leader's timeline. If that fails, the standby streams it.
+    pub async fn follow_with(
+        &self,
+        source: &UpstreamSource,
+        start: Option<&TimelineStart>,
+    ) -> Result<(), InstanceError> {
         let follow = source.follow();
         let applied = self.applied();
         // Also cut all replication if other standbys may stream from this member, for example after an abandoned promotion. They must be
@@ -25,6 +35,11 @@ impl Instance {
         remove_upstream_certificates(&self.config(), Some(source.of.epoch))?;
         // Reset the copies of logical slots before the new upstream's WAL arrives, because that WAL may remove catalog rows that they need.
         self.note_follows(source.of).await?;
+        if let Some(start) = start
+            && let Err(error) = self.install_timeline_start(start).await
+        {
+            tracing::warn!(?error, "cannot use the fetched start of the new timeline; it is streamed instead");
+        }
         let dynamic = DynamicConfig { upstream: Some(follow), ..DynamicConfig::at_start(self.wanted().access) };
         match self.is_in_recovery().await {
             Ok(false) => Err(InstanceError::NotAStandby),

@@ -6,6 +6,7 @@ pub mod end_of_wal;
 pub mod fetch_after_rewind;
 pub mod repository_wal;
 mod sparse_segments;
+pub mod timeline_start;
 pub mod timelines;
 pub mod upstream_wal_check;
 pub mod wal_directory;

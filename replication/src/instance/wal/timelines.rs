@@ -32,7 +32,7 @@ pub fn burned_history(own: Timeline) -> String {
     format!("{own}\t0/0\t{BURNED}\n")
 }
 
-fn parse_history(text: &str) -> Option<Fork> {
+pub fn parse_history(text: &str) -> Option<Fork> {
     let line = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'))?;
     let mut columns = line.splitn(3, '\t');
     let parent = Timeline(columns.next()?.trim().parse().ok()?);

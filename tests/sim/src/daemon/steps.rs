@@ -119,6 +119,9 @@ impl World {
                     return Part::Failed(format!("epoch {} is promised", notes.promised));
                 }
                 if work.step == 0 {
+                    if let Some(part) = self.fetch_timeline_start(n, work, of) {
+                        return part;
+                    }
                     self.begin_to_follow(n, of);
                     return Part::Next(quick);
                 }

@@ -7,6 +7,7 @@ use crate::member::instance_config::{self, SetupError};
 use crate::member::killpoint::{self, When};
 use crate::member_state::durable_notes::{Keeping, NotedSnapshot, Notes};
 use crate::member_state::latest_reports::Reports;
+use crate::network::peers::PeerAddress;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, SafetyCopy, Seeded, StartAs};
@@ -139,13 +140,16 @@ impl Executor<'_> {
                 self.copy_slots().await;
                 self.start(StartAs { access: *access, alone: *alone }, *restarts).await
             }
-            Action::SavePromise { epoch } => self.note(|noted| {
-                // A request for an older epoch never withdraws a newer promise.
-                if noted.promised < *epoch {
-                    noted.promised = *epoch;
-                    noted.answer = None;
-                }
-            }),
+            Action::SavePromise { epoch } => {
+                self.open_far_connections();
+                self.note(|noted| {
+                    // A request for an older epoch never withdraws a newer promise.
+                    if noted.promised < *epoch {
+                        noted.promised = *epoch;
+                        noted.answer = None;
+                    }
+                })
+            }
             Action::CutUpstream => Ok(self.instance.cut_upstream().await?),
             Action::AnswerPromise { epoch } => self.answer(*epoch).await,
             Action::FetchLog { epoch, from, upto } => self.fetch_wal(*epoch, *from, *upto).await,
@@ -184,7 +188,8 @@ impl Executor<'_> {
                 {
                     self.instance.allow_sparse_segments();
                 }
-                Ok(self.instance.follow(&source).await?)
+                let start = self.fetch_timeline_start(*of).await;
+                Ok(self.instance.follow_with(&source, start.as_ref()).await?)
             }
             Action::Relay { epoch, admitted } => Ok(self.instance.relay(*epoch, admitted).await?),
             Action::HoldClients { by } => {
@@ -223,7 +228,14 @@ impl Executor<'_> {
         VolumeTags { deployment: self.context.deployment, cluster: self.cluster.id, member: self.member }
     }
 
-    fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
+    /// The node of another member, if it is in another region than this one.
+    pub(super) fn far_node_of(&self, member: MemberId) -> Option<PeerAddress> {
+        let record = self.context.consensus.record();
+        let [here, there] = [self.member, member].map(|member| record.nodes.get(&self.cluster.held(member)?.node));
+        (here?.region != there?.region).then_some(PeerAddress::from(there?))
+    }
+
+    pub(super) fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
         let mut source = instance_config::upstream(self.context, self.cluster, self.record()?, of)?;
         let measured = self.context.peers.round_trips().settled(pgstead_types::Tick::now());
         let node = self.cluster.members.get(&of.source()).map(|member| member.node);
@@ -415,9 +427,8 @@ impl Executor<'_> {
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
-        // Copy the data from the leader. This does nothing if the standby has just been restored completely from a repository.
-        self.instance.copy_from(&source, &progress).await?;
-        Ok(())
+        // This does nothing if the standby has just been restored completely from a repository.
+        self.copy_from_nearest(&source, &progress).await
     }
 
     async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {

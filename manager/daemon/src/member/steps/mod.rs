@@ -5,6 +5,8 @@ pub mod execute;
 pub mod fetch_wal;
 pub mod keep_abandoned_data;
 pub mod leader_change_pace;
+pub mod near_copy;
 mod prepare_logins;
 pub mod retry_backoff;
 pub mod start_postgres;
+pub mod timeline_start;
