@@ -1,6 +1,7 @@
 //! Takes a request to the controller, so that any node answers.
 //!
-//! A write that cannot get there is refused. A read falls back to this node's own record, which says so itself.
+//! A node without a line to the controller goes through one peer. A write that cannot get there is refused. A read falls back to
+//! this node's own record, which says so itself.
 
 use crate::backend::{Backend, Rejected};
 use crate::extract::{BODY_BYTES_MAX, too_large};
@@ -11,12 +12,35 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pgstead_types::NodeId;
 use std::sync::Arc;
 
 pub use crate::origin::FORWARDED;
+
+/// Lets the receiver of a forwarded request forward it once more, to its controller.
+const RELAY: HeaderName = HeaderName::from_static("pgstead-relay");
+
+/// The node to which a request goes next.
+#[derive(Clone, Copy, Debug)]
+pub enum Hop {
+    Controller(NodeId),
+    Relay(NodeId),
+}
+
+/// Whether another node has forwarded the request for a final answer. Two nodes that each take the other for the controller would otherwise
+/// pass it to and fro.
+pub fn ends_here(request: &Request) -> bool {
+    request.headers().contains_key(&FORWARDED) && !request.headers().contains_key(&RELAY)
+}
+
+/// The peer that takes a client's request to the controller, if this node has no line to it. A request about a lock-out takes no such
+/// detour, because the peer may be the compromised node.
+pub fn relay_for(backend: &dyn Backend, request: &Request) -> Option<Hop> {
+    let may_relay = !request.headers().contains_key(&FORWARDED) && !request.uri().path().ends_with("/lock-out");
+    backend.network().relay_to_controller().filter(|_| may_relay).map(Hop::Relay)
+}
 
 pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
     let (method, uri) = (request.method().clone(), request.uri().clone());
@@ -28,8 +52,7 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
         return next.run(request).await;
     }
     let reads = request.method().is_safe();
-    if request.headers().contains_key(&FORWARDED) {
-        // Two nodes that each take the other for the leader would pass it to and fro.
+    if ends_here(&request) {
         return if reads {
             next.run(request).await
         } else {
@@ -37,7 +60,7 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
                 .into_response()
         };
     }
-    let Some(controller) = controller else {
+    let Some(hop) = relay_for(&*backend, &request).or(controller.map(Hop::Controller)) else {
         return if reads {
             next.run(request).await
         } else {
@@ -54,13 +77,13 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
         }
     };
     let sent = http::Request::from_parts(parts.clone(), bytes.clone());
-    match ask(&*backend, controller, sent).await {
+    match ask(&*backend, hop, sent).await {
         Ok(answer) if reads && answer.status().is_server_error() => {
             next.run(Request::from_parts(parts, Body::from(bytes))).await
         }
         Ok(answer) => answer.map(Body::from),
         Err(rejected) if reads => {
-            tracing::debug!(node = %controller, error = %rejected, "answering from this node's own record");
+            tracing::debug!(?hop, error = %rejected, "answering from this node's own record");
             next.run(Request::from_parts(parts, Body::from(bytes))).await
         }
         Err(rejected) => Problem::from(rejected).into_response(),
@@ -70,7 +93,7 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
 /// One request to another node's API.
 pub async fn ask(
     backend: &dyn Backend,
-    to: NodeId,
+    hop: Hop,
     mut request: http::Request<Bytes>,
 ) -> Result<http::Response<Bytes>, Rejected> {
     let from = match request.extensions().get::<ClientAddress>() {
@@ -86,6 +109,11 @@ pub async fn ask(
     for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH, header::HOST, header::UPGRADE] {
         request.headers_mut().remove(name);
     }
+    let (Hop::Controller(to) | Hop::Relay(to)) = hop;
+    match hop {
+        Hop::Controller(_) => request.headers_mut().remove(RELAY),
+        Hop::Relay(_) => request.headers_mut().insert(RELAY, HeaderValue::from_static("once")),
+    };
     let mut answer = backend.forward(to, request).await?;
     for name in [header::CONNECTION, header::TRANSFER_ENCODING, header::CONTENT_LENGTH] {
         answer.headers_mut().remove(name);

@@ -4,6 +4,14 @@ use crate::backend_answers::rejected::Rejected;
 use async_trait::async_trait;
 use pgstead_types::network::settings::NetworkChange;
 
+/// The lines that one node knows of, with the hosts at their ends.
+#[derive(Clone, Debug, Default)]
+pub struct MeasuredLines {
+    pub directory: pgstead_types::network::directory::Directory,
+    pub matrix: pgstead_types::network::lines::LineMatrix,
+    pub findings: Vec<pgstead_types::Finding>,
+}
+
 #[async_trait]
 pub trait NetworkService: Send + Sync {
     /// Records the change, and returns the record's revision. It is refused while a host runs an older build.
@@ -15,4 +23,10 @@ pub trait NetworkService: Send + Sync {
 
     /// The lines as this node's gateway knows them. It sends no ping.
     fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines>;
+
+    /// Starts the pings if they do not run, and waits up to 3 s for their first results.
+    async fn measure_lines(&self) -> MeasuredLines;
+
+    /// A peer that reaches the controller, while this node does not.
+    fn relay_to_controller(&self) -> Option<pgstead_types::NodeId>;
 }

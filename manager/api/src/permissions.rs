@@ -37,6 +37,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/exposure", Viewer, Deployment),
     ("DELETE", "/v1/exposure/{entry}", Admin, Deployment),
     ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
+    ("GET", "/v1/network", Viewer, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
     // Replays.
     ("GET", "/v1/replays", Viewer, Deployment),

@@ -35,6 +35,7 @@ pub(crate) fn local_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::access_tokens::local_routes())
         .merge(routes::connection::routes())
+        .merge(routes::lines::routes())
         .merge(routes::operations::routes())
         .merge(routes::events::routes())
 }

@@ -12,6 +12,7 @@ mod dns;
 mod gateway;
 mod home;
 mod io_limits;
+mod lines;
 mod lock_out;
 mod objects;
 mod placement;
@@ -34,6 +35,7 @@ pub use connection::ConnectionArgs;
 pub use dns::DnsCommands;
 pub use gateway::GatewayKeyArgs;
 pub use io_limits::IoLimitArgs;
+pub use lines::NetworkArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
@@ -94,6 +96,8 @@ pub enum Commands {
     /// Pass HTTP requests to an application, and replay writes in the leader's region
     #[command(subcommand)]
     Replay(ReplayCommands),
+    /// Show the round trip and the loss between regions, or between hosts
+    Network(NetworkArgs),
     /// Show long-running operations and wait for them
     #[command(subcommand)]
     Operation(OperationCommands),

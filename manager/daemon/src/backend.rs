@@ -113,6 +113,7 @@ impl Backend for NodeBackend {
         let signing_time = self.peers.clock().now();
         observations.findings.extend(certificates::schedule::findings(&record, self.consensus.node(), signing_time));
         observations.findings.extend(certificates::own::findings(&record, signing_time));
+        observations.findings.extend(self.lines.findings());
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));
@@ -454,6 +455,7 @@ impl Backend for NodeBackend {
         };
         crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now())
             + &self.audit.metrics()
+            + &crate::reporting::line_metrics::render(&self.lines, node)
             + &crate::reporting::gateway_metrics::render(&record, node, &counters)
     }
 
@@ -461,6 +463,13 @@ impl Backend for NodeBackend {
         let record = self.consensus.record();
         if record.deployment.is_none() {
             return Err("this node has not received the record yet".to_string());
+        }
+        if self.lines.way_to_controller().is_some() {
+            return Err(
+                "this node has no line to the controller, so its record is not current; the other nodes have a \
+                        quorum. `pgstead network` shows the lines"
+                    .to_string(),
+            );
         }
         match (self.reachability.no_quorum(), self.consensus.leadership().leader) {
             (Some(why), _) => Err(format!("the Raft group has no quorum: {why}")),

@@ -33,6 +33,8 @@ pub struct RoutesFeed {
     succession: Arc<Succession>,
     /// The last accepted line, to be written by a task of its own: a stalled disk must not delay the next routes.
     save: watch::Sender<Vec<u8>>,
+    /// The routes in that line, without the lines between hosts. A change of those alone is not saved.
+    saved: Option<Routes>,
     certificate_errors: Vec<AddressError>,
 }
 
@@ -41,7 +43,10 @@ impl RoutesFeed {
     pub fn new(shared: Arc<Shared>, state_dir: StateDir) -> Result<(Self, UnixListener), StateDirError> {
         let requests = state_dir.listen()?;
         let succession = Arc::new(Succession::new(shared.clone(), state_dir));
-        Ok((Self { shared, succession, save: watch::Sender::default(), certificate_errors: Vec::new() }, requests))
+        Ok((
+            Self { shared, succession, save: watch::Sender::default(), saved: None, certificate_errors: Vec::new() },
+            requests,
+        ))
     }
 
     fn stage(&self) -> Stage {
@@ -51,8 +56,10 @@ impl RoutesFeed {
     /// Serves from the routes that were saved last, unless this process replaces a running one.
     pub async fn resume(&mut self) {
         if self.stage() == Stage::Serving
-            && let Some(routes) = self.succession.state_dir.load()
+            && let Some(mut routes) = self.succession.state_dir.load()
         {
+            // A line that was down when the routes were saved may have healed since.
+            routes.network.lines = Default::default();
             match self.apply(&routes).await {
                 Ok(()) => tracing::info!(revision = routes.revision, "serving from saved routes"),
                 Err(why) => tracing::warn!(why = %why.why, "the saved routes cannot be used; waiting for the daemon"),
@@ -149,13 +156,7 @@ impl RoutesFeed {
                            line = lines.next_segment() => match line {
                                Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
                                Err(why) => return why,
-                               Ok(Some(line)) => match self.on_line(&line).await {
-                                   Ok(()) => {
-                                       refused = None;
-                                       self.save.send_replace(line);
-                                   }
-                                   Err(why) => refused = Some(why),
-                               },
+                               Ok(Some(line)) => refused = self.on_line(line).await.err(),
                            },
                            _ = distrust_changed => {}
                            Ok(()) = dns.changed() => {}
@@ -183,13 +184,21 @@ impl RoutesFeed {
         }
     }
 
-    async fn on_line(&mut self, line: &[u8]) -> Result<(), AddressError> {
+    async fn on_line(&mut self, line: Vec<u8>) -> Result<(), AddressError> {
         let whole = |why: String| AddressError { address: String::new(), why };
-        let routes: Routes = serde_json::from_slice(line).map_err(|why| {
+        let mut routes: Routes = serde_json::from_slice(&line).map_err(|why| {
             tracing::error!(%why, "the daemon sent invalid routes; the previous routes stay in force");
             whole(format!("not routes: {why}"))
         })?;
-        self.apply(&routes).await.inspect_err(|why| tracing::error!(why = %why.why, "the last routes stay in force"))
+        self.apply(&routes)
+            .await
+            .inspect_err(|why| tracing::error!(why = %why.why, "the last routes stay in force"))?;
+        routes.network.lines = Default::default();
+        if self.saved.as_ref() != Some(&routes) {
+            self.saved = Some(routes);
+            self.save.send_replace(line);
+        }
+        Ok(())
     }
 
     /// Puts routes in force: sessions of deposed leaders end and waiting ones go on at the very send below.

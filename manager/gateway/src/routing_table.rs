@@ -10,7 +10,7 @@ use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
 use pgstead_types::trust::cluster::TrustStage;
-use pgstead_types::{ClusterId, Epoch, Tick};
+use pgstead_types::{ClusterId, Epoch, RecoveryId, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +41,8 @@ pub enum Service {
 #[derive(Clone, Default)]
 pub struct RouteTable {
     pub revision: u64,
+    recovery: Option<RecoveryId>,
+    directory_revision: u64,
     pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
     /// The trust serial of the newest routes whose certificates could all be loaded.
     pub trust_serial: u64,
@@ -87,9 +89,7 @@ impl RouteTable {
         if routes.version > ROUTES_VERSION_MAX {
             return Err(Refusal::NewerVersion(routes.version));
         }
-        if routes.revision < self.revision {
-            return Err(Refusal::Stale { found: routes.revision, current: self.revision });
-        }
+        self.check_order(routes)?;
         let mut errors = Vec::new();
         let signer = routes.signer.as_ref().and_then(|source| match &self.signer {
             Some(signer) if signer.is_from(source) => Some(signer.clone()),
@@ -140,7 +140,20 @@ impl RouteTable {
             clusters.insert(route.cluster, Arc::new(cluster));
         }
         let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
-        Ok((Self { revision: routes.revision, clusters, trust_serial, network, cuts, signer }, errors))
+        let (recovery, directory_revision) = (routes.recovery, routes.directory_revision.max(routes.revision));
+        Ok((
+            Self {
+                revision: routes.revision,
+                recovery,
+                directory_revision,
+                clusters,
+                trust_serial,
+                network,
+                cuts,
+                signer,
+            },
+            errors,
+        ))
     }
 
     /// The same routes with other findings about the lines.
@@ -176,6 +189,20 @@ impl RouteTable {
         });
         let ports = ports.chain(directory.settings.shared_port.map(|port| (port, Service::SharedPort)));
         ports.map(|(port, service)| (self.network.listen_address(port), service))
+    }
+
+    /// Routes only go forward within one recovery of the record. A restarted daemon has forgotten its peer's newer directory, and must not
+    /// bring the former leader back. A newer record always counts, so that a peer's wrong revision cannot block the routes for good.
+    fn check_order(&self, routes: &Routes) -> Result<(), Refusal> {
+        let (found, current) = match routes.revision == self.revision {
+            true => (routes.directory_revision.max(routes.revision), self.directory_revision),
+            false => (routes.revision, self.revision),
+        };
+        if routes.recovery == self.recovery && found < current {
+            Err(Refusal::Stale { found, current })
+        } else {
+            Ok(())
+        }
     }
 
     /// The addresses to listen on, each with its service.

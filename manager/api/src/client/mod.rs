@@ -15,6 +15,7 @@ mod error;
 mod events;
 mod https;
 mod known_nodes;
+mod lines;
 mod lock_outs;
 mod profile;
 mod repeating;

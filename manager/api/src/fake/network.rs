@@ -22,4 +22,13 @@ impl NetworkService for Fake {
     fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines> {
         Default::default()
     }
+
+    async fn measure_lines(&self) -> crate::network::MeasuredLines {
+        let directory = self.record().directory();
+        crate::network::MeasuredLines { directory, ..self.state().lines.clone() }
+    }
+
+    fn relay_to_controller(&self) -> Option<pgstead_types::NodeId> {
+        self.state().relay
+    }
 }

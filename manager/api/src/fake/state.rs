@@ -10,6 +10,9 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct State {
     pub controller: Option<NodeId>,
+    /// The peer through which this node reaches the controller.
+    pub relay: Option<NodeId>,
+    pub lines: crate::network::MeasuredLines,
     pub raft: RaftSeen,
     pub observed: Option<Observations>,
     pub peers: BTreeMap<NodeId, Router>,

@@ -14,6 +14,7 @@ mod gateway_warnings;
 pub mod health;
 pub mod join;
 pub mod leaders;
+pub mod lines;
 mod listed_roles;
 pub mod lock_outs;
 pub mod members;

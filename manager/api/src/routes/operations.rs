@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Params};
-use crate::forward::{FORWARDED, ask};
+use crate::forward::{Hop, ask, ends_here, relay_for};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
 use crate::view::OperationView;
@@ -63,12 +63,14 @@ async fn show(
     let wait = check_wait(params.wait.as_deref())?;
     let id: OperationId =
         asked.parse().map_err(|error: pgstead_types::ids::BadId| Problem::new(Code::Malformed, error.to_string()))?;
-    if !app.record().operations.contains_key(&id) {
-        // The operation may be too new for this node's copy of the record, so ask the controller.
-        return match ask_controller(&app, request).await {
-            Some(answer) => Ok(answer),
-            None => Err(Problem::not_found("operation", &asked)),
-        };
+    // The operation may be too new for this node's copy of the record, and a node that misses the controller never sees its end.
+    let (is_known, relay) = (app.record().operations.contains_key(&id), relay_for(&*app, &request));
+    if !is_known || relay.is_some() {
+        match ask_controller(&app, relay, request).await {
+            Some(answer) => return Ok(answer),
+            None if !is_known => return Err(Problem::not_found("operation", &asked)),
+            None => {}
+        }
     }
     let look = |record: &pgstead_types::record::Record| {
         let caller = caller.at(record);
@@ -85,12 +87,12 @@ async fn show(
     }
 }
 
-async fn ask_controller(app: &App, request: Request) -> Option<Response> {
-    let controller = app.controller().filter(|controller| *controller != app.node())?;
-    if request.headers().contains_key(&FORWARDED) {
+async fn ask_controller(app: &App, relay: Option<Hop>, request: Request) -> Option<Response> {
+    let hop = relay.or(app.controller().filter(|controller| *controller != app.node()).map(Hop::Controller))?;
+    if ends_here(&request) {
         return None;
     }
     let (parts, _) = request.into_parts();
-    let answer = ask(&**app, controller, http::Request::from_parts(parts, Bytes::new())).await.ok()?;
+    let answer = ask(&**app, hop, http::Request::from_parts(parts, Bytes::new())).await.ok()?;
     (!answer.status().is_server_error()).then(|| answer.map(Body::from))
 }

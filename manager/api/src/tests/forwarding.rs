@@ -133,3 +133,25 @@ async fn too_large_a_body_is_not_forwarded() {
     assert_eq!(answer.problem(), "too_large");
     assert!(second.state().forwarded.is_empty());
 }
+
+#[tokio::test]
+async fn a_node_without_a_line_to_the_controller_goes_through_one_peer_and_no_further() {
+    let ((first, second), third) = (two_nodes(), Fake::new(3));
+    third.state().controller = None;
+    third.state().relay = Some(node(2));
+    third.state().peers.insert(node(2), router(&second));
+    let api = router(&third);
+    assert_eq!(get(&api, "/v1/clusters/app").await.json()["observed"], true);
+    let answer = post(&api, "/v1/clusters/app/restart", "").await;
+    assert_eq!(answer.status, StatusCode::ACCEPTED, "{}", answer.text);
+    assert_eq!(get(&api, answer.headers["location"].to_str().unwrap()).await.status, StatusCode::OK);
+    assert_eq!(second.state().forwarded.len(), 3);
+
+    get(&api, "/v1/nodes/n2/lock-out").await;
+    assert_eq!(third.state().forwarded.len(), 3, "the peer may be the compromised node");
+
+    first.state().controller = Some(node(3));
+    first.state().relay = Some(node(3));
+    assert_eq!(post(&api, "/v1/clusters/app/restart", "").await.problem(), "no_controller");
+    assert!(first.state().forwarded.is_empty());
+}

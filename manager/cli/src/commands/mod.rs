@@ -73,6 +73,9 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
         Commands::Replay(command) => replay::run(command, client, screen).await,
+        Commands::Network(args) => {
+            screen.show(&client.network().await?, if args.nodes { render::host_lines } else { render::region_lines })
+        }
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,

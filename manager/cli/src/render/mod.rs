@@ -8,6 +8,7 @@ mod cluster;
 mod dns;
 mod layout;
 mod leaders;
+mod lines;
 mod lists;
 mod lock_out;
 mod log;
@@ -27,6 +28,7 @@ pub use cluster::{cluster, clusters, connection, connection_strings, describe_st
 pub use dns::dns;
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
+pub use lines::{host_lines, region_lines};
 pub use lists::{Status, about_token, node, nodes, snapshots, status, volumes};
 pub use lock_out::{exposure, lock_out_check};
 pub use log::{event, events, operation, operations};

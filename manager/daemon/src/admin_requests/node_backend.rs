@@ -11,6 +11,7 @@ use crate::controller::ControllerHandle;
 use crate::gateway::health::GatewayHealth;
 use crate::member::settings_check::SettingsCheck;
 use crate::member_state::instances::Instances;
+use crate::network::lines::LineWatch;
 use crate::network::peers::{Lane, PeerAddress, PeerError, Peers};
 use crate::network::reachability::Reachability;
 use crate::storage::{Pools, SnapshotRequest};
@@ -57,6 +58,7 @@ pub struct NodeBackend {
     /// Checks Postgres settings with this node's own Postgres programs.
     pub settings: SettingsCheck,
     pub reachability: Reachability,
+    pub lines: LineWatch,
 }
 
 impl NodeBackend {

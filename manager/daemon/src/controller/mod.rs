@@ -10,6 +10,7 @@ pub mod raft_leader_death;
 pub mod raft_membership;
 pub mod record_format;
 mod run;
+mod seat;
 
 pub use handle::{Arrived, ControllerHandle, View};
 pub use run::start;

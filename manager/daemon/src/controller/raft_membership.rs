@@ -1,6 +1,8 @@
 //! Keeps Raft's membership in line with the nodes in the record. Every node is at least a learner, and placement chooses the voters. Runs
 //! on the controller.
 
+use super::seat::Seat;
+use crate::network::lines::LineWatch;
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
@@ -59,21 +61,16 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
     finding.on_node(node.id)
 }
 
-/// Chooses a voter that hosts no cluster leader to be the controller, if this node hosts a leader. The loss of one host then needs only a
-/// Postgres failover, and no Raft election before it.
-pub fn better_controller(record: &Record, me: NodeId, voters: &BTreeSet<NodeId>) -> Option<NodeId> {
+/// The nodes that lead a cluster. `None` during a failover or switchover: the current controller already has the members' reports, and
+/// finishes sooner than another would.
+fn leading_nodes(record: &Record) -> Option<BTreeSet<NodeId>> {
     let settled = |cluster: &ClusterRecord| cluster.is_confirmed() && cluster.switchover.is_none();
-    if !record.clusters.values().all(settled) {
-        // Do not hand the controller's role to another node during a failover or switchover. The current controller already has the
-        // members' reports, and finishes sooner.
-        return None;
-    }
-    let led: BTreeSet<NodeId> =
-        record.clusters.values().filter_map(|cluster| cluster.leader()).map(|leader| leader.node).collect();
-    led.contains(&me).then(|| voters.iter().copied().find(|node| !led.contains(node))).flatten()
+    let led = record.clusters.values().filter_map(|cluster| cluster.leader()).map(|leader| leader.node);
+    record.clusters.values().all(settled).then(|| led.collect())
 }
 
-pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<bool>) {
+pub async fn run(consensus: Consensus<TokioRuntime>, lines: LineWatch, mut stop: watch::Receiver<bool>) {
+    let mut seat = Seat::default();
     let mut record = consensus.watch_record();
     let mut moved: Option<Tick> = None;
     let mut logged_reason = String::new();
@@ -91,10 +88,14 @@ pub async fn run(consensus: Consensus<TokioRuntime>, mut stop: watch::Receiver<b
             }
             let is_adjusted = adjusted.is_ok();
             logged_reason = adjusted.err().unwrap_or_default();
-            if is_adjusted && moved.is_none_or(|at| Tick::now().since(at) >= MOVE_EVERY) && hand_over(&consensus).await
+            if is_adjusted
+                && moved.is_none_or(|at| Tick::now().since(at) >= MOVE_EVERY)
+                && hand_over(&consensus, &mut seat, &lines).await
             {
                 moved = Some(Tick::now());
             }
+        } else {
+            seat = Seat::default();
         }
         let settled = not_voting(&record.get(), &consensus.membership().voters).is_empty();
         tokio::select! {
@@ -123,9 +124,10 @@ pub async fn release_needed_vote(
 }
 
 /// Transfers Raft leadership to a better node, if there is one. Returns whether a transfer was started.
-async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
+async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: &LineWatch) -> bool {
     let voters = consensus.membership().voters;
-    let Some(to) = better_controller(&consensus.record(), consensus.node(), &voters) else { return false };
+    let Some(led) = leading_nodes(&consensus.record()) else { return false };
+    let Some(to) = seat.better(consensus.node(), &voters, &led, &lines.matrix(), Tick::now()) else { return false };
     // Transfer Raft leadership only to a voter that is reachable and has the whole Raft log, because nothing can be recorded until that
     // voter has taken over.
     let ready = consensus
@@ -135,7 +137,7 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>) -> bool {
     if !ready {
         return false;
     }
-    tracing::info!(%to, "handing the controller over to a node that leads no cluster");
+    tracing::info!(%to, "handing the controller over to a node that leads no cluster, or is nearer to a majority");
     match consensus.transfer_leadership(to).await {
         Ok(()) => true,
         Err(why) => {
@@ -242,12 +244,5 @@ mod tests {
         };
         assert_eq!(voters(Duration::ZERO), [1, 2, 4, 5, 6].map(NodeId::from_u128).into());
         assert_eq!(voters(LEARNER_SILENCE_MAX), [1, 4, 5].map(NodeId::from_u128).into());
-    }
-
-    #[test]
-    fn a_controller_that_leads_nothing_stays() {
-        let record = nodes(3);
-        let voters = wanted_voters(&record);
-        assert_eq!(better_controller(&record, NodeId::from_u128(1), &voters), None);
     }
 }

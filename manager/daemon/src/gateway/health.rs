@@ -2,6 +2,7 @@
 
 use super::table::ProcessTable;
 use super::{addresses, findings};
+use crate::network::lines::LineWatch;
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::network::addresses::AddressesSeen;
 use pgstead_types::network::dns::DnsSeen;
@@ -17,6 +18,9 @@ use tokio::sync::watch;
 
 /// A newly started gateway must connect to the daemon within this time. Otherwise the daemon starts another.
 pub(super) const CONNECT_TIME: Duration = Duration::from_secs(3);
+
+/// The peers hear that the gateway does not serve only after this long. A handover to a new process is quicker.
+const GAP_MAX: Duration = Duration::from_secs(1);
 
 /// Clones share the state.
 #[derive(Clone)]
@@ -73,6 +77,22 @@ impl GatewayHealth {
         let table = self.table.borrow();
         let status = table.serving().and_then(|(_, known)| known.status.as_ref());
         addresses::confirm(status.map(|status| status.report.addresses.clone()).unwrap_or_default(), settings)
+    }
+
+    /// Keeps the other hosts informed of whether a gateway process serves. Never returns.
+    pub(super) async fn tell_lines(&self, lines: &LineWatch) {
+        let serves = |table: &ProcessTable| table.serving().is_some_and(|(_, known)| known.status.is_some());
+        let (mut table, mut patience) = (self.table.subscribe(), CONNECT_TIME);
+        // The waits cannot fail, because `self` holds the sender.
+        loop {
+            if tokio::time::timeout(patience, table.wait_for(serves)).await.is_err() {
+                lines.set_gateway_serves(false);
+                let _ = table.wait_for(serves).await.is_ok();
+            }
+            lines.set_gateway_serves(true);
+            let _ = table.wait_for(|table| !serves(table)).await.is_ok();
+            patience = GAP_MAX;
+        }
     }
 
     /// The gateway process that accepts connections.

@@ -2,6 +2,7 @@
 //! leaf is due. A restarted daemon signs new ones.
 
 use crate::pki::cluster::{Leaf, LeafWanted};
+use pgstead_types::network::directory::Directory;
 use pgstead_types::record::Record;
 use pgstead_types::{ClusterId, WallTime};
 use std::collections::BTreeMap;
@@ -15,10 +16,9 @@ pub struct Leaves {
 
 impl Leaves {
     /// Signs the leaves that are missing or due, and drops those of removed clusters. `hosts` are this node's own names.
-    pub fn renew(&mut self, record: &Record, hosts: [&String; 2], now: WallTime) {
+    pub fn renew(&mut self, record: &Record, directory: &Directory, hosts: [&String; 2], now: WallTime) {
         self.held.retain(|cluster, _| record.clusters.contains_key(cluster));
         self.failed = false;
-        let directory = record.directory();
         for cluster in record.clusters.values().filter(|cluster| cluster.secrets.trust.stage.has_own_leaves()) {
             let dialled = directory.gateway_names(cluster.id);
             let wanted = LeafWanted::of(cluster, hosts.into_iter().chain(&dialled));

@@ -3,11 +3,12 @@
 
 use super::health::GatewayHealth;
 use super::leaves::Leaves;
-use super::routes;
+use super::routes::{self, Here};
 use super::starter::Starter;
 use super::table::Known;
 use crate::host::config::GatewayConfig;
 use crate::host::files::Layout;
+use crate::network::lines::LineWatch;
 use crate::pki::validity::SigningClock;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -15,7 +16,7 @@ use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_gateway::processes::{self, Stage, Status};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::NodeId;
-use pgstead_types::record::{NodeRecord, Record};
+use pgstead_types::network::lines::Lines;
 use pgstead_types::routes::{GatewaySigner, Routes};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -42,7 +43,9 @@ pub struct GatewayFeed {
     pub host: String,
     pub signer: GatewaySigner,
     pub clock: SigningClock,
-    pub consensus: Consensus<TokioRuntime>,
+    /// `None` on an edge, whose routes come from the directory alone.
+    pub consensus: Option<Consensus<TokioRuntime>>,
+    pub lines: LineWatch,
     pub health: GatewayHealth,
 }
 
@@ -62,6 +65,7 @@ impl GatewayFeed {
         tokio::select! {
             () = crate::stop_signal::stopped(&mut stop) => {}
             () = starter.run() => {}
+            () = self.health.tell_lines(&self.lines) => {}
             () = self.feed_all(serving, retired) => {}
         }
     }
@@ -107,51 +111,47 @@ impl GatewayFeed {
     async fn feed(&self, stream: UnixStream, leaves: &Mutex<Leaves>, on_line: impl Fn(&str)) -> &'static str {
         let (reader, mut writer) = stream.into_split();
         let mut lines = BufReader::new(reader).lines();
-        let mut record = self.consensus.watch_record();
-        let mut sent = None;
+        let (mut directory, mut measured) = (self.lines.directory(), self.lines.lines());
         let mut renewal =
             tokio::time::interval(if self.clock.is_moved_by_test() { RENEWAL_IN_TESTS_EVERY } else { RENEWAL_EVERY });
         renewal.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let (mut routes, mut sent) = (self.routes(leaves), None);
         loop {
-            let now = record.get();
-            let line =
-                self.line(&now, &mut leaves.lock().expect("nothing panics while it holds the leaves"), &mut sent);
-            if let Some(line) = line
+            if let Some(routes) = &mut routes {
+                routes.network.lines = Lines::clone(&measured.borrow_and_update());
+            }
+            if let Some(line) = routes.as_ref().and_then(|routes| news(routes, &mut sent))
                 && writer.write_all(&line).await.is_err()
             {
                 return "it cannot be written to";
             }
+            // A change of the lines needs no look at the record and the certificates.
             tokio::select! {
-                changed = record.wait_until(|next| next.revision != now.revision) => {
-                    if changed.is_err() {
-                        return "the record has shut down";
-                    }
-                }
+                Ok(()) = directory.changed() => routes = self.routes(leaves),
+                _ = renewal.tick() => routes = self.routes(leaves),
+                Ok(()) = measured.changed() => {}
                 line = lines.next_line() => match line {
                     Ok(Some(line)) => on_line(&line),
                     Ok(None) | Err(_) => return "it closed",
                 },
-                _ = renewal.tick() => {}
             }
         }
     }
 
-    /// The record's routes as one line of JSON. `None` if they equal the routes that were sent last.
-    fn line(&self, record: &Record, leaves: &mut Leaves, sent: &mut Option<Routes>) -> Option<Vec<u8>> {
-        let here: &NodeRecord = record.nodes.get(&self.node)?;
-        leaves.renew(record, [&here.host, &self.host], self.clock.now());
-        let routes = routes::routes(record, here, self.listen, leaves, &self.signer, &self.layout);
-        let is_same = |sent: &Routes| {
-            (&sent.clusters, &sent.signer, sent.trust_serial) == (&routes.clusters, &routes.signer, routes.trust_serial)
-                && sent.network == routes.network
-        };
-        if sent.as_ref().is_some_and(is_same) {
-            return None;
-        }
-        let mut line = serde_json::to_vec(&routes).expect("routes are plain data");
-        line.push(b'\n');
-        *sent = Some(routes);
-        Some(line)
+    /// The current routes, without the lines. `None` until the record has this node.
+    fn routes(&self, leaves: &Mutex<Leaves>) -> Option<Routes> {
+        let newest = self.lines.directory().borrow().clone();
+        let here =
+            Here { node: self.node, host: &self.host, listen: self.listen, signer: &self.signer, layout: &self.layout };
+        let Some(consensus) = &self.consensus else { return Some(routes::of_edge(&newest, &here)) };
+        let record = consensus.record();
+        let host = &record.nodes.get(&self.node)?.host;
+        // The watch of the lines follows the record a moment later.
+        let is_current = newest.version.revision >= record.revision && !record.is_locked_out(newest.by);
+        let newest = if is_current { newest } else { record.issue_directory(consensus.recovery(), self.node).into() };
+        let mut leaves = leaves.lock().expect("nothing panics while it holds the leaves");
+        leaves.renew(&record, &newest.directory, [host, &self.host], self.clock.now());
+        Some(routes::of_node(&record, &newest, &Here { host, ..here }, &leaves))
     }
 
     fn note(&self, process: ProcessId, connection: u64, line: &str) {
@@ -164,6 +164,21 @@ impl GatewayFeed {
             }
         });
     }
+}
+
+/// The routes as one line of JSON. `None` if only their revisions differ from the routes that were sent last.
+fn news(routes: &Routes, sent: &mut Option<Routes>) -> Option<Vec<u8>> {
+    let is_same = |sent: &Routes| {
+        (&sent.clusters, &sent.signer, sent.trust_serial) == (&routes.clusters, &routes.signer, routes.trust_serial)
+            && sent.network == routes.network
+    };
+    if sent.as_ref().is_some_and(is_same) {
+        return None;
+    }
+    let mut line = serde_json::to_vec(routes).expect("routes are plain data");
+    line.push(b'\n');
+    *sent = Some(routes.clone());
+    Some(line)
 }
 
 fn listen(socket: &Path) -> Option<UnixListener> {

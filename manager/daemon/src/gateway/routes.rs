@@ -1,65 +1,93 @@
-//! Derives the gateway's routing table from the record: each cluster's ports, published leader, readable standbys and certificate.
+//! Derives the gateway's routing table. Ports, certificates and rules come from this node's record. Leaders and standbys come from the newest
+//! directory, which is a peer's while this node misses the controller.
 
 use super::leaves::Leaves;
 use crate::host::config::dialled_locally;
 use crate::host::files::Layout;
 use pgstead_api::servers::authority;
-use pgstead_types::MemberId;
-use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, NodeRecord, Record};
+use pgstead_types::network::directory::{Directory, DirectoryCluster, IssuedDirectory};
+use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::RouteSessions;
 use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
+use pgstead_types::{MemberId, NodeId};
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 /// The version of the routing table's format; see `Routes`.
 const VERSION: u32 = 1;
 
-/// The routes for the gateway on the node `here`. `listen` is that node's setting from `node.toml`.
-pub(super) fn routes(
-    record: &Record,
-    here: &NodeRecord,
-    listen: Option<IpAddr>,
-    leaves: &Leaves,
-    signer: &GatewaySigner,
-    layout: &Layout,
-) -> Routes {
-    let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
+/// The host for which routes are made.
+pub(super) struct Here<'a> {
+    pub node: NodeId,
+    pub host: &'a str,
+    /// The setting from `node.toml`.
+    pub listen: Option<IpAddr>,
+    pub signer: &'a GatewaySigner,
+    pub layout: &'a Layout,
+}
+
+impl Here<'_> {
+    fn listen_host(&self) -> String {
+        self.listen.map_or_else(|| self.host.to_string(), |address| address.to_string())
+    }
+}
+
+/// The routes of an edge, without the lines. It has no cluster's keys, and so only the directory.
+pub(super) fn of_edge(newest: &IssuedDirectory, here: &Here<'_>) -> Routes {
     Routes {
         version: VERSION,
+        revision: newest.version.revision,
+        recovery: newest.version.recovery,
+        directory_revision: newest.version.revision,
+        signer: Some(here.signer.clone()),
+        network: RouteNetwork {
+            here: here.node,
+            listen_host: here.listen_host(),
+            directory: newest.directory.clone(),
+            ..RouteNetwork::default()
+        },
+        ..Routes::default()
+    }
+}
+
+/// The routes of a node, without the lines.
+pub(super) fn of_node(record: &Record, newest: &IssuedDirectory, here: &Here<'_>, leaves: &Leaves) -> Routes {
+    let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
+    Routes {
         revision: record.revision,
-        clusters: clusters.map(|cluster| route(record, cluster, here, listen, leaves, layout)).collect(),
+        clusters: clusters.map(|cluster| route(record, cluster, &newest.directory, here, leaves)).collect(),
         // The gateway repeats the serial as proof that it has loaded the record's certificates.
         trust_serial: if leaves.are_current() { record.trust.serial } else { 0 },
-        signer: record.trust.node_keys.contains_key(&here.id).then(|| signer.clone()),
-        network: RouteNetwork {
-            here: here.id,
-            listen_host: listen.map_or_else(|| here.host.clone(), |address| address.to_string()),
-            directory: record.directory(),
-            lines: Default::default(),
-            dns_listen: None,
-        },
+        signer: record.trust.node_keys.contains_key(&here.node).then(|| here.signer.clone()),
+        ..of_edge(newest, here)
     }
+}
+
+/// The cluster as the directory lists it. If a newer directory lacks the cluster, or a rollback has given its name and ports to another
+/// one, it has no leader and no standbys: this node lacks the keys and rules of the successor.
+fn listed(cluster: &ClusterRecord, directory: &Directory) -> DirectoryCluster {
+    let is_same = |listed: &&DirectoryCluster| {
+        let ports = (listed.read_write_port, listed.read_only_port);
+        listed.name == cluster.spec.name && ports == (cluster.ports.read_write, cluster.ports.read_only)
+    };
+    let missing = || DirectoryCluster { epoch: cluster.epoch, ..DirectoryCluster::default() };
+    directory.clusters.get(&cluster.id).filter(is_same).cloned().unwrap_or_else(missing)
 }
 
 fn route(
     record: &Record,
     cluster: &ClusterRecord,
-    here: &NodeRecord,
-    listen: Option<IpAddr>,
+    directory: &Directory,
+    here: &Here<'_>,
     leaves: &Leaves,
-    layout: &Layout,
 ) -> ClusterRoute {
-    let listen_host = listen.map_or_else(|| here.host.clone(), |address| address.to_string());
-    let endpoint = |member: &MemberRecord| {
-        let host = record.nodes.get(&member.node).filter(|node| !record.is_locked_out(node.id))?.host.clone();
-        let local_address = listen.filter(|_| member.node == here.id).map(dialled_locally);
-        Some(Endpoint { member: member.id, host, port: cluster.ports.postgres, local_address })
+    let listed = listed(cluster, directory);
+    let endpoint = |member: MemberId| {
+        let (node, at) = directory.node_of(&listed, member).filter(|(node, _)| !record.is_locked_out(*node))?;
+        let local_address = here.listen.filter(|_| node == here.node).map(dialled_locally);
+        Some(Endpoint { member, host: at.host.clone(), port: listed.postgres_port, local_address })
     };
-    let leader = published(cluster).and_then(endpoint);
-    let readable = cluster.readable_standbys();
-    let readable = cluster.members.values().filter(|member| takes_clients(cluster) && readable.contains(&member.id));
-    let replicas = readable.filter_map(endpoint).collect();
     let secrets = &cluster.secrets;
     let shared = (&secrets.server_cert_pem, &secrets.server_key_pem);
     let (certificate_pem, key_pem) = leaves.of(cluster.id).map_or(shared, |leaf| (&leaf.cert_pem, &leaf.key_pem));
@@ -67,15 +95,12 @@ fn route(
     ClusterRoute {
         cluster: cluster.id,
         name: cluster.spec.name.clone(),
-        epoch: cluster.epoch,
-        read_write: authority(&listen_host, cluster.ports.read_write),
-        read_only: authority(&listen_host, cluster.ports.read_only),
-        leader,
-        replicas,
-        closed: cluster.deleted().map(|deleted| {
-            let (until, name) = (deleted.until, &cluster.spec.name);
-            format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
-        }),
+        epoch: listed.epoch,
+        read_write: authority(&here.listen_host(), cluster.ports.read_write),
+        read_only: authority(&here.listen_host(), cluster.ports.read_only),
+        leader: listed.leader.and_then(endpoint),
+        replicas: listed.replicas.iter().copied().filter_map(endpoint).collect(),
+        closed: listed.closed.clone(),
         certificate_pem: certificate_pem.clone(),
         key_pem: key_pem.clone(),
         ca_pem: secrets.authorities().bundle(),
@@ -86,40 +111,72 @@ fn route(
             names,
             denied: record.trust.lock_outs.denied_addresses(),
         },
-        sessions: sessions(record, cluster, here, layout),
+        sessions: sessions(cluster, &listed, directory, here),
     }
 }
 
-fn sessions(record: &Record, cluster: &ClusterRecord, here: &NodeRecord, layout: &Layout) -> RouteSessions {
-    let is_near =
-        |member: &&MemberRecord| record.nodes.get(&member.node).is_some_and(|node| node.region == here.region);
+fn sessions(
+    cluster: &ClusterRecord,
+    listed: &DirectoryCluster,
+    directory: &Directory,
+    here: &Here<'_>,
+) -> RouteSessions {
+    let region = |node: &NodeId| directory.nodes.get(node).map(|node| &node.region);
+    let near = listed.members.iter().filter(|(_, node)| region(node) == region(&here.node));
     RouteSessions {
-        spec: cluster.spec.gateway.clone(),
+        spec: cluster.gateway_in_force(),
         roles: cluster.spec.role_limits(),
-        continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
-        change: cluster.planned_change().filter(|_| takes_clients(cluster)),
-        timeline: cluster.config().map(|config| config.timeline),
-        near: cluster.members.values().filter(is_near).map(|member| member.id).collect(),
-        local_socket: local_socket(cluster, here, layout),
+        continuity: listed.continuity,
+        change: listed.change.clone(),
+        timeline: listed.timeline,
+        near: near.map(|(member, _)| *member).collect(),
+        local_socket: local_socket(cluster, here),
     }
 }
 
 /// The Unix socket of this node's member, if the rules for clients let pools use it. The gateway uses TLS while the member refuses it.
-fn local_socket(cluster: &ClusterRecord, here: &NodeRecord, layout: &Layout) -> Option<(MemberId, PathBuf)> {
-    let member = cluster.member_on(here.id).filter(|_| cluster.spec.clients.allows_socket())?;
+fn local_socket(cluster: &ClusterRecord, here: &Here<'_>) -> Option<(MemberId, PathBuf)> {
+    let member = cluster.member_on(here.node).filter(|_| cluster.spec.clients.allows_socket())?;
     let name = format!(".s.PGSQL.{}", cluster.ports.postgres);
-    Some((member.id, layout.run().join(member.id.short()).join(name)))
+    Some((member.id, here.layout.run().join(member.id.short()).join(name)))
 }
 
-/// Whether the cluster accepts clients: it is neither deleted nor kept aside by a rollback.
-fn takes_clients(cluster: &ClusterRecord) -> bool {
-    cluster.lifecycle == Lifecycle::Active && cluster.aside.is_none()
-}
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_api::fake::{APP, node, record};
+    use pgstead_types::{Epoch, Secret};
 
-/// The leader to which gateways may route clients. Its epoch must be confirmed, and no switchover may be draining its clients.
-fn published(cluster: &ClusterRecord) -> Option<&MemberRecord> {
-    let Leadership::Confirmed { leader } = cluster.leadership else { return None };
-    let draining =
-        cluster.switchover.as_ref().is_some_and(|switchover| switchover.draining && switchover.from == leader);
-    cluster.members.get(&leader).filter(|_| !draining && takes_clients(cluster))
+    /// The route of the sample cluster on node 1, if a peer's directory differs from the record by `change`.
+    fn route_with(change: impl FnOnce(&mut Directory)) -> ClusterRoute {
+        let (record, layout) = (record(), Layout::new(std::path::Path::new("/data")));
+        let signer = GatewaySigner { certificate_pem: String::new(), key_pem: Secret::new("") };
+        let here = Here { node: node(1), host: "db1", listen: None, signer: &signer, layout: &layout };
+        let mut newest = record.issue_directory(None, node(2));
+        newest.version.revision += 5;
+        change(&mut newest.directory);
+        let mut routes = of_node(&record, &newest, &here, &Leaves::default());
+        assert_eq!((routes.revision, routes.directory_revision), (record.revision, record.revision + 5));
+        routes.clusters.remove(0)
+    }
+
+    #[test]
+    fn a_newer_directory_gives_the_leader_and_the_record_gives_the_keys() {
+        let before = route_with(|_| {});
+        let after = route_with(|directory| {
+            let app = directory.clusters.get_mut(&APP).unwrap();
+            (app.leader, app.epoch) = (app.members.keys().copied().find(|id| Some(*id) != app.leader), Epoch(77));
+        });
+        assert!(before.leader.is_some() && after.leader.is_some() && after.leader != before.leader);
+        assert_eq!(after, ClusterRoute { leader: after.leader.clone(), epoch: Epoch(77), ..before });
+    }
+
+    #[test]
+    fn a_cluster_that_a_newer_directory_lacks_or_has_replaced_gets_no_member() {
+        let lacking = route_with(|directory| directory.clusters.clear());
+        let replaced = route_with(|directory| directory.clusters.get_mut(&APP).unwrap().read_write_port += 3);
+        for route in [lacking, replaced] {
+            assert_eq!((route.leader, route.replicas, route.sessions.continuity), (None, Vec::new(), None));
+        }
+    }
 }

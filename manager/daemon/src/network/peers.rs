@@ -38,6 +38,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The size limit for a response from another node. Raft's snapshots travel in requests, so this limit does not affect them.
 const ANSWER_MAX: usize = 64 << 20;
 
+/// A replaced connection stays open this long. The controller would take the end of a node's only report connection for its death.
+const REPLACED_STAYS: Duration = Duration::from_secs(5);
+
 /// The response header that tells a node that it was removed from the deployment.
 pub const REMOVED: http::HeaderName = http::HeaderName::from_static("pgstead-removed");
 
@@ -50,6 +53,8 @@ pub enum Lane {
     Api,
     /// WAL that a member fetches during a change of leader.
     Wal,
+    /// The pings that measure a line.
+    Ping,
 }
 
 /// The host and port of a node's daemon.
@@ -229,6 +234,23 @@ impl Peers {
         answer
     }
 
+    /// Makes the next calls to this node open new connections. After a line has healed, the old ones would wait out TCP's back-off.
+    /// Calls that are under way finish on their old connections.
+    pub fn renew_connections(&self, node: NodeId) {
+        let mut slots = self.slots.lock().expect("nothing panics while it holds the slots");
+        let replaced: Vec<Slot> =
+            slots.iter_mut().filter(|((to, _), _)| *to == node).map(|(_, slot)| std::mem::take(slot)).collect();
+        tokio::spawn(async move {
+            tokio::time::sleep(REPLACED_STAYS).await;
+            drop(replaced);
+        });
+    }
+
+    /// Makes the next call on this lane open a new connection.
+    pub fn forget_connection(&self, node: NodeId, lane: Lane) {
+        self.slots.lock().expect("nothing panics while it holds the slots").remove(&(node, lane));
+    }
+
     /// Whether the daemon of exactly this node answers at the address.
     pub async fn answers(&self, to: &PeerAddress) -> bool {
         self.ping(to, Lane::Api).await
@@ -278,8 +300,8 @@ impl Peers {
         let request = http::Request::from_parts(parts, Full::new(body));
         let sent = Tick::now();
         let answer = sender.send_request(request).await.map_err(|error| PeerError::Broken(error.to_string()))?;
-        // Measure round trips only with Raft messages and reports. On the other connections, any request may take long to process.
-        if matches!(lane, Lane::Raft | Lane::Report) {
+        // Measure round trips only with Raft messages, reports and pings. On the other connections, any request may take long to process.
+        if matches!(lane, Lane::Raft | Lane::Report | Lane::Ping) {
             self.round_trips.note(to.node, sent, Tick::now());
         }
         let (parts, body) = answer.into_parts();

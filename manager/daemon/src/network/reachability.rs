@@ -2,6 +2,7 @@
 //!
 //! A report does not prove that its node is reachable, because the node opens the connection for its reports itself.
 
+use super::lines::{LineWatch, RaftRole};
 use super::peers::{PeerAddress, Peers};
 use futures::future::join_all;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -18,6 +19,8 @@ const SILENCE: Duration = Duration::from_secs(1);
 /// A node that does not answer Raft's messages is logged as unreachable once it has counted as silent for this long. With less, a busy host
 /// would fill the daemon's log with changes between reachable and unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
+/// A node asks its peers for routes and for the controller once that has counted as silent for this long. Most elections are over by then.
+const MISSED_AFTER: Duration = Duration::from_millis(500);
 /// How often a node that cannot reach a controller probes the voters.
 const PROBE_EVERY: Duration = Duration::from_secs(2);
 
@@ -55,14 +58,26 @@ impl Reachability {
         of(&mut self.0.lock().expect("nothing panics while it holds what was seen"))
     }
 
-    pub async fn run(self, consensus: Consensus<TokioRuntime>, peers: Peers, mut stop: watch::Receiver<bool>) {
+    pub async fn run(
+        self,
+        consensus: Consensus<TokioRuntime>,
+        peers: Peers,
+        lines: LineWatch,
+        mut stop: watch::Receiver<bool>,
+    ) {
         let mut silence = Silence::default();
         loop {
             let record = consensus.record();
             match consensus.leadership().am_leader {
                 true => self.check_as_controller(&consensus, &peers, &record, &mut silence),
-                false => self.check_as_follower(&consensus, &peers, &record, &mut silence).await,
+                false => self.check_as_follower(&consensus, &peers, &lines, &record, &mut silence).await,
             }
+            let is_led = silence.of_controller.is_none() && self.no_quorum().is_none();
+            lines.set_raft(RaftRole {
+                voters: consensus.membership().voters,
+                controller: consensus.leadership().leader.filter(|_| is_led),
+                misses_controller: silence.of_controller.is_some_and(|since| Tick::now().since(since) >= MISSED_AFTER),
+            });
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 () = tokio::time::sleep(CHECK_EVERY) => {}
@@ -104,6 +119,7 @@ impl Reachability {
         &self,
         consensus: &Consensus<TokioRuntime>,
         peers: &Peers,
+        lines: &LineWatch,
         record: &Record,
         silence: &mut Silence,
     ) {
@@ -123,6 +139,10 @@ impl Reachability {
         if record.deployment.is_none() {
             // This node has just joined and has not received the record, so it knows no voters to probe. Note only that it has no Raft
             // leader.
+            return self.note(Seen { leaderless: true, ..Seen::default() });
+        }
+        if lines.way_to_controller().is_some() {
+            // Only the line to the controller is broken. The word of a lost quorum could make an operator recover a healthy deployment.
             return self.note(Seen { leaderless: true, ..Seen::default() });
         }
         if silence.probed.is_some_and(|at| now.since(at) < PROBE_EVERY) {

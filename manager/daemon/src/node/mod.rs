@@ -49,14 +49,14 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);
 
-    let gateway = services.gateway.clone();
+    let (gateway, lines) = (services.gateway.clone(), services.lines.clone());
     let session = start_services::new_session()?;
     services.start_software_listing(&stop);
     let members = services.start_pools_and_members(session, &stop)?;
     let removed = services.peers.removed();
     let clock = services.peers.clock().clone();
     services.start_reporter(session, &stop);
-    start_services::start_gateway(&host, &consensus, &gateway, clock, &stop)?;
+    start_services::start_gateway(&host, &consensus, &gateway, lines, clock, &stop)?;
 
     announce_ready(&host);
     let outcome = wait_for_stop(&consensus, removed).await;

@@ -22,12 +22,13 @@ use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::network::api_certificate::ApiCertificate;
+use crate::network::lines::LineWatch;
 use crate::network::own_address::OwnAddress;
 use crate::network::own_trust::OwnTrust;
 use crate::network::peers::Peers;
 use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
-use crate::network::{region_links, server, tls};
+use crate::network::{own_directory, server, tls};
 use crate::pki;
 use crate::pki::node_key::NodeSigner;
 use crate::pki::validity::SigningClock;
@@ -110,6 +111,7 @@ pub fn start_gateway(
     host: &LocalHost,
     consensus: &Consensus<TokioRuntime>,
     gateway: &GatewayHealth,
+    lines: LineWatch,
     clock: SigningClock,
     stop: &Stop,
 ) -> anyhow::Result<()> {
@@ -122,7 +124,8 @@ pub fn start_gateway(
         host: config.host.clone(),
         signer: pki::cluster::make_gateway_signer(&NodeSigner::new(identity.node, &identity.key_pem)?)?,
         clock,
-        consensus: consensus.clone(),
+        consensus: Some(consensus.clone()),
+        lines,
         health: gateway.clone(),
     };
     tokio::spawn(feed.run(stop.clone()));
@@ -135,6 +138,7 @@ pub struct Services<'a> {
     consensus: Consensus<TokioRuntime>,
     pub peers: Peers,
     pub gateway: GatewayHealth,
+    pub lines: LineWatch,
     reachability: Reachability,
     controller: ControllerHandle,
     instances: Instances,
@@ -165,6 +169,7 @@ impl<'a> Services<'a> {
         Self {
             host,
             audit,
+            lines: LineWatch::new(host.identity.node, peers.clone()),
             gateway: GatewayHealth::new(host.identity.node, host.layout.gateway()),
             consensus: consensus.clone(),
             peers,
@@ -199,6 +204,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            lines: self.lines.clone(),
             gateway: self.gateway.clone(),
             reachability: self.reachability.clone(),
             settings: self.settings.clone(),
@@ -228,12 +234,13 @@ impl<'a> Services<'a> {
             backups: self.backups.clone(),
             settings: self.settings.clone(),
         }));
+        let router = router.merge(self.lines.router());
         let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
         let tls = self.api_certificate.serve(tls, self.peers.clock().clone(), stop.clone());
         Ok(tokio::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
     }
 
-    /// Starts the tasks that announce this node's address, track the other nodes' reachability, and keep links between regions open.
+    /// Starts the tasks that announce this node's address, track the other nodes' reachability, and watch the lines.
     pub fn start_network_tasks(&self, stop: &Stop) {
         let address = OwnAddress {
             config: self.host.config.clone(),
@@ -244,8 +251,14 @@ impl<'a> Services<'a> {
             reachability: self.reachability.clone(),
         };
         tokio::spawn(address.run(stop.clone()));
-        tokio::spawn(self.reachability.clone().run(self.consensus.clone(), self.peers.clone(), stop.clone()));
-        tokio::spawn(region_links::keep_open(self.consensus.clone(), self.peers.clone(), stop.clone()));
+        tokio::spawn(self.reachability.clone().run(
+            self.consensus.clone(),
+            self.peers.clone(),
+            self.lines.clone(),
+            stop.clone(),
+        ));
+        tokio::spawn(own_directory::follow(self.consensus.clone(), self.lines.clone(), stop.clone()));
+        tokio::spawn(self.lines.clone().run(stop.clone()));
     }
 
     /// Starts the tasks that record node keys, adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
@@ -257,7 +270,7 @@ impl<'a> Services<'a> {
             self.peers.clone(),
             stop.clone(),
         ));
-        tokio::spawn(raft_membership::run(self.consensus.clone(), stop.clone()));
+        tokio::spawn(raft_membership::run(self.consensus.clone(), self.lines.clone(), stop.clone()));
         let (handle, clock) = (self.controller.clone(), self.peers.clock().clone());
         tokio::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));

@@ -1,6 +1,7 @@
 //! Sends this node's report to the controller: at once after a change, and otherwise at every heartbeat.
 
 use super::software::Software;
+use super::thin_lines::ThinLines;
 use crate::backups::{Backups, status};
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::gateway::health::GatewayHealth;
@@ -9,9 +10,9 @@ use crate::lease::{HeldLease, Leases};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::network::api_certificate::ApiCertificate;
+use crate::network::lines::too_far::too_far;
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
-use crate::network::region_links;
 use crate::storage::Pools;
 use pgstead_agent::lease::renews_lease;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -89,13 +90,13 @@ impl Reporter {
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let mut leadership = self.consensus.watch_leadership();
         let mut parking = self.gateway.parking();
-        let mut sequence = 0;
+        let (mut sequence, mut thin_lines) = (0, ThinLines::default());
         let (told, in_flight) = (SharedStorageSent::default(), Arc::new(Semaphore::new(IN_FLIGHT_MAX)));
         loop {
             sequence += 1;
             let begun = Tick::now();
             parking.mark_unchanged();
-            let delivered = self.send(sequence, &told, &in_flight).await;
+            let delivered = self.send(sequence, &told, &in_flight, &mut thin_lines).await;
             // Count the interval from the start of the last report. Otherwise a distant node would report less often and be suspected
             // sooner.
             let wait = if delivered { (begun + self.timing.heartbeat()).since(Tick::now()) } else { RETRY };
@@ -127,7 +128,13 @@ impl Reporter {
         findings
     }
 
-    async fn send(&self, sequence: u64, told: &SharedStorageSent, in_flight: &Arc<Semaphore>) -> bool {
+    async fn send(
+        &self,
+        sequence: u64,
+        told: &SharedStorageSent,
+        in_flight: &Arc<Semaphore>,
+        thin_lines: &mut ThinLines,
+    ) -> bool {
         let leadership = self.consensus.leadership();
         let Some(leader) = leadership.leader else { return false };
         let controller = (leader, leadership.term);
@@ -141,12 +148,7 @@ impl Reporter {
         findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));
         findings.extend(self.older_builds(&record).await);
         let round_trips = self.peers.round_trips();
-        findings.extend(region_links::too_far(
-            &record,
-            self.consensus.node(),
-            &round_trips.settled(Tick::now()),
-            &self.timing,
-        ));
+        findings.extend(too_far(&record, self.consensus.node(), &round_trips.settled(Tick::now()), &self.timing));
         let round_trip = if is_own { Some(Duration::ZERO) } else { round_trips.to(leader) };
         let backups = status::report(&self.backups, &mut findings);
         let mut report = NodeReport {
@@ -169,6 +171,7 @@ impl Reporter {
         };
         self.gateway.add_to(&mut report.trust);
         let sent = Tick::now();
+        report.findings.extend(thin_lines.findings(&record, report.node, &report.members, sent));
         let asks = asks_for_lease(&record, &report) && self.leases.is_due(sent, crate::lease::times(&record));
         if is_own {
             let arrived = Arrived { report, at: sent, connection: 0, grant: None };

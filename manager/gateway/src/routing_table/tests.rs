@@ -117,3 +117,14 @@ fn a_trust_serial_is_confirmed_only_when_all_certificates_are_loaded() {
         assert_eq!(table.try_next(&Routes { trust_serial: 5, ..good.clone() }).unwrap().0.trust_serial, 5);
     }
 }
+
+#[test]
+fn a_peers_newer_directory_stays_until_the_record_moves_on_or_is_recovered() {
+    let from_peer = |directory_revision| Routes { directory_revision, ..routes(5, 2, Some(2), &[]) };
+    let table = table(&from_peer(9));
+    let refusal = |routes: &Routes| table.try_next(routes).err();
+    assert_eq!(refusal(&routes(5, 1, Some(1), &[])), Some(Refusal::Stale { found: 5, current: 9 }));
+    assert_eq!(refusal(&from_peer(8)), Some(Refusal::Stale { found: 8, current: 9 }));
+    assert_eq!([refusal(&from_peer(9)), refusal(&routes(6, 1, None, &[]))], [None, None]);
+    assert_eq!(refusal(&Routes { recovery: Some(RecoveryId::from_u128(1)), ..routes(3, 1001, None, &[]) }), None);
+}

@@ -2,7 +2,7 @@
 
 use super::replays::Replay;
 use super::settings::NetworkSettings;
-use crate::ids::{ClusterId, MemberId, NodeId};
+use crate::ids::{ClusterId, MemberId, NodeId, RecoveryId};
 use crate::position::{Epoch, Timeline};
 use crate::routes::sessions::{Continuity, PlannedChange};
 use serde::{Deserialize, Serialize};
@@ -60,6 +60,21 @@ pub struct DirectoryCluster {
     pub on_shared_port: bool,
     /// The spec's consent to edges.
     pub on_edges: bool,
+}
+
+/// Orders directories. A recovery of the record may repeat revision numbers, and its id grows with the time of day.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default, Serialize, Deserialize)]
+pub struct DirectoryVersion {
+    pub recovery: Option<RecoveryId>,
+    pub revision: u64,
+}
+
+/// A directory as one node has derived it from its own copy of the record.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct IssuedDirectory {
+    pub version: DirectoryVersion,
+    pub by: NodeId,
+    pub directory: Directory,
 }
 
 impl Directory {

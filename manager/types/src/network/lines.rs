@@ -41,6 +41,23 @@ pub enum LineState {
     Down,
 }
 
+/// One direction of a line, as the host that dials has measured it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LineSeen {
+    pub state: LineState,
+    /// Whether the line has been down for so long that all other hosts have noticed, if the far host is dead.
+    pub stays_down: bool,
+    pub round_trip_us: Option<u32>,
+    /// The share of the last minute's pings that were lost or had to be sent again.
+    pub loss_percent: u8,
+    /// How often the line went down in the last five minutes.
+    pub outages: u8,
+}
+
+/// The lines that a node has measured, or has heard of from its peers: by the host that dials, then by the host that answers.
+pub type LineMatrix = BTreeMap<NodeId, BTreeMap<NodeId, LineSeen>>;
+
 impl Lines {
     pub fn is_down(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| peer.state == LineState::Down)

@@ -1,8 +1,8 @@
 //! Derives the directory from the record.
 
 use super::{ClusterRecord, Leadership, Lifecycle, NodeRecord, NodeService, Record};
-use crate::ids::MemberId;
-use crate::network::directory::{Directory, DirectoryCluster, DirectoryNode};
+use crate::ids::{MemberId, NodeId, RecoveryId};
+use crate::network::directory::{Directory, DirectoryCluster, DirectoryNode, DirectoryVersion, IssuedDirectory};
 use crate::network::edges::EdgeRecord;
 use std::collections::BTreeSet;
 
@@ -34,6 +34,12 @@ impl Record {
         outside.extend(cluster.upstreams.keys().map(|cascaded| cascaded.member));
         readers.retain(|member| following.contains(member) || (spans_regions && outside.contains(member)));
         readers
+    }
+
+    /// `recovery` is the recovery that the Raft group of the node `by` came from.
+    pub fn issue_directory(&self, recovery: Option<RecoveryId>, by: NodeId) -> IssuedDirectory {
+        let version = DirectoryVersion { recovery, revision: self.revision };
+        IssuedDirectory { version, by, directory: self.directory() }
     }
 
     fn directory_node(&self, node: &NodeRecord) -> DirectoryNode {

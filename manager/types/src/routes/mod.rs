@@ -4,7 +4,7 @@ pub mod network;
 pub mod session_list;
 pub mod sessions;
 
-use crate::ids::ClusterId;
+use crate::ids::{ClusterId, RecoveryId};
 use crate::network::addresses::AddressesSeen;
 use crate::position::Epoch;
 use crate::secret::Secret;
@@ -27,6 +27,12 @@ pub struct Routes {
     pub version: u32,
     /// The record's revision from which the routes were built. The gateway ignores older revisions.
     pub revision: u64,
+    /// The recovery that the record came from. Revisions of different recoveries cannot be compared.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub recovery: Option<RecoveryId>,
+    /// The revision from which leaders and standbys were taken. It exceeds `revision` if a peer has supplied a newer directory.
+    #[serde(default)]
+    pub directory_revision: u64,
     pub clusters: Vec<ClusterRoute>,
     /// The trust serial of the record from which the routes were built. The gateway repeats it in its reply.
     #[serde(default)]

@@ -25,4 +25,15 @@ impl NetworkService for NodeBackend {
     fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines> {
         Default::default()
     }
+
+    async fn measure_lines(&self) -> pgstead_api::network::MeasuredLines {
+        let matrix = self.lines.measure().await;
+        let directory = self.lines.directory().borrow().directory.clone();
+        let findings = crate::network::lines::findings::of_lines(&directory, &matrix);
+        pgstead_api::network::MeasuredLines { directory, matrix, findings }
+    }
+
+    fn relay_to_controller(&self) -> Option<pgstead_types::NodeId> {
+        self.lines.way_to_controller().map(|(relay, _)| relay)
+    }
 }

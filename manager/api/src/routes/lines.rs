@@ -1,0 +1,26 @@
+//! `/v1/network`: the lines between regions and hosts. The asked node answers itself, because it may have no line to the controller.
+
+use crate::app::App;
+use crate::problem::Problem;
+use crate::view::{NetworkView, World};
+use axum::Json;
+use axum::extract::State;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(show))
+}
+
+/// Round trips, loss and outages between regions and hosts. In a deployment that sends no pings, measuring takes up to 3 s.
+#[utoipa::path(get, path = "/v1/network", tag = "nodes", operation_id = "getNetwork", responses(
+    (status = 200, body = NetworkView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn show(State(app): State<App>) -> Json<NetworkView> {
+    let measured = app.network().measure_lines().await;
+    let (record, raft) = (app.record(), app.raft());
+    let world =
+        World { record: &record, observed: None, answering: app.node(), controller: app.controller(), raft: &raft };
+    Json(NetworkView::new(&world, &measured))
+}
