@@ -71,7 +71,8 @@ fn find<'a>(aim: Aim, spread: &'a Spread, taken: &Hit) -> Result<Vec<&'a Host>, 
         })
     };
     let (first, area) = match aim {
-        Aim::Leader => (leader, Survive::Host),
+        // Only the running deployment knows the holder. Until then the leader stands for it, as the worst case.
+        Aim::Leader | Aim::AddressHolder => (leader, Survive::Host),
         Aim::LeaderZone => (leader, Survive::Zone),
         Aim::LeaderRegion => (leader, Survive::Region),
         Aim::Standby => standby(Survive::Host)?,

@@ -1,7 +1,7 @@
 //! Refuses, before anything is started, a drill that could not pass.
 
 use super::aim::aim;
-use super::parts::{Action, Drill, Fault, Mistake};
+use super::parts::{Action, Aim, Drill, Fault, Mistake};
 use crate::measure::{Amount, Measure};
 use pgstead_core::{Facts, PlacementRequest, place, voters_to_survive};
 use pgstead_types::record::{NodeRecord, Record};
@@ -19,7 +19,23 @@ pub const STATEMENTS_MAX: usize = 2_000_000;
 
 /// Whatever holds on any cluster.
 pub fn check_drill(drill: &Drill) -> Result<(), Mistake> {
-    check_length(drill).and_then(|()| check_expectations(drill))
+    check_length(drill).and_then(|()| check_address(drill)).and_then(|()| check_expectations(drill))
+}
+
+fn check_address(drill: &Drill) -> Result<(), Mistake> {
+    for fault in drill.faults.iter().filter(|fault| fault.on.contains(&Aim::AddressHolder)) {
+        if drill.floating_address.is_none() {
+            return Err(fault
+                .origin
+                .refuses("address-holder needs an address; add through = \"floating-address\" to [load]"));
+        }
+        if fault.on.len() > 1 || !fault.action.takes_host() {
+            return Err(fault
+                .origin
+                .refuses("address-holder must be the only target, of a fault that hits a whole host or its daemon"));
+        }
+    }
+    Ok(())
 }
 
 /// Recoveries add to the time, so the runner watches the same limit.

@@ -54,6 +54,14 @@ struct LoadTable {
     clients: Option<Spanned<i64>>,
     per_second: Option<Spanned<i64>>,
     warm_up: Option<Spanned<Value>>,
+    through: Option<Spanned<Through>>,
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+enum Through {
+    Hosts,
+    FloatingAddress,
 }
 
 #[derive(Deserialize)]
@@ -96,6 +104,7 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         limits.insert(limit.measure, (limit.most, source.of(key)));
     }
     let hosts = source.hosts(file.hosts, &spec)?;
+    let through = file.load.through.filter(|key| *key.get_ref() == Through::FloatingAddress);
     Ok(Drill {
         name: name.to_string(),
         description: file.description,
@@ -105,6 +114,7 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         timing: source.timing(&file.timing)?,
         spec,
         spec_origin,
+        floating_address: through.map(|key| source.of(&key)),
         clients: source.number(file.load.clients, 1..=32)?.map_or(4, usize::from),
         per_second: source.number(file.load.per_second, 10..=500)?.map_or(50, u32::from),
         warm_up: source.time(file.load.warm_up)?.unwrap_or(Duration::from_secs(2)),

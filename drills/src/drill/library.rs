@@ -22,6 +22,7 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "zone-lost",
     "region-lost",
     "line-cut",
+    "address-moves",
     "rolling-restart",
     "ten-switchovers",
     "repository-lost",

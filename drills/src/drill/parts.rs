@@ -57,6 +57,8 @@ pub struct Drill {
     pub spec: ClusterSpec,
     pub spec_origin: Origin,
     pub clients: usize,
+    /// Set if clients dial a floating address instead of the hosts.
+    pub floating_address: Option<Origin>,
     /// Statements of each client.
     pub per_second: u32,
     pub warm_up: Duration,
@@ -111,6 +113,8 @@ pub enum Aim {
     StandbyRegion,
     /// Just enough voters that the rest are no majority.
     Quorum,
+    /// The host that holds the floating address when the fault begins.
+    AddressHolder,
 }
 
 impl Action {
@@ -175,7 +179,8 @@ impl Drill {
     }
 
     pub fn needs_root(&self) -> bool {
-        self.has(Action::needs_root) || !(self.lines.is_empty() || self.lines_are_optional)
+        let needs_lines = !(self.lines.is_empty() || self.lines_are_optional);
+        self.has(Action::needs_root) || self.floating_address.is_some() || needs_lines
     }
 
     /// How long to wait for what is measured. Longer than expected, so that the verdict can say by how much it was missed.

@@ -16,6 +16,7 @@ type Payloads = tokio::sync::mpsc::UnboundedReceiver<Result<String, tokio_postgr
 
 /// A host that answers nothing must not hold up the next one for long.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+const KEEPALIVE: Duration = Duration::from_secs(1);
 /// For a statement that may be tried again: a leader may change meanwhile, and a gateway may be starting.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// For one try, which a gateway may hold for a while.
@@ -116,6 +117,10 @@ impl Target {
         }
         config.ssl_mode(self.config.get_ssl_mode()).channel_binding(self.config.get_channel_binding());
         config.target_session_attrs(self.config.get_target_session_attrs());
+        config.keepalives_idle(self.config.get_keepalives_idle());
+        if let Some(interval) = self.config.get_keepalives_interval() {
+            config.keepalives_interval(interval);
+        }
         config.connect_timeout(CONNECT_TIMEOUT);
         Self { config, tls: self.tls.clone() }
     }
@@ -123,6 +128,12 @@ impl Target {
     /// Options of the session, such as `-c synchronous_commit=off`.
     pub fn with_options(mut self, options: &str) -> Self {
         self.config.options(options);
+        self
+    }
+
+    /// A client that waits for an answer learns only from a keepalive that a shared address has moved.
+    pub fn with_keepalives(mut self) -> Self {
+        self.config.keepalives_idle(KEEPALIVE).keepalives_interval(KEEPALIVE);
         self
     }
 

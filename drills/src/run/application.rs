@@ -54,7 +54,7 @@ pub enum Faults {
 
 impl<'a> Application<'a> {
     pub async fn new(site: &'a Site<'a>) -> anyhow::Result<Self> {
-        let view = site.deployment.api.connection(&site.deployment.cluster).await?;
+        let view = site.connection(&site.deployment.cluster).await?;
         let ca = site.scratch.path.join("ca.pem");
         std::fs::write(&ca, &view.ca_pem).and_then(|()| open_to_all(&ca))?;
         let url = |url: &str| url.replace("sslrootcert=ca.pem", &format!("sslrootcert={}", ca.display()));

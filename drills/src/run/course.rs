@@ -11,6 +11,7 @@ use crate::drill::aim::{Hit, aim, other_end};
 use crate::drill::parts::{Action, Aim, Fault};
 use crate::load::{Appends, Target};
 use crate::measure::{Amount, Measure, millis};
+use crate::stage::address;
 use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for};
 use crate::stage::real::{Terms, needs_confirmation};
 use crate::verdict::record::FaultSpan;
@@ -157,7 +158,10 @@ impl Course<'_> {
         // Other clusters of the same hosts may still be recovering from the fault before.
         let allowed = wait_for("the next fault is safe", self.site.drill.patience(Measure::Recovery), async || {
             let scene = deployment.healthy_scene().await?;
-            let hit = aim(fault, &spread(&scene.cluster, &scene.nodes))?;
+            let mut hit = aim(fault, &spread(&scene.cluster, &scene.nodes))?;
+            if fault.on.contains(&Aim::AddressHolder) {
+                hit = address::holder(deployment).await?;
+            }
             let terms = match self.site.stage {
                 Stage::Real(real) => real.terms(deployment, &scene, fault, &hit).await?,
                 Stage::Throwaway(_) => Terms::default(),

@@ -3,6 +3,7 @@
 use crate::args::ApplicationArgs;
 use crate::drill::parts::Drill;
 use crate::load::Target;
+use crate::stage::address;
 use crate::stage::deployment::Deployment;
 use crate::stage::real::Real;
 use crate::stage::scratch::Scratch;
@@ -51,8 +52,18 @@ impl Site<'_> {
 
     /// The load's database in a cluster, through the gateways.
     pub async fn target(&self, cluster: &str) -> anyhow::Result<Target> {
-        let view = for_the_load(self.deployment.api.connection(cluster).await?);
-        Ok(Target::of(&view, &view.read_write)?)
+        let view = for_the_load(self.connection(cluster).await?);
+        let target = Target::of(&view, &view.read_write)?;
+        Ok(if self.drill.floating_address.is_some() { target.with_keepalives() } else { target })
+    }
+
+    /// The strings with which the drill's clients reach a cluster.
+    pub async fn connection(&self, cluster: &str) -> anyhow::Result<ConnectionView> {
+        let view = self.deployment.api.connection(cluster).await?;
+        Ok(match self.drill.floating_address {
+            Some(_) => address::through(self.throwaway()?.floating_address(), view),
+            None => view,
+        })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Where a drill is performed: on `throwaway` nodes of this machine, or on a `real` cluster behind guards. Both are asked through
 //! their API (`deployment`).
 
+pub mod address;
 pub mod deployment;
 mod disk;
 mod distance;

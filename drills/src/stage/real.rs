@@ -41,6 +41,13 @@ pub struct Real {
 
 /// Why the drill is not for this cluster.
 pub fn unsupported(drill: &Drill, spread: &Spread) -> Option<String> {
+    if let Some(origin) = drill.floating_address {
+        return Some(
+            origin
+                .refuses("a drill adds its floating address to throwaway clusters only; leave out --cluster")
+                .to_string(),
+        );
+    }
     drill.faults.iter().find_map(|fault| {
         let why = match fault.action {
             action if action.is_throwaway_only() => {

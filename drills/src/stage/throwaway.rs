@@ -1,10 +1,11 @@
 //! A deployment on this machine that lives for one drill: real daemons, guards, gateways and Postgres, each node under a keeper.
 
+use super::address;
 use super::deployment::{Deployment, STEP_TIME, is_reachable, wait_for};
 use super::disk::Disk;
 use super::distance::Distance;
 use super::helper::Helper;
-use super::network::{CLUSTER_PORTS, NODE_PORT, Network};
+use super::network::{CLUSTER_PORTS, FLOATING, NODE_PORT, Network};
 use super::scratch::{Scratch, open_to_all};
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
@@ -39,7 +40,9 @@ pub struct Throwaway {
 /// Why this machine cannot run the drill.
 pub fn unsupported(drill: &Drill) -> Option<String> {
     let action = drill.faults.iter().map(|fault| fault.action).find(|action| action.needs_root());
-    let action = action.map(|action| action.to_string()).or((!drill.lines.is_empty()).then(|| "[[line]]".into()))?;
+    let address = drill.floating_address.map(|_| "a floating address".to_string());
+    let action =
+        action.map(|action| action.to_string()).or(address).or((!drill.lines.is_empty()).then(|| "[[line]]".into()))?;
     if command::output(&["unshare", "--net", "--mount", "true"]).is_err() {
         return Some(format!("{action} needs root; use sudo, or a privileged container"));
     }
@@ -59,7 +62,7 @@ pub fn unsupported(drill: &Drill) -> Option<String> {
 impl Throwaway {
     /// Without nodes yet.
     pub async fn new(drill: &Drill) -> anyhow::Result<Self> {
-        let is_bridged = drill.has(Action::needs_root) || !drill.lines.is_empty();
+        let is_bridged = drill.needs_root() || !drill.lines.is_empty();
         let scratch = Scratch::make(if is_bridged { &["unshare", "--net"] } else { &[] }).await?;
         let network = if is_bridged { Network::bridged(scratch.keeper.pid)? } else { Network::loopback()? };
         let distance = match drill.lines.is_empty() {
@@ -98,7 +101,14 @@ impl Throwaway {
             let causes: String = causes.map(|finding| format!("; {}", finding.message)).collect();
             bail!("the cluster cannot be created: {error:#}{causes}");
         }
+        if drill.floating_address.is_some() {
+            address::add(&deployment, self.floating_address()).await?;
+        }
         Ok(deployment)
+    }
+
+    pub fn floating_address(&self) -> std::net::Ipv4Addr {
+        self.network.address(FLOATING)
     }
 
     async fn create_cluster(&self, drill: &Drill, deployment: &Deployment) -> anyhow::Result<()> {

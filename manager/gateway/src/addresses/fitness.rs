@@ -102,14 +102,18 @@ impl Surroundings<'_> {
         (self.lines.misses_most_voters && !self.reaches_a_leader()).then_some(Unfit::CutOff)
     }
 
+    /// A leader that is cut off from all its standbys does not count. The other side replaces it, and these routes never say so.
     fn reaches_a_leader(&self) -> bool {
-        let directory = &self.network.directory;
-        let leaders =
-            directory.clusters.values().filter_map(|cluster| directory.node_of(cluster, cluster.last_leader?));
-        leaders.map(|(node, _)| node).any(|node| {
-            let is_detour = |peer: &PeerLine| peer.state == LineState::Up && peer.reaches_us.contains_key(&node);
-            !self.lines.is_down(node) || self.lines.peers.values().any(is_detour)
+        self.network.directory.clusters.values().any(|cluster| {
+            let leader = cluster.last_leader.and_then(|member| cluster.members.get(&member));
+            let reached = cluster.members.values().filter(|node| self.reaches(**node)).count();
+            leader.is_some_and(|node| self.reaches(*node)) && reached >= cluster.members.len().min(2)
         })
+    }
+
+    fn reaches(&self, node: NodeId) -> bool {
+        let is_detour = |peer: &PeerLine| peer.state == LineState::Up && peer.reaches_us.contains_key(&node);
+        !self.lines.is_down(node) || self.lines.peers.values().any(is_detour)
     }
 }
 

@@ -45,6 +45,18 @@ fn only_the_loss_of_both_the_leader_and_the_voters_withdraws() {
 }
 
 #[test]
+fn a_leader_without_any_standby_does_not_keep_the_address_on_its_host() {
+    let mut network = RouteNetwork { here: id(2), ..network() };
+    let cluster = network.directory.clusters.values_mut().next().unwrap();
+    cluster.members.extend([3, 4].map(|number| (MemberId::from_u128(number), id(number))));
+    network.lines.misses_most_voters = true;
+    network.lines.peers.extend([1, 3].map(|number| (id(number), line(LineState::Down))));
+    assert_eq!(trouble(&network, None), None);
+    network.lines.peers.insert(id(4), line(LineState::Down));
+    assert_eq!(trouble(&network, None), Some(Unfit::CutOff));
+}
+
+#[test]
 fn a_drained_node_withdraws_unless_it_is_the_last_one() {
     let mut network = network();
     network.directory.nodes.get_mut(&id(1)).unwrap().is_draining = true;

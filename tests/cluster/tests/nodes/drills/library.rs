@@ -72,6 +72,7 @@ library! {
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
     line_cut: |verdict| verdict["timeline"]["faults"][0]["other_end"].is_array() && has_real_delay(verdict, 40),
+    address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],
     rolling_restart: changes_leader_unnoticed(1),
     ten_switchovers: changes_leader_unnoticed(2),
     repository_lost: restores,
