@@ -4,7 +4,7 @@
 use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
-use pgstead_core::{Memory, Observed};
+use pgstead_core::{Memory, Observed, RegionMemory};
 use pgstead_types::record::{ClusterChange, Command};
 use pgstead_types::report::NodeReport;
 use pgstead_types::{Tick, WallTime};
@@ -14,6 +14,7 @@ pub struct Controller {
     pub term: u64,
     pub observed: Observed,
     memory: Memory,
+    regions: RegionMemory,
     in_flight: Option<u64>,
     woken_at: Option<Tick>,
     findings: BTreeSet<String>,
@@ -37,6 +38,7 @@ impl World {
             term,
             observed: Observed { now, since: now, elected: now, ..Observed::default() },
             memory: Memory::default(),
+            regions: RegionMemory::default(),
             in_flight: None,
             woken_at: None,
             findings: BTreeSet::new(),
@@ -91,9 +93,12 @@ impl World {
         controller.observed.revision = record.revision;
         controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
-        let plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
+        let mut plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
         let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
+        let is_idle = plan.change.is_none() && plan.ended.is_none() && rolls_back.is_none() && moves.is_none();
+        let (found, homeward) = crate::home::next(&record, &controller.observed, &policy, &mut controller.regions, is_idle);
+        plan.findings.extend(found);
         let codes: BTreeSet<String> = plan.findings.iter().map(|finding| finding.code.clone()).collect();
         let before = std::mem::replace(&mut controller.findings, codes.clone());
         let wake = plan.wake_at.filter(|at| controller.woken_at != Some(*at));
@@ -111,6 +116,7 @@ impl World {
             }
             (None, Some((operation, failure))) => Some(Command::EndOperation { at, operation, failure }),
             (None, None) if rolls_back.is_some() => rolls_back,
+            (None, None) if homeward.is_some() => homeward,
             (None, None) => moves.map(|(command, to)| {
                 self.members = self.members.max(to + 1);
                 command

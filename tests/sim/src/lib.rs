@@ -12,6 +12,7 @@ mod far_members;
 pub mod faults;
 mod fetch_wal;
 pub mod gateways;
+pub mod home;
 pub mod invariants;
 pub mod lease;
 pub mod lock_out;

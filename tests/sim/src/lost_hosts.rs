@@ -31,7 +31,10 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
     let facts = Facts::seen(observed, policy, observed.now);
     let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
     let is_free = |n: &usize| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
-    let to = (0..machines).find(is_free)?;
+    let to = match cluster.spec.members_in.is_empty() {
+        true => (0..machines).find(is_free)?,
+        false => crate::home::successor(record, &facts, cluster, member.id).ok()?,
+    };
     let (operation, added) = (OperationId::from_u128((1 << 64) + u128::from(record.revision)), member_record(to));
     let change = cluster.move_entry(operation, member.id, added);
     let at = WallTime(observed.now.as_millis() as i64);

@@ -7,6 +7,7 @@ use crate::world::{World, member_id};
 use pgstead_types::WallTime;
 use pgstead_types::record::{ClusterChange, Deleted, EpochReason};
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
+use pgstead_types::survival::Survive;
 use std::time::Duration;
 
 /// A parsed scenario file.
@@ -72,6 +73,10 @@ pub fn play(script: &Script) -> Played {
                 World::spread_over(1, spec, &crate::regions::places())
             })
         }
+        ["cluster", "app", "members", members, "home", regions] => members.parse().ok().map(|members| {
+            let (survive, leader_regions) = (Survive::Region, regions.split(',').map(str::to_string).collect());
+            crate::home::world(1, ClusterSpec { members, survive, leader_regions, ..ClusterSpec::named("app") })
+        }),
         // The members alternate between two zones.
         ["cluster", "app", "members", members, "cascade"] => members.parse().ok().map(|members: u8| {
             let spec = ClusterSpec { members, cascade: Cascade::Zone, ..ClusterSpec::named("app") };
@@ -96,7 +101,7 @@ pub fn play(script: &Script) -> Played {
     };
     let Some(mut world) = world else {
         let failures = vec![format!(
-            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | cascade | asynchronous cascade nodes M]`, not {first:?}"
+            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | home REGIONS | cascade | asynchronous cascade nodes M]`, not {first:?}"
         )];
         return Played { transcript: String::new(), failures };
     };
@@ -434,7 +439,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.calm();
             Ok(())
         }
-        _ => Err("unknown command".into()),
+        others => crate::home::command(world, others),
     }
 }
 
@@ -510,6 +515,8 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         },
         // The number of volumes that belong to no member.
         "orphans" => world.machines.iter().map(|machine| machine.orphans).sum::<u32>().to_string(),
+        // The number of the leader's recent returns to its home regions.
+        "returns" => world.cluster().map_or(0, |cluster| cluster.planned.home.returns).to_string(),
         "settled" => if unsettled(world).is_none() { "yes" } else { "no" }.to_string(),
         "finding" => {
             let known = world.findings.iter().any(|finding| finding.starts_with(&format!("{value}:")));

@@ -1,5 +1,6 @@
 //! The simulation seeds that every `cargo test` runs: fixed ranges, and each seed that has ever shown a bug.
 
+use pgstead_sim::home::run_home_seed;
 use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::max_connections::run_settings_seed;
@@ -79,6 +80,19 @@ fn no_pending_operation_keeps_lost_members_from_being_replaced() {
 #[test]
 fn clusters_write_on_without_a_zone_or_a_region() {
     hold("--regions", run_region_seed, 1..=30);
+}
+
+/// The home region and its lines fail again and again, and members move between regions meanwhile.
+#[test]
+fn leaders_return_home_and_members_reach_their_regions() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=24).map(run_home_seed) {
+        assert_eq!(run.failure, None, "seed {} of --home", run.seed);
+        tally.add(&run);
+    }
+    for what in ["event: leader_returns_home", "returns interrupted", "lines cut", "event: member_moving"] {
+        assert!(tally.counts.contains_key(what), "never happened: {what}");
+    }
 }
 
 /// `max_connections`, which standbys must match, is raised and lowered throughout the run.

@@ -1,6 +1,7 @@
 //! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
 
 use pgstead_sim::coverage::{Tally, required};
+use pgstead_sim::home::run_home_seed;
 use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::max_connections::run_settings_seed;
@@ -34,6 +35,8 @@ struct Wanted {
     settings: bool,
     /// Simulate the loss of whole zones and regions.
     regions: bool,
+    /// Simulate home regions and lines that fail again and again.
+    home: bool,
     /// Simulate an `ALTER SYSTEM` that empties the leader's `synchronous_standby_names`.
     overrides: bool,
 }
@@ -54,6 +57,7 @@ fn wanted() -> Result<Wanted, String> {
         sessions: false,
         settings: false,
         regions: false,
+        home: false,
         overrides: false,
     };
     while let Some(argument) = arguments.next() {
@@ -68,6 +72,7 @@ fn wanted() -> Result<Wanted, String> {
             "--verbose" => wanted.verbose = true,
             "--moving" => wanted.moving = true,
             "--regions" => wanted.regions = true,
+            "--home" => wanted.home = true,
             "--overrides" => wanted.overrides = true,
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
@@ -77,7 +82,7 @@ fn wanted() -> Result<Wanted, String> {
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --sessions, --settings, --overrides, --regions"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --sessions, --settings, --overrides, --regions, --home"
                 ));
             }
         }
@@ -95,6 +100,7 @@ fn main() -> ExitCode {
     };
     let run = match () {
         () if wanted.regions => run_region_seed,
+        () if wanted.home => run_home_seed,
         () if wanted.overrides => run_overrides_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
@@ -148,6 +154,7 @@ fn main() -> ExitCode {
         || wanted.sessions
         || wanted.settings
         || wanted.regions
+        || wanted.home
         || wanted.overrides);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);

@@ -71,7 +71,7 @@ pub fn unsettled(world: &World) -> Option<String> {
             return Some(format!("app-{} does not stream", n + 1));
         }
     }
-    crate::cascade::unsettled(world, leader)
+    crate::home::unsettled(world, leader).or_else(|| crate::cascade::unsettled(world, leader))
 }
 
 /// Checks the healed cluster: every member has all acknowledged rows and no WAL that the leader lacks, and the controller has nothing to

@@ -13,6 +13,7 @@ mod never_streams_older_epoch;
 mod no_relay_chains;
 mod no_row_lost;
 mod one_leader_per_epoch;
+mod regions_are_respected;
 mod rpo_zero_is_true;
 mod set_covers_senders;
 
@@ -48,6 +49,7 @@ pub struct Checks {
     /// The epochs in which `ALTER SYSTEM` has emptied the leader's sync set, while the record does not know of it yet.
     pub windows: BTreeMap<Epoch, Window>,
     pub rows: Rows,
+    home: regions_are_respected::Homecomings,
     revision: u64,
     events: u64,
     /// The last epoch whose reason was counted in the statistics.
@@ -73,6 +75,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         lease_before_replacement::check(world)?;
         leaves_set_before_rebuild::check(world)?;
         history_is_whole::check(world)?;
+        regions_are_respected::check(world)?;
         enough_copies::note(world);
         rpo_zero_is_true::check(world)?;
         world.spring_traps();
