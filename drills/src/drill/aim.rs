@@ -78,6 +78,11 @@ fn find<'a>(aim: Aim, spread: &'a Spread, taken: &Hit) -> Result<Vec<&'a Host>, 
         Aim::Standby => standby(Survive::Host)?,
         Aim::StandbyZone => standby(Survive::Zone)?,
         Aim::StandbyRegion => standby(Survive::Region)?,
+        Aim::HomeRegion => {
+            let home = spread.home.as_ref().ok_or("the cluster has no home region; give it leader_regions")?;
+            let first = spread.hosts.iter().find(|host| host.place.region == *home && host.part != Part::NoMember);
+            (first.ok_or_else(|| format!("the home region {home} has no member; move one there"))?, Survive::Region)
+        }
         Aim::Quorum => {
             let least_needed = [Part::NoMember, Part::Follows, Part::Counts, Part::Leader];
             let mut voters: Vec<&Host> = least_needed.into_iter().flat_map(playing).filter(|host| host.votes).collect();

@@ -91,7 +91,7 @@ pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
     let loses_nothing = matches!(drill.limits.get(&Measure::RowsLost), Some((Amount::Count(0), _)));
     for fault in &drill.faults {
         aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
-        if spread.asynchronous && fault.replaces_leader() && loses_nothing {
+        if spread.asynchronous && fault.may_replace_leader() && loses_nothing {
             let why =
                 "an asynchronous cluster may lose commits with its leader; say how many with the expectation rows_lost";
             return Err(fault.origin.refuses(why));
@@ -150,5 +150,6 @@ pub fn healthy_spread(spec: &ClusterSpec, hosts: Vec<Host>) -> Spread {
         survive: spec.survive,
         asynchronous: spec.is_asynchronous(),
         may_degrade: spec.durability == Durability::Available,
+        home: spec.leader_regions.first().cloned(),
     }
 }

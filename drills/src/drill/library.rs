@@ -22,6 +22,7 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "zone-lost",
     "region-lost",
     "line-cut",
+    "region-flapping",
     "address-moves",
     "rolling-restart",
     "ten-switchovers",

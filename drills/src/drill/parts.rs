@@ -111,6 +111,8 @@ pub enum Aim {
     LeaderRegion,
     StandbyZone,
     StandbyRegion,
+    /// The first of the cluster's `leader_regions`, wherever the leader is.
+    HomeRegion,
     /// Just enough voters that the rest are no majority.
     Quorum,
     /// The host that holds the floating address when the fault begins.
@@ -167,6 +169,9 @@ impl fmt::Display for Action {
 }
 
 impl Fault {
+    pub fn may_replace_leader(&self) -> bool {
+        self.replaces_leader() || (self.action.ends_leader() && self.on.contains(&Aim::HomeRegion))
+    }
     pub fn replaces_leader(&self) -> bool {
         let is_leader = |aim: &Aim| matches!(aim, Aim::Leader | Aim::LeaderZone | Aim::LeaderRegion);
         self.action.ends_leader() && self.on.iter().any(is_leader)

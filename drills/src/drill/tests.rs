@@ -74,6 +74,7 @@ fn a_mistake_is_refused_with_its_line_and_reason() {
         ("[[fault]];do = 'line-cut'", 2, "outside of the leader's region"),
         ("R;[[fault]];do = 'line-cut';on = 'leader'", 4, "takes no `on`"),
         ("R;[[fault]];do = 'line-cut';between = ['a', 'b']", 4, "standby-region"),
+        ("F;on = 'home-region'", 2, "has no home region"),
         ("R;[[fault]];do = 'switchover';to = 'x'", 3, "region x has no member"),
     ] {
         let text = &text.replace('R', "hosts = ['a/z', 'b/z', 'c/z']");

@@ -53,7 +53,7 @@ pub fn unsupported(drill: &Drill, spread: &Spread) -> Option<String> {
             action if action.is_throwaway_only() => {
                 format!("{action} runs on throwaway clusters only; leave out --cluster")
             }
-            _ if spread.asynchronous && fault.replaces_leader() => LOSES_COMMITS.to_string(),
+            _ if spread.asynchronous && fault.may_replace_leader() => LOSES_COMMITS.to_string(),
             _ => return None,
         };
         Some(fault.origin.refuses(why).to_string())

@@ -50,6 +50,7 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
     };
     let nodes: BTreeSet<_> = members.iter().map(|member| &member.node.id).chain(&world.raft.voters).collect();
     let spread = Spread {
+        home: cluster.spec.leader_regions.first().cloned(),
         hosts: nodes.into_iter().filter_map(|node| world.record.nodes.get(node)).map(host).collect(),
         needed: usize::from(config.sync_set.needed),
         survive: cluster.spec.survive,

@@ -36,6 +36,8 @@ pub struct Spread {
     pub asynchronous: bool,
     /// Commits may continue with fewer acknowledgements if standbys are lost.
     pub may_degrade: bool,
+    /// The first of `leader_regions`.
+    pub home: Option<String>,
 }
 
 /// The effect of losing some hosts on a cluster, ordered from harmless to worst.
@@ -126,7 +128,7 @@ mod tests {
             serves: true,
         };
         let hosts = hosts.split(' ').enumerate().map(host).collect();
-        Spread { hosts, needed: 1, survive: Survive::Zone, asynchronous: false, may_degrade: false }
+        Spread { hosts, needed: 1, survive: Survive::Zone, asynchronous: false, may_degrade: false, home: None }
     }
 
     fn without_a(spread: Spread) -> LossEffect {

@@ -33,6 +33,11 @@ fn loses_two_hosts(verdict: &Value) -> bool {
     changes_leader(1)(verdict) && verdict["timeline"]["faults"][0]["nodes"] == serde_json::json!(["n1", "n2"])
 }
 
+/// The second fault hits the home region too, although the leader has left it.
+fn leaves_home_once(verdict: &Value) -> bool {
+    measured(verdict, "leader_changes") == Some(1) && verdict["timeline"]["faults"][1]["nodes"] == serde_json::json!(["n1"])
+}
+
 /// Checks that commits took at least the simulated network delay. Without root, `region-lost` runs without delay, so the check is skipped.
 fn has_real_delay(verdict: &Value, nearest_ms: u64) -> bool {
     commits_take_at_least(verdict, nearest_ms) || matches!(has_root(), Ok(false))
@@ -72,6 +77,7 @@ library! {
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
     line_cut: |verdict| verdict["timeline"]["faults"][0]["other_end"].is_array() && has_real_delay(verdict, 40),
+    region_flapping: leaves_home_once,
     address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],
     rolling_restart: changes_leader_unnoticed(1),
     ten_switchovers: changes_leader_unnoticed(2),

@@ -1,5 +1,6 @@
 //! Real nodes in several regions, each in a network namespace of its own, with lines that have delay and can break.
 
+mod home;
 mod reads;
 
 use crate::support::{Bed, LONG_LEASE, with_own_network};
