@@ -97,7 +97,8 @@ impl World {
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
         let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
         let is_idle = plan.change.is_none() && plan.ended.is_none() && rolls_back.is_none() && moves.is_none();
-        let (found, homeward) = crate::home::next(&record, &controller.observed, &policy, &mut controller.regions, is_idle);
+        let (found, homeward) =
+            crate::home::next(&record, &controller.observed, &policy, &mut controller.regions, is_idle);
         plan.findings.extend(found);
         let codes: BTreeSet<String> = plan.findings.iter().map(|finding| finding.code.clone()).collect();
         let before = std::mem::replace(&mut controller.findings, codes.clone());

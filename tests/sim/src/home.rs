@@ -18,7 +18,12 @@ const REGIONS: [&str; 3] = ["r1", "r2", "r3"];
 const SETTLE: Duration = Duration::from_secs(300);
 
 /// The machines that placement chooses.
-fn placed(record: &Record, facts: &Facts, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Result<Vec<usize>, String> {
+fn placed(
+    record: &Record,
+    facts: &Facts,
+    spec: &ClusterSpec,
+    request: PlacementRequest<'_>,
+) -> Result<Vec<usize>, String> {
     let (nodes, _) = place(record, facts, spec, request).nodes().map_err(|error| error.to_string())?;
     Ok((0..record.nodes.len()).filter(|n| nodes.contains(&node_id(*n))).collect())
 }
@@ -46,13 +51,15 @@ pub fn next(
     let change = match step {
         RegionStep::ReturnHome(to) => ClusterChange::ReturnHome { at, operation, to },
         RegionStep::HandOver(to) => ClusterChange::RequestSwitchover { operation, to },
-        RegionStep::Move(member) => match successor(record, &Facts::seen(observed, policy, observed.now), cluster, member) {
-            Ok(to) => cluster.move_entry(operation, member, member_record(to)),
-            Err(why) => {
-                memory.note_refused(step, why, observed.now);
-                return (plan.findings, None);
+        RegionStep::Move(member) => {
+            match successor(record, &Facts::seen(observed, policy, observed.now), cluster, member) {
+                Ok(to) => cluster.move_entry(operation, member, member_record(to)),
+                Err(why) => {
+                    memory.note_refused(step, why, observed.now);
+                    return (plan.findings, None);
+                }
             }
-        },
+        }
     };
     memory.note_begun(step, observed.now);
     (plan.findings, Some(Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }))

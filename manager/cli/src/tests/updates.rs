@@ -46,3 +46,37 @@ async fn an_update_can_be_repeated_and_can_create_its_cluster() {
     let missing = all.run("cluster update nope --members 1").await.result.unwrap_err();
     assert!(missing.exit == Exit::NotFound && missing.message.contains("`pgstead cluster list`"), "{missing}");
 }
+
+#[tokio::test]
+async fn members_in_sets_the_number_of_members_and_none_removes_the_regions() {
+    let all = deployment().await;
+    let file = Some("leader_regions = ['local']\nmembers_in = { local = 2 }");
+    all.type_in("cluster create shop --file - --no-wait", file).await.result.unwrap();
+    all.run("cluster create mail --members-in local=1 --no-wait").await.result.unwrap();
+    let spec = |name| all.fake.record().cluster_named(name).unwrap().spec.clone();
+    assert_eq!((spec("shop").members, spec("mail").members), (2, 1));
+    let shown = all.run("cluster show shop").await.out;
+    assert!(shown.contains("members in local=2; leader in local"), "{shown}");
+    for options in ["--members 3", "--members 3 --members-in local=2", "--leader-regions eu"] {
+        assert_eq!(all.run(&format!("cluster update shop {options}")).await.exit(), Exit::Usage, "{options}");
+    }
+    all.run("cluster update shop --leader-regions none --members-in none --no-wait").await.result.unwrap();
+    assert!(!spec("shop").names_home() && spec("shop").members == 2);
+}
+
+#[tokio::test]
+async fn the_same_leader_regions_end_a_suspension_once() {
+    let all = deployment().await;
+    let changes = async |options: &str| {
+        all.run(&format!("cluster update app {options} --no-wait --output json")).await.json()["changed"] == true
+    };
+    let is_suspended = || all.fake.record().clusters[&APP].planned.home.suspended;
+    assert!(changes("--leader-regions eu,local").await);
+    for options in ["--leader-regions eu,local", "--leader-regions eu,local --zones-min 2"] {
+        all.run("cluster switchover app --to app-2 --no-wait").await.result.unwrap();
+        all.fake.change(ClusterChange::EndSwitchover { failure: None }).unwrap();
+        assert!(is_suspended());
+        assert!(changes(options).await && !is_suspended(), "{options}");
+        assert!(!changes(options).await);
+    }
+}

@@ -21,7 +21,10 @@ pub fn check(world: &mut World) -> Result<(), String> {
     let (returns, (before, last)) = (cluster.planned.home.returns, world.checks.home.returns);
     let least = world.policy.home_after * (1 << before.min(6));
     if returns > before && before > 0 && world.now.since(last) < least {
-        return Err(format!("return {returns} came {:?} after the last one; expected {least:?}", world.now.since(last)));
+        return Err(format!(
+            "return {returns} came {:?} after the last one; expected {least:?}",
+            world.now.since(last)
+        ));
     }
     world.checks.home = Homecomings { members, returns: (returns, if returns == before { last } else { world.now }) };
     Ok(())

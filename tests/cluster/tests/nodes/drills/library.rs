@@ -35,7 +35,8 @@ fn loses_two_hosts(verdict: &Value) -> bool {
 
 /// The second fault hits the home region too, although the leader has left it.
 fn leaves_home_once(verdict: &Value) -> bool {
-    measured(verdict, "leader_changes") == Some(1) && verdict["timeline"]["faults"][1]["nodes"] == serde_json::json!(["n1"])
+    measured(verdict, "leader_changes") == Some(1)
+        && verdict["timeline"]["faults"][1]["nodes"] == serde_json::json!(["n1"])
 }
 
 /// Checks that commits took at least the simulated network delay. Without root, `region-lost` runs without delay, so the check is skipped.

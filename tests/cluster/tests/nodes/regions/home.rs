@@ -20,7 +20,11 @@ async fn explains(bed: &Bed, text: &str) -> anyhow::Result<()> {
     let client = bed.client()?;
     let has_it = async || {
         let findings = client.cluster("app").await.map_err(|error| error.to_string())?.findings;
-        if findings.iter().any(|finding| finding.message.contains(text)) { Ok(()) } else { Err(format!("{findings:?}")) }
+        if findings.iter().any(|finding| finding.message.contains(text)) {
+            Ok(())
+        } else {
+            Err(format!("{findings:?}"))
+        }
     };
     bed.wait_for(&format!("a finding says {text:?}"), SOON, has_it).await
 }
@@ -94,7 +98,10 @@ fn members_move_to_their_regions_and_forks_stay_there() -> anyhow::Result<()> {
         // The leader is in the region that loses its member, so it must hand over first.
         run(&bed, "cluster update app --members-in b=2 --leader-regions none").await?;
         let view = bed.nothing_is_lost(writers).await?;
-        ensure!(view.members.len() == 2 && view.members.iter().all(|member| member.node.name != bed.node(1).name), "{view:?}");
+        ensure!(
+            view.members.len() == 2 && view.members.iter().all(|member| member.node.name != bed.node(1).name),
+            "{view:?}"
+        );
         refuses(&bed, "cluster fork app copy --members 3", "in another region").await
     })
 }
