@@ -12,8 +12,8 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{
-    AccessTokenId, ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, TokenId,
-    VolumeId, WallTime,
+    AccessTokenId, ClusterId, DeploymentId, MemberId, NodeId, OperationId, RecoveryId, Secret, SnapshotId, VolumeId,
+    WallTime,
 };
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
@@ -21,6 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use crate::backend_answers::checks::{FailoverChecked, PlacementExplained, PresentJudged, SwitchoverChecked};
+pub use crate::backend_answers::join_token::NewJoinToken;
 pub use crate::backend_answers::observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
 pub use crate::backend_answers::rejected::Rejected;
 
@@ -239,15 +240,6 @@ pub struct Accepted {
     pub cluster: ClusterId,
 }
 
-/// A join token as it is shown, once.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewJoinToken {
-    pub id: TokenId,
-    /// The complete token to pass to `pgstead node join`.
-    pub token: Secret,
-    pub expires_at: WallTime,
-}
-
 /// A host that wants to become a node. It made its key itself; only the request to sign it travels.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -267,6 +259,9 @@ pub struct JoinRequest {
     /// The newest format version of the record that the host's build reads. Builds before format version 6 send none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record_form: Option<u32>,
+    /// Whether the host joins as an edge. The token must be of the same kind.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub edge: bool,
 }
 
 /// The identity, certificates and peers that a joining node receives.
@@ -286,6 +281,9 @@ pub struct JoinAnswer {
     /// The certificates with which the new node proves itself to nodes that have not heard of it, in PEM.
     #[serde(default)]
     pub endorsements: Vec<String>,
+    /// For an edge: the nodes that have not confirmed that their certificates name its host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unconfirmed_nodes: Vec<String>,
 }
 
 /// Another node's address.

@@ -200,7 +200,13 @@ pub(crate) fn find_cluster<'a>(record: &'a Record, asked: &str) -> Result<&'a Cl
 /// The node of that name or id.
 pub(crate) fn find_node<'a>(record: &'a Record, asked: &str) -> Result<&'a NodeRecord, Problem> {
     let by_id = asked.parse().ok().and_then(|id| record.nodes.get(&id));
-    by_id.or_else(|| record.node_named(asked)).ok_or_else(|| Problem::not_found("node", asked))
+    by_id.or_else(|| record.node_named(asked)).ok_or_else(|| match record.find_edge(asked) {
+        Some((_, edge)) => {
+            let why = format!("{} is an edge, which holds no members; expected a full node", edge.name);
+            Problem::new(Code::NotFound, why)
+        }
+        None => Problem::not_found("node", asked),
+    })
 }
 
 /// The member of `cluster` of that name or id.

@@ -29,4 +29,14 @@ pub trait NetworkService: Send + Sync {
 
     /// A peer that reaches the controller, while this node does not.
     fn relay_to_controller(&self) -> Option<pgstead_types::NodeId>;
+
+    /// Makes a join token that admits only an edge.
+    async fn create_edge_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<crate::backend_answers::join_token::NewJoinToken, Rejected>;
+
+    /// The edge's last ping at this node.
+    fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen>;
 }

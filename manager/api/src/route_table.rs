@@ -8,6 +8,7 @@ use utoipa_axum::router::OpenApiRouter;
 pub(crate) fn controller_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::nodes::routes())
+        .merge(routes::edges::routes())
         .merge(routes::lock_outs::routes())
         .merge(routes::addresses::routes())
         .merge(routes::tokens::routes())

@@ -110,9 +110,13 @@ pub enum Commands {
 /// The part of `pgstead node` that asks the API.
 #[derive(Subcommand, Clone, Debug)]
 pub enum NodeCommands {
-    /// List nodes
-    List,
-    /// Show one node
+    /// List nodes and edges
+    List {
+        /// List only the edges. The JSON output has them only with this option
+        #[arg(long)]
+        edges: bool,
+    },
+    /// Show one node or edge
     Show {
         /// Name or id
         #[arg(value_name = "NODE")]
@@ -154,6 +158,9 @@ pub enum TokenCommands {
         /// How long the token is valid, up to 7 days
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
         ttl: Duration,
+        /// Admit the host as an edge, which runs only a gateway and holds no secret of a cluster
+        #[arg(long)]
+        edge: bool,
     },
     /// List the join tokens that a host can still use
     List,

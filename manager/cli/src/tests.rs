@@ -17,6 +17,7 @@ use std::time::Duration;
 
 mod addresses;
 mod advice;
+mod edges;
 mod gateway_keys;
 mod sessions;
 mod updates;

@@ -308,7 +308,7 @@ impl Backend for NodeBackend {
     }
 
     async fn create_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected> {
-        self.new_join_token(ttl, by).await
+        self.new_join_token(ttl, by, crate::network::join_token::Admits::Node).await
     }
     async fn join(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected> {
         self.admit(request).await

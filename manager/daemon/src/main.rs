@@ -9,6 +9,7 @@ mod audit;
 mod backend;
 mod backups;
 mod controller;
+mod edge;
 mod error_chain;
 mod gateway;
 mod host;
@@ -32,7 +33,10 @@ mod storage;
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};
 use host::{command, config};
-use local_commands::{backup, init_and_join, inject_fault, make_pool, man_pages, recover_access, recover_quorum};
+use local_commands::{
+    backup, init_and_join, inject_fault, join_edge, make_pool, man_pages, recover_access, recover_quorum,
+};
+use network::join_token::{Admits, parse_token};
 use network::{address_check, tls};
 use pgstead_cli::{Failure, Output};
 use pgstead_types::Secret;
@@ -90,7 +94,7 @@ enum Top {
 enum NodeCommand {
     /// Run this node's daemon in the foreground
     Run(ConfigArgs),
-    /// Make this host a node of an existing deployment
+    /// Make this host a node or an edge of an existing deployment, as the token says
     Join {
         #[command(flatten)]
         config: ConfigArgs,
@@ -265,7 +269,7 @@ fn first_line(input: impl BufRead) -> std::io::Result<String> {
 }
 
 fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
-    let config = config::NodeConfig::load(&args.config)?;
+    let config = config::NodeConfig::load_for_edge(&args.config)?;
     tls::install_provider();
     let token = match token.as_str() {
         "-" => {
@@ -277,14 +281,26 @@ fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
         _ => token,
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let node = runtime.block_on(init_and_join::join(&config, &Secret::new(token)))?;
-    println!("This host is node {node} ({}) of the deployment.", config.name);
+    let (admits, token) = (parse_token(&token)?.admits, Secret::new(token));
+    let (kind, id) = match admits {
+        Admits::Node => {
+            ("node", runtime.block_on(init_and_join::join(&config::NodeConfig::load(&args.config)?, &token))?)
+        }
+        Admits::Edge => ("edge", runtime.block_on(join_edge::join(&config, &token))?),
+    };
+    println!("This host is {kind} {id} ({}) of the deployment.", config.name);
     println!("Next: systemctl enable --now pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());
     Ok(())
 }
 
 fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
+    let config = config::NodeConfig::load_for_edge(&args.config)?;
+    if host::files::Layout::new(&config.data_dir).edge_identity().exists() {
+        tls::install_provider();
+        log_to_stderr();
+        return tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(edge::run(config));
+    }
     let config = config::NodeConfig::load(&args.config)?;
     let mut directory = std::path::absolute(&args.config)?;
     directory.pop();

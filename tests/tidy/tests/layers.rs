@@ -22,7 +22,7 @@ const DAEMON: &[&[&str]] = &[
     &["reporting"],
     &["admin_requests"],
     &["backend", "internal_routes"],
-    &["node", "local_commands"],
+    &["node", "edge", "local_commands"],
 ];
 
 fn imports_of(folder: &Path) -> Imports {

@@ -11,6 +11,7 @@ mod calls;
 mod certificates;
 mod clients;
 mod dns;
+mod edges;
 mod error;
 mod events;
 mod https;

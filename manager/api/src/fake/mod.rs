@@ -31,6 +31,7 @@ use tower::ServiceExt;
 
 mod access;
 mod audit;
+mod edges;
 mod handle;
 mod listener;
 mod network;
@@ -417,6 +418,7 @@ impl Backend for Fake {
             recovery: None,
             keys: Default::default(),
             endorsements: Vec::new(),
+            unconfirmed_nodes: Vec::new(),
         })
     }
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected> {

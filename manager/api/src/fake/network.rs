@@ -31,4 +31,17 @@ impl NetworkService for Fake {
     fn relay_to_controller(&self) -> Option<pgstead_types::NodeId> {
         self.state().relay
     }
+
+    async fn create_edge_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<crate::backend::NewJoinToken, Rejected> {
+        let token = pgstead_types::Secret::new("join-me-as-edge");
+        Ok(crate::backend::NewJoinToken { token, ..self.create_join_token(ttl, by).await? })
+    }
+
+    fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen> {
+        self.state().edges.get(&edge).cloned()
+    }
 }

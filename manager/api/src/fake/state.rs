@@ -34,6 +34,7 @@ pub struct State {
     /// The events that have left the record.
     pub journal: Vec<EventRecord>,
     pub sessions: crate::sessions::GatewaySessions,
+    pub edges: BTreeMap<NodeId, pgstead_types::network::edges::EdgeSeen>,
     pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.
     pub panic: Option<String>,

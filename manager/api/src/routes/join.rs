@@ -36,6 +36,9 @@ struct JoinRequestSchema {
     root_pem: Option<String>,
     /// The newest format version of the record that the host reads. A deployment that keeps sessions requires 6 or later.
     record_form: Option<u32>,
+    /// Join as an edge, with a token that was made for one. An edge that joins again changes its name, address and region.
+    #[serde(default)]
+    edge: bool,
 }
 
 /// The response to a join request. Mirrors `JoinAnswer`.
@@ -47,6 +50,7 @@ struct JoinAnswerSchema {
     #[schema(format = "uuid")]
     deployment: String,
     ca_pem: String,
+    /// Empty for an edge.
     cert_pem: String,
     peers: Vec<PeerSchema>,
     /// The recovery that the Raft group came from, if any.
@@ -55,6 +59,9 @@ struct JoinAnswerSchema {
     keys: ListedKeysSchema,
     /// The certificates with which the new node proves itself to nodes that have not heard of it, in PEM.
     endorsements: Vec<String>,
+    /// For an edge: the names of the nodes that have not confirmed that their certificates name its host.
+    #[serde(default)]
+    unconfirmed_nodes: Vec<String>,
 }
 
 /// The keys by which nodes accept each other.
@@ -79,7 +86,7 @@ struct PeerSchema {
     port: u16,
 }
 
-/// Admits a host as a node.
+/// Admits a host as a node or as an edge.
 #[utoipa::path(post, path = "/v1/join", tag = "nodes", operation_id = "join", security(()), request_body = JoinRequestSchema, responses(
     (status = 200, body = JoinAnswerSchema),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -9,6 +9,7 @@ pub mod clients;
 pub mod clusters;
 pub mod connection;
 pub mod dns;
+pub mod edges;
 pub mod events;
 mod gateway_warnings;
 pub mod health;

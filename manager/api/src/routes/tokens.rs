@@ -32,6 +32,9 @@ pub struct NewToken {
     /// How long the token is valid, such as `30m` or `24h`: up to 7 days, 1 hour if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,
+    /// The token admits an edge, which runs only a gateway, and no full node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub edge: bool,
 }
 
 /// Creates a join token for one host.
@@ -55,7 +58,11 @@ async fn create(
     // A join token does not outlast the token that makes it.
     let own_end = app.record().tokens.by_id.get(&caller.token).and_then(|own| own.expires_at);
     let left = own_end.map(|end| Duration::from_millis(u64::try_from(end.0 - WallTime::now().0).unwrap_or(0)));
-    let made = app.create_join_token(left.map_or(ttl, |left| ttl.min(left)), caller.token).await?;
+    let ttl = left.map_or(ttl, |left| ttl.min(left));
+    let made = match asked.edge {
+        true => app.network().create_edge_token(ttl, caller.token).await?,
+        false => app.create_join_token(ttl, caller.token).await?,
+    };
     let token = made.token.expose().to_string();
     Ok((StatusCode::CREATED, Json(TokenView { id: made.id, token, expires_at: made.expires_at.to_string() })))
 }

@@ -115,12 +115,20 @@ pub struct JoinTokenView {
     pub expires_at: String,
     /// The name of the access token that made it.
     pub made_by: Option<String>,
+    /// It admits an edge, and no full node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub edge: bool,
 }
 
 impl JoinTokenView {
     pub(crate) fn new(tokens: &Tokens, token: &JoinToken) -> Self {
         let made_by = tokens.by_id.get(&tokens.maker_of(token.id)).map(|maker| maker.name.clone());
-        Self { id: token.id, expires_at: token.expires_at.to_string(), made_by }
+        Self {
+            id: token.id,
+            expires_at: token.expires_at.to_string(),
+            made_by,
+            edge: tokens.for_edges.contains(&token.id),
+        }
     }
 }
 

@@ -12,6 +12,7 @@ mod connection;
 mod connection_hosts;
 mod dns;
 mod durability;
+mod edge;
 mod events;
 mod finding;
 mod gateway_schema;
@@ -50,6 +51,7 @@ pub use connection::{
 };
 pub(crate) use connection_hosts::Entry;
 pub use dns::{DnsServerView, DnsView};
+pub use edge::EdgeView;
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::FindingView;

@@ -43,18 +43,20 @@ use pgstead_api::client::Client;
 pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
         Commands::Status => {
-            let status = render::Status { nodes: client.nodes().await?, clusters: client.clusters().await? };
+            let (nodes, clusters) = (client.nodes().await?, client.clusters().await?);
+            let status = render::Status { nodes, edges: client.edges().await?, clusters };
             screen.show(&status, render::status)
         }
         Commands::Cluster(command) => cluster::run(command, client, screen).await,
         Commands::Database(command) => objects::databases(command, client, screen).await,
         Commands::Role(command) => objects::roles(command, client, screen).await,
         Commands::Extension(command) => objects::extensions(command, client, screen).await,
-        Commands::Token(TokenCommands::Create { ttl }) => {
-            let token = client.create_token(Some(format!("{}s", ttl.as_secs()))).await?;
+        Commands::Token(TokenCommands::Create { ttl, edge }) => {
+            let ttl = Some(format!("{}s", ttl.as_secs()));
+            let token = if *edge { client.create_edge_token(ttl).await? } else { client.create_token(ttl).await? };
             // Alone on standard output, so that `| pgstead node join --token -` takes it.
             screen.show(&token, |token, _| token.token.clone())?;
-            screen.note(&render::about_token(&token))
+            screen.note(&if *edge { render::about_edge_token(&token) } else { render::about_token(&token) })
         }
         Commands::Token(TokenCommands::List) => {
             screen.show(&client.join_tokens().await?, |all, width| render::join_tokens(all, width))

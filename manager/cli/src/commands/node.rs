@@ -6,14 +6,24 @@ use crate::exit::Failure;
 use crate::render;
 use crate::screen::Screen;
 use crate::wait;
-use pgstead_api::client::Client;
+use pgstead_api::Code;
+use pgstead_api::client::{Client, ClientError};
 use pgstead_api::view::{NodeServiceView, NodeView};
 use serde_json::json;
 
 pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        NodeCommands::List => screen.show(&client.nodes().await?, |nodes, width| render::nodes(nodes, width)),
-        NodeCommands::Show { name } => screen.show(&client.node(name).await?, render::node),
+        NodeCommands::List { edges: true } => {
+            screen.show(&client.edges().await?, |all, width| render::edges(all, width))
+        }
+        NodeCommands::List { edges: false } => {
+            let (nodes, edges) = (client.nodes().await?, client.edges().await?);
+            screen.show(&nodes, |nodes, width| render::nodes_and_edges(nodes, &edges, width))
+        }
+        NodeCommands::Show { name } => match client.node(name).await {
+            Ok(node) => screen.show(&node, render::node),
+            Err(error) => screen.show(&try_as_edge(error, client.edge(name)).await?, render::edge),
+        },
         NodeCommands::Cordon { name } => {
             let node = client.set_node_service(name, NodeServiceView::Cordoned).await?;
             screen.show(&node, |node, _| {
@@ -33,10 +43,26 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
         NodeCommands::Remove(args) if args.compromised => super::lock_out::lock_out(args, client, screen).await,
         NodeCommands::Remove(args) => {
             let name = &args.name;
-            client.remove_node(name).await?;
+            if let Err(error) = client.remove_node(name).await {
+                try_as_edge(error, client.remove_edge(name)).await?;
+            }
             screen.show(&json!({ "removed": name }), |_, _| format!("node {name} is removed"))
         }
     }
+}
+
+/// Repeats a request for an edge if no node has the name. If no edge has it either, the first error stays.
+async fn try_as_edge<T>(
+    for_node: ClientError,
+    for_edge: impl Future<Output = Result<T, ClientError>>,
+) -> Result<T, ClientError> {
+    if for_node.code() != Some(Code::NotFound) {
+        return Err(for_node);
+    }
+    for_edge.await.map_err(|error| match error.code() {
+        Some(Code::NotFound | Code::NoSuchRoute) => for_node,
+        _ => error,
+    })
 }
 
 async fn drain(name: &str, asked: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {

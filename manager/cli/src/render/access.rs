@@ -80,6 +80,9 @@ pub fn join_tokens(all: &[JoinTokenView], width: u16) -> String {
     if all.is_empty() {
         return "no join tokens".to_string();
     }
-    let row = |one: &JoinTokenView| vec![one.id.to_string(), one.expires_at.clone(), or_dash(one.made_by.clone())];
-    table(&["join token", "expires", "made by"], all.iter().map(row).collect(), width)
+    let row = |one: &JoinTokenView| {
+        let admits = if one.edge { "edge" } else { "node" };
+        vec![one.id.to_string(), one.expires_at.clone(), or_dash(one.made_by.clone()), admits.to_string()]
+    };
+    table(&["join token", "expires", "made by", "admits"], all.iter().map(row).collect(), width)
 }

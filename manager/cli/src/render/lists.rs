@@ -4,7 +4,8 @@ use super::clusters;
 use super::layout::{age, findings, or_dash, pairs, size, table, words};
 use pgstead_api::servers::authority;
 use pgstead_api::view::{
-    ClusterSummary, FindingView, NodeServiceView, NodeView, PoolView, SnapshotView, TokenView, VolumeState, VolumeView,
+    ClusterSummary, EdgeView, FindingView, NodeServiceView, NodeView, PoolView, SnapshotView, TokenView, VolumeState,
+    VolumeView,
 };
 use pgstead_types::storage::CLASS_DEFAULT;
 use serde::Serialize;
@@ -13,30 +14,34 @@ use serde::Serialize;
 #[derive(Serialize)]
 pub struct Status {
     pub nodes: Vec<NodeView>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub edges: Vec<EdgeView>,
     pub clusters: Vec<ClusterSummary>,
 }
 
 pub fn status(status: &Status, width: u16) -> String {
     let mut all: Vec<FindingView> = Vec::new();
-    for finding in status.nodes.iter().flat_map(|node| &node.findings) {
+    let of_edges = status.edges.iter().flat_map(|edge| &edge.findings);
+    for finding in status.nodes.iter().flat_map(|node| &node.findings).chain(of_edges) {
         if !all.contains(finding) {
             all.push(finding.clone());
         }
     }
     all.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
-    let mut parts = vec![head(status, &all), nodes(&status.nodes, width), clusters(&status.clusters, width)];
+    let mut parts =
+        vec![head(status), nodes_and_edges(&status.nodes, &status.edges, width), clusters(&status.clusters, width)];
     if !all.is_empty() {
         parts.push(format!("FINDINGS\n{}", findings(&all, width)));
     }
     parts.join("\n\n")
 }
 
-fn head(status: &Status, findings: &[FindingView]) -> String {
+fn head(status: &Status) -> String {
     let count = status.nodes.len();
     let seen = status.nodes.iter().filter_map(|node| node.observed.as_ref()).count();
     let reachable =
         status.nodes.iter().filter(|node| node.observed.as_ref().is_some_and(|seen| seen.reachable)).count();
-    let no_quorum = findings.iter().any(|finding| finding.code == "no_quorum");
+    let no_quorum = status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == "no_quorum");
     match status.nodes.iter().find(|node| node.controller) {
         _ if no_quorum && seen > 0 => {
             format!("{reachable} of {count} nodes reachable; NO QUORUM, so nothing is decided now")
@@ -48,7 +53,14 @@ fn head(status: &Status, findings: &[FindingView]) -> String {
     }
 }
 
-pub fn nodes(all: &[NodeView], width: u16) -> String {
+pub fn nodes_and_edges(all: &[NodeView], edges: &[EdgeView], width: u16) -> String {
+    match edges.is_empty() {
+        true => nodes(all, width),
+        false => format!("{}\n\n{}", nodes(all, width), super::edges::edges(edges, width)),
+    }
+}
+
+fn nodes(all: &[NodeView], width: u16) -> String {
     let row = |one: &NodeView| {
         let majors: Vec<String> = one.postgres_majors.iter().map(ToString::to_string).collect();
         vec![

@@ -2,13 +2,14 @@
 
 use super::node_backend::{NodeBackend, internal};
 use crate::network::address_check;
-use crate::network::join_token::{ca_sha256, token_parts, token_text};
+use crate::network::join_token::{Admits, ca_sha256, token_parts, token_text};
 use crate::pki;
 use crate::pki::node_leaf::{self, Lifetime};
 use crate::pki::presented::{NodeRoot, PublicKey};
 use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected};
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::tokens::AccessChange;
+use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::{Command, JoinToken, NodeRecord, Record, SESSIONS};
 use pgstead_types::spec::check_name;
 use pgstead_types::trust::authority::Authorities;
@@ -40,7 +41,12 @@ impl NodeBackend {
         refused.map_or(Ok(()), |why| Err(Rejected::Invalid { why }))
     }
 
-    pub(crate) async fn new_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected> {
+    pub(crate) async fn new_join_token(
+        &self,
+        ttl: Duration,
+        by: AccessTokenId,
+        admits: Admits,
+    ) -> Result<NewJoinToken, Rejected> {
         if ttl.is_zero() || ttl > TOKEN_TTL_MAX {
             return Err(Rejected::Invalid {
                 why: "a join token's lifetime must be more than 0 s and at most 7 days".into(),
@@ -54,11 +60,14 @@ impl NodeBackend {
         let at = WallTime::now();
         // Only the newer entry names the maker. Before it is known, `admin` is the only access token.
         let command = match record.knows_access() {
+            _ if admits == Admits::Edge => {
+                Command::Network { at, change: NetworkChange::AddEdgeToken { id, secret_sha256, expires_at, by } }
+            }
             true => Command::Access { at, change: AccessChange::AddJoinToken { id, secret_sha256, expires_at, by } },
             false => Command::AddJoinToken { at, token: JoinToken { id, secret_sha256, expires_at, used_by: None } },
         };
         self.propose(command).await?;
-        let token = token_text(id, &secret, ca_sha256(ca.cert_pem).map_err(internal)?, servers_of(&record));
+        let token = token_text(id, &secret, ca_sha256(ca.cert_pem).map_err(internal)?, servers_of(&record), admits);
         Ok(NewJoinToken { id, token, expires_at })
     }
 
@@ -77,6 +86,9 @@ impl NodeBackend {
         let root = root_of(&record, &request, &key)?;
         let node = root.as_ref().map_or_else(|| NodeId::from_uuid(Uuid::now_v7()), |root| root.node);
         self.check_address(&record, node, &request).await?;
+        if request.edge {
+            return self.admit_edge(id, &root.ok_or_else(|| bad_token("for a full node"))?, request).await;
+        }
         let cas = authorities(&record)?;
         let lifetime =
             if record.trust.keys_enforced { Lifetime::Month(self.peers.clock().now()) } else { Lifetime::Century };
@@ -119,6 +131,7 @@ impl NodeBackend {
             recovery: self.consensus.recovery(),
             keys,
             endorsements: endorsements.unwrap_or_default(),
+            unconfirmed_nodes: Vec::new(),
         })
     }
 }

@@ -143,7 +143,10 @@ impl GatewayFeed {
         let newest = self.lines.directory().borrow().clone();
         let here =
             Here { node: self.node, host: &self.host, listen: self.listen, signer: &self.signer, layout: &self.layout };
-        let Some(consensus) = &self.consensus else { return Some(routes::of_edge(&newest, &here)) };
+        let Some(consensus) = &self.consensus else {
+            // After its join, an edge has only the addresses of the nodes.
+            return (newest.version.revision > 0).then(|| routes::of_edge(&newest, &here));
+        };
         let record = consensus.record();
         let host = &record.nodes.get(&self.node)?.host;
         // The watch of the lines follows the record a moment later.

@@ -260,6 +260,13 @@ pub enum ConfigError {
 
 impl NodeConfig {
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
+        let config = Self::load_for_edge(path)?;
+        config.check_for_members().map_err(|why| ConfigError::Check { path: path.to_path_buf(), why })?;
+        Ok(config)
+    }
+
+    /// Like [`Self::load`], but the host needs no Postgres and no user for it.
+    pub fn load_for_edge(path: &Path) -> Result<Self, ConfigError> {
         let mut text = String::new();
         std::fs::File::open(path)
             .and_then(|file| std::io::Read::read_to_string(&mut std::io::Read::take(file, BYTES_MAX + 1), &mut text))
@@ -367,12 +374,6 @@ impl NodeConfig {
         if let Some(cgroup) = self.cgroup.as_ref().filter(|path| !path.is_absolute()) {
             return Err(format!("cgroup = {cgroup:?} must be an absolute path, such as /sys/fs/cgroup/pgstead"));
         }
-        self.check_user()?;
-        if self.postgres_bin.is_empty() {
-            return Err(
-                "no Postgres was found under /usr/lib/postgresql; install postgresql or set postgres_bin".to_string()
-            );
-        }
         let names: BTreeSet<&str> = self.pool.iter().map(|pool| pool.name.as_str()).collect();
         if names.len() != self.pool.len() {
             return Err("two pools have the same name".to_string());
@@ -398,6 +399,16 @@ impl NodeConfig {
             return Err("ports needs first >= 1024 and last at least first + 2: a cluster takes three".to_string());
         }
         self.timing.check()
+    }
+
+    fn check_for_members(&self) -> Result<(), String> {
+        self.check_user()?;
+        if self.postgres_bin.is_empty() {
+            return Err(
+                "no Postgres was found under /usr/lib/postgresql; install postgresql or set postgres_bin".to_string()
+            );
+        }
+        Ok(())
     }
 
     fn check_user(&self) -> Result<(), String> {

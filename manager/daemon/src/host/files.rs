@@ -27,6 +27,14 @@ impl Layout {
     pub fn identity(&self) -> PathBuf {
         self.secrets().join("node.json")
     }
+    /// An edge has this file instead of [`Self::identity`], so no command and no older build takes it for a full node.
+    pub fn edge_identity(&self) -> PathBuf {
+        self.secrets().join("edge.json")
+    }
+    /// The newest directory that an edge has received.
+    pub fn directory(&self) -> PathBuf {
+        self.root.join("directory.json")
+    }
     /// The node's copy of the key list, and its endorsements.
     pub fn key_list(&self) -> PathBuf {
         self.secrets().join("keys.json")

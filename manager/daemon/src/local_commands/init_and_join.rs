@@ -8,7 +8,7 @@ use crate::host::files;
 use crate::host::files::Layout;
 use crate::host::identity::{Founding, NodeIdentity, describe};
 use crate::host::saved_keys::SavedKeys;
-use crate::network::join_token::{has_ca, parse_token};
+use crate::network::join_token::{TokenBody, has_ca, parse_token};
 use crate::network::{address_check, tls};
 use crate::pki;
 use crate::pki::node_key::NodeSigner;
@@ -39,11 +39,11 @@ struct Profile {
 }
 
 fn check_new(layout: &Layout) -> anyhow::Result<()> {
-    if layout.identity().exists() {
+    if let Some(identity) = [layout.identity(), layout.edge_identity()].into_iter().find(|path| path.exists()) {
         bail!(
             "this directory already belongs to a node ({}); start it with `pgstead node run`, or choose another \
              data_dir",
-            layout.identity().display()
+            identity.display()
         );
     }
     layout.ensure().context("cannot create the data directory; is data_dir on a writable disk and owned by this user?")
@@ -113,12 +113,9 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         csr_pem: node_leaf::make_request(&key_pem)?,
         root_pem: Some(signer.root_pem().to_string()),
         record_form: Some(FORM),
+        edge: false,
     };
-    let ask = async |server: &str| ask_any_build(server, &body.ca_sha256, &request).await;
-    let answer = join_attempts::until_answered(&body.servers, join_attempts::PAUSE, ask).await?;
-    if !has_ca(&answer.ca_pem, &body.ca_sha256) {
-        bail!("the CA in the deployment's answer does not match the token; nothing was written");
-    }
+    let answer = ask_to_join(&body, &request).await?;
     let identity = NodeIdentity {
         node: answer.node,
         deployment: answer.deployment,
@@ -137,8 +134,18 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
     Ok(identity.node)
 }
 
+/// Sends the request to the token's nodes, and checks that the answer is from the token's deployment.
+pub(super) async fn ask_to_join(body: &TokenBody, request: &JoinRequest) -> anyhow::Result<JoinAnswer> {
+    let ask = async |server: &str| ask_any_build(server, &body.ca_sha256, request).await;
+    let answer = join_attempts::until_answered(&body.servers, join_attempts::PAUSE, ask).await?;
+    if !has_ca(&answer.ca_pem, &body.ca_sha256) {
+        bail!("the CA in the deployment's answer does not match the token; nothing was written");
+    }
+    Ok(answer)
+}
+
 /// Refuses a loopback address that other nodes could not reach, before the join token is used up.
-async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
+pub(super) async fn check_host(host: &str, servers: &[String]) -> anyhow::Result<()> {
     let mut on_loopback = true;
     for server in servers {
         let at = server.parse::<http::Uri>().ok().and_then(|uri| uri.host().map(str::to_string)).unwrap_or_default();

@@ -4,6 +4,7 @@ pub mod backup;
 pub mod init_and_join;
 pub(crate) mod inject_fault;
 mod join_attempts;
+pub mod join_edge;
 pub mod make_pool;
 pub(crate) mod man_pages;
 pub mod recover_access;

@@ -17,6 +17,24 @@ pub struct TokenBody {
     pub secret: Secret,
     pub ca_sha256: String,
     pub servers: Vec<String>,
+    /// Tells the host how to join. The record decides what the token admits.
+    #[serde(default, skip_serializing_if = "Admits::is_node")]
+    pub admits: Admits,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Admits {
+    #[default]
+    Node,
+    Edge,
+}
+
+impl Admits {
+    /// Older builds refuse a token with this field, so a full node's token leaves it out.
+    fn is_node(&self) -> bool {
+        *self == Self::Node
+    }
 }
 
 const TOKEN_PREFIX: &str = "pgstead1_";
@@ -33,8 +51,8 @@ pub fn has_ca(bundle_pem: &str, ca_sha256: &str) -> bool {
 }
 
 /// Encodes a join token as the text that `pgstead token create` prints.
-pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>) -> Secret {
-    let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers };
+pub fn token_text(id: TokenId, secret: &Secret, ca_sha256: String, servers: Vec<String>, admits: Admits) -> Secret {
+    let body = TokenBody { id, secret: secret.clone(), ca_sha256, servers, admits };
     let json = serde_json::to_vec(&body).expect("a token is plain data");
     Secret::new(format!("{TOKEN_PREFIX}{}", URL_SAFE_NO_PAD.encode(json)))
 }

@@ -5,6 +5,8 @@ mod open_raft_store;
 mod prepare_host;
 mod start_services;
 
+pub use prepare_host::{bind_port, lock};
+
 use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::network::reachability::Reachability;

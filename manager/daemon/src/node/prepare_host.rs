@@ -50,15 +50,7 @@ impl LocalHost {
 
     /// Binds the daemon's port. Call this before Raft starts, so that a port in use ends the start before the node has promised anything.
     pub async fn listen(&self) -> anyhow::Result<TcpListener> {
-        let config = &self.config;
-        TcpListener::bind((config.listen_host(), config.port)).await.with_context(|| {
-            format!(
-                "cannot listen on {}:{}; is another program using the port, or does the address not belong to this host? \
-                 Behind NAT, set `listen` in node.toml",
-                config.listen_host(),
-                config.port
-            )
-        })
+        bind_port(&self.config).await
     }
 
     /// Creates the pool of connections to other nodes, which present this node's certificate.
@@ -67,8 +59,19 @@ impl LocalHost {
     }
 }
 
+pub async fn bind_port(config: &NodeConfig) -> anyhow::Result<TcpListener> {
+    TcpListener::bind((config.listen_host(), config.port)).await.with_context(|| {
+        format!(
+            "cannot listen on {}:{}; is another program using the port, or does the address not belong to this host? \
+                 Behind NAT, set `listen` in node.toml",
+            config.listen_host(),
+            config.port
+        )
+    })
+}
+
 /// Locks the data directory. Retries for a few seconds, because a daemon that was just killed may still hold the lock.
-async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<DirectoryLock> {
+pub async fn lock(layout: &Layout, config: &NodeConfig) -> anyhow::Result<DirectoryLock> {
     let begun = Tick::now();
     loop {
         if let Some(lock) = DirectoryLock::take(&layout.lock()).context("cannot lock the data directory")? {

@@ -36,4 +36,18 @@ impl NetworkService for NodeBackend {
     fn relay_to_controller(&self) -> Option<pgstead_types::NodeId> {
         self.lines.way_to_controller().map(|(relay, _)| relay)
     }
+
+    async fn create_edge_token(
+        &self,
+        ttl: std::time::Duration,
+        by: pgstead_types::AccessTokenId,
+    ) -> Result<pgstead_api::backend::NewJoinToken, Rejected> {
+        self.try_begin_format().await;
+        self.check_knows_regions("an edge")?;
+        self.new_join_token(ttl, by, crate::network::join_token::Admits::Edge).await
+    }
+
+    fn observe_edge(&self, edge: pgstead_types::NodeId) -> Option<pgstead_types::network::edges::EdgeSeen> {
+        self.lines.edge_seen(edge)
+    }
 }

@@ -4,6 +4,7 @@ use super::table::Table;
 use super::targets::RaftRole;
 use crate::network::peers::Peers;
 use pgstead_types::network::directory::IssuedDirectory;
+use pgstead_types::network::edges::{EdgeSeen, EdgeStatus};
 use pgstead_types::network::lines::{LineMatrix, LineState, Lines};
 use pgstead_types::{Finding, NodeId, Tick};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -55,6 +56,19 @@ impl LineWatch {
         if self.table().serves.replace(serves) != Some(serves) {
             self.news.notify_one();
         }
+    }
+
+    /// Sets the status that an edge sends with its pings.
+    pub fn set_edge_status(&self, status: EdgeStatus) {
+        self.table().edge = Some(status);
+    }
+
+    /// The last ping of an edge at this node.
+    pub fn edge_seen(&self, edge: NodeId) -> Option<EdgeSeen> {
+        let table = self.table();
+        let heard = table.heard.get(&edge)?;
+        let silent_ms = u64::try_from(Tick::now().since(heard.at).as_millis()).unwrap_or(u64::MAX);
+        Some(EdgeSeen { silent_ms, status: heard.note.edge.clone().unwrap_or_default() })
     }
 
     pub fn set_raft(&self, raft: RaftRole) {

@@ -2,6 +2,7 @@
 
 use pgstead_types::NodeId;
 use pgstead_types::network::directory::DirectoryVersion;
+use pgstead_types::network::edges::EdgeStatus;
 use pgstead_types::network::lines::LineSeen;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -38,6 +39,9 @@ pub struct Note {
     pub lines: BTreeMap<NodeId, LineSeen>,
     /// Whether the gateways of other hosts serve, as far as this node has heard from those hosts themselves.
     pub gateways: BTreeMap<NodeId, bool>,
+    /// Only from an edge, which sends no report to the controller.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub edge: Option<EdgeStatus>,
 }
 
 impl Note {

@@ -5,6 +5,7 @@ use super::line::{Line, WORD_LASTS};
 use super::messages::{Note, Ping};
 use super::targets::{RaftRole, always_pings};
 use pgstead_types::network::directory::{Directory, DirectoryVersion};
+use pgstead_types::network::edges::EdgeStatus;
 use pgstead_types::network::lines::{LineMatrix, LineSeen, LineState, Lines, PeerLine};
 use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,8 @@ pub struct Table {
     pub raft: RaftRole,
     /// Whether this host's gateway serves. `None` just after the daemon's start.
     pub serves: Option<bool>,
+    /// This host's status, if it is an edge.
+    pub edge: Option<EdgeStatus>,
     /// The lines to the nodes that this host pings.
     pub lines: BTreeMap<NodeId, Line>,
     pub heard: BTreeMap<NodeId, Heard>,
@@ -139,6 +142,7 @@ impl Table {
             controller: self.raft.controller,
             lines: self.own_lines(now),
             gateways: gateways.collect(),
+            edge: self.edge.clone(),
         }
     }
 
