@@ -2,6 +2,7 @@
 
 use crate::backend_answers::rejected::Rejected;
 use async_trait::async_trait;
+use pgstead_types::network::mesh::{MeshState, StateAsked};
 use pgstead_types::network::settings::NetworkChange;
 
 /// The lines that one node knows of, with the hosts at their ends.
@@ -16,6 +17,9 @@ pub struct MeasuredLines {
 pub trait NetworkService: Send + Sync {
     /// Records the change, and returns the record's revision. It is refused while a host runs an older build.
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected>;
+
+    /// What each node knows of its tunnels. A node that does not answer is missing.
+    async fn mesh_states(&self, asked: StateAsked) -> std::collections::BTreeMap<pgstead_types::NodeId, MeshState>;
 
     /// Waits until gateways and members present certificates with the names that are recorded now. Call it after a change that adds one.
     /// Returns the names of the nodes that have not confirmed this: unreachable ones at once, others after 10 s.

@@ -46,6 +46,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/replays", Viewer, Deployment),
     ("PUT", "/v1/replays/{replay}", Admin, Deployment),
     ("DELETE", "/v1/replays/{replay}", Admin, Deployment),
+    ("GET", "/v1/mesh", Viewer, Deployment),
+    ("PUT", "/v1/mesh", Admin, Deployment),
+    ("DELETE", "/v1/mesh", Admin, Deployment),
     // Clusters.
     ("GET", "/v1/clusters", Viewer, Filtered),
     ("POST", "/v1/clusters", Owner, Deployment),

@@ -14,6 +14,7 @@ mod home;
 mod io_limits;
 mod lines;
 mod lock_out;
+mod mesh;
 mod objects;
 mod placement;
 mod replay;
@@ -37,6 +38,7 @@ pub use gateway::GatewayKeyArgs;
 pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
+pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 pub use replay::ReplayCommands;
@@ -81,6 +83,9 @@ pub enum Commands {
     /// List members, and move them to other nodes
     #[command(subcommand)]
     Member(MemberCommands),
+    /// Enable, show and disable the WireGuard mesh between the nodes
+    #[command(subcommand)]
+    Mesh(MeshCommands),
     /// List volumes, and remove those that belong to no member
     #[command(subcommand)]
     Volume(VolumeCommands),

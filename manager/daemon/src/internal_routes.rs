@@ -14,6 +14,7 @@ use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
 use crate::member::timeline_start::{self, TimelineRequest};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::mesh;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
 use crate::network::callers::{self, forbidden};
@@ -34,6 +35,7 @@ use pgstead_consensus::{Consensus, RaftRpc, TokioRuntime};
 use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::access::tokens::Presented;
 use pgstead_types::lease::RefusalRequest;
+use pgstead_types::network::mesh::StateAsked;
 use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::record::{Command, NodeRecord};
 use pgstead_types::report::NodeReport;
@@ -76,6 +78,8 @@ pub fn router(internal: Internal) -> Router {
         .route(access_tokens::RECOVER_PATH, post(recover_access))
         .route(audit::DEFERRED_PATH, post(deferred_events))
         .route(audit::JOURNAL_PATH, post(journal))
+        .route(mesh::OFFER_PATH, post(mesh_offer))
+        .route(mesh::STATE_PATH, post(mesh_state))
         .route("/internal/refusal", post(refusal))
         .route("/internal/log", post(wal_segment))
         .route(timeline_start::PATH, post(timeline))
@@ -279,6 +283,20 @@ async fn cut(State(internal): State<Internal>, Path(node): Path<pgstead_types::N
         internal.peers.keys().cut_for(node, crate::admin_requests::lock_out::PROVISIONAL_CUT);
     }
     StatusCode::NO_CONTENT
+}
+
+/// Gets a node's key and addresses for the mesh recorded, and tells it those of the others.
+async fn mesh_offer(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(offered): Json<mesh::Offered>,
+) -> Response {
+    let Some(caller) = connection.peer else { return forbidden() };
+    Json(internal.backend.mesh.answer(caller, offered).await).into_response()
+}
+
+async fn mesh_state(State(internal): State<Internal>, Json(asked): Json<StateAsked>) -> Response {
+    Json(internal.backend.mesh.own_state(asked).await).into_response()
 }
 
 /// Returns the client sessions of a member on this node.

@@ -19,6 +19,7 @@ mod lease;
 mod local_commands;
 mod member;
 mod member_state;
+mod mesh;
 mod network;
 mod node;
 mod pki;

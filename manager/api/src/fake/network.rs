@@ -5,6 +5,7 @@ use crate::backend::{Backend, Rejected};
 use crate::network::NetworkService;
 use async_trait::async_trait;
 use pgstead_types::WallTime;
+use pgstead_types::network::mesh::{MeshState, StateAsked};
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Command;
 
@@ -13,6 +14,11 @@ impl NetworkService for Fake {
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected> {
         self.apply(&Command::Network { at: WallTime(0), change })?;
         Ok(self.record().revision)
+    }
+
+    async fn mesh_states(&self, _: StateAsked) -> std::collections::BTreeMap<pgstead_types::NodeId, MeshState> {
+        let ready = MeshState { has_endpoint: true, ..MeshState::default() };
+        self.record().accepted_nodes().map(|node| (node.id, ready.clone())).collect()
     }
 
     async fn await_certificates(&self) -> Vec<String> {

@@ -60,8 +60,10 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
     let places = spread.hosts.iter().map(|host| &host.place);
     let areas: BTreeSet<_> = places.flat_map(|at| [(&at.region, None), (&at.region, Some(&at.zone))]).collect();
     let view = |(region, zone): (&String, Option<&String>)| {
-        let effect =
-            spread.effect(|host| host.place.region == *region && zone.is_none_or(|zone| host.place.zone == *zone));
+        let is_lost = |of: &str, within: &str| of == region && zone.is_none_or(|zone| within == zone);
+        let left = super::mesh::region_left(world.record, &spread.hosts, is_lost);
+        let is_cut_off = |host: &Host| left.as_ref().is_some_and(|left| host.place.region != *left);
+        let effect = spread.effect(|host| is_lost(&host.place.region, &host.place.zone) || is_cut_off(host));
         LossView { region: region.clone(), zone: zone.cloned(), effect, text: effect.to_string() }
     };
     areas.into_iter().map(view).collect()

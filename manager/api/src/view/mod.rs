@@ -23,6 +23,7 @@ mod lock_out;
 mod log;
 mod losses;
 mod member;
+mod mesh;
 mod node;
 mod objects;
 mod placement;
@@ -63,6 +64,7 @@ pub use lock_out::{ExposedView, ExposureView, LockOutCheckView, LockOutView, Out
 pub use log::{OperationStateView, OperationView};
 pub use losses::LossView;
 pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Role, WorkingView};
+pub use mesh::{EnableMesh, MeshNodeView, MeshStage, MeshView, TunnelView};
 pub use node::{NodeObserved, NodeServiceView, NodeView, PoolStateView, PoolView};
 pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,

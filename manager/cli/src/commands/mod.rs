@@ -16,6 +16,7 @@ mod events;
 mod leaders;
 pub mod lock_out;
 mod member;
+mod mesh;
 pub mod node;
 mod objects;
 mod operation;
@@ -70,6 +71,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Dns(command) => dns::run(command, client, screen).await,
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
+        Commands::Mesh(command) => mesh::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,

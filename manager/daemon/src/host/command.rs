@@ -93,6 +93,57 @@ pub fn locales() -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// A program that changes the network takes milliseconds, unless the kernel hangs.
+const NETWORK_TOOL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+#[derive(Debug, thiserror::Error)]
+pub enum ToolError {
+    #[error("cannot run `{program}`: {why}. Install the package {}", package_of(.program))]
+    Start { program: &'static str, why: io::Error },
+    #[error("`{command}` ended with {status}: {}", .stderr.trim())]
+    Failed { command: String, status: std::process::ExitStatus, stderr: String },
+    #[error("`{command}` did not finish: {why}")]
+    Unfinished { command: String, why: String },
+}
+
+fn package_of(program: &str) -> &str {
+    match program {
+        "ip" => "iproute2",
+        "wg" => "wireguard-tools",
+        "nft" => "nftables",
+        same => same,
+    }
+}
+
+/// Runs `ip`, `wg`, `nft` or `wireguard-go`, and returns its output. Errors show the arguments, so a key must go into `input`.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub async fn network_tool(program: &'static str, arguments: &[&str], input: &str) -> Result<String, ToolError> {
+    use tokio::io::AsyncWriteExt;
+    let mut command = tokio::process::Command::new(program);
+    // wireguard-go leaves a process behind. Ctrl-C must not reach it, and with `LOG_LEVEL` it would keep the pipes open.
+    command.args(arguments).env("LC_ALL", "C").env_remove("LOG_LEVEL").process_group(0).kill_on_drop(true);
+    let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
+    let mut child = child.map_err(|why| ToolError::Start { program, why })?;
+    let stdin = child.stdin.take();
+    let feed = async move {
+        // The exit status says why a program has not read its input.
+        if let Some(mut stdin) = stdin {
+            let _ = stdin.write_all(input.as_bytes()).await;
+        }
+    };
+    let ended = tokio::time::timeout(NETWORK_TOOL_TIMEOUT, futures::future::join(feed, child.wait_with_output())).await;
+    let command = format!("{program} {}", arguments.join(" "));
+    match ended {
+        Ok(((), Ok(output))) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
+        Ok(((), Ok(output))) => {
+            let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+            Err(ToolError::Failed { command, status: output.status, stderr })
+        }
+        Ok(((), Err(error))) => Err(ToolError::Unfinished { command, why: error.to_string() }),
+        Err(_) => Err(ToolError::Unfinished { command, why: format!("it took more than {NETWORK_TOOL_TIMEOUT:?}") }),
+    }
+}
+
 /// Whether a process runs a different executable file than this daemon. Guards and gateways keep running the old file after an upgrade.
 pub fn runs_another_build(process: ProcessId) -> bool {
     let file = |of: &str| std::fs::metadata(format!("/proc/{of}/exe")).map(|file| (file.dev(), file.ino()));

@@ -51,6 +51,14 @@ impl Layout {
     pub fn member_leaf(&self, member: MemberId) -> PathBuf {
         self.secrets().join(format!("member-{member}.json"))
     }
+    /// The node's private WireGuard key.
+    pub fn mesh_key(&self) -> PathBuf {
+        self.secrets().join("mesh.key")
+    }
+    /// The mesh's peers and paths, for the next start. It exists while the node has a device.
+    pub fn mesh_state(&self) -> PathBuf {
+        self.secrets().join("mesh.json")
+    }
     /// The directory of Raft's store, which holds the Raft log and the record.
     pub fn record(&self) -> PathBuf {
         self.root.join("record")

@@ -5,4 +5,5 @@ pub mod config;
 pub mod dns_config;
 pub mod files;
 pub mod identity;
+pub mod mesh_config;
 pub mod saved_keys;

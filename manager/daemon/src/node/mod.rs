@@ -9,6 +9,7 @@ pub use prepare_host::{bind_port, lock};
 
 use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
+use crate::mesh::Mesh;
 use crate::network::reachability::Reachability;
 use anyhow::bail;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -28,10 +29,13 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let listener = host.listen().await?;
     let drivers = open_pools::open_drivers(&host).await?;
 
+    // The quorum may need the mesh, so it comes up before Raft.
+    let mesh = Mesh::restore(&host.config, &host.layout, host.identity.node).await;
     let peers = host.peers()?;
     let consensus = open_raft_store::open(&host, peers.clone()).await?;
     let me = host.identity.node;
     if consensus.record().removed_nodes.contains(&me) || peers.keys().is_removed(me) {
+        mesh.remove_device().await;
         bail!(Removed);
     }
     let reachability = Reachability::default();
@@ -42,7 +46,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let instances = Instances::default();
     let revision = open_raft_store::publish_revision(&consensus);
     let storage = open_pools::assemble(&host, drivers, &consensus, &instances);
-    let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage);
+    let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage, mesh.clone());
     let backend = services.backend(revision);
     let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 
@@ -68,6 +72,9 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let _ = stopping.send(true);
     let _ = tokio::time::timeout(STOP_TIMEOUT, serving).await;
     let _ = tokio::time::timeout(STOP_TIMEOUT, members).await;
+    if outcome.as_ref().is_err_and(|why| why.is::<Removed>()) {
+        mesh.remove_device().await;
+    }
     consensus.stop().await;
     tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
     outcome

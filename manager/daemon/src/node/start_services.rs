@@ -21,11 +21,12 @@ use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::mesh::{self, Mesh};
 use crate::network::api_certificate::ApiCertificate;
 use crate::network::lines::LineWatch;
 use crate::network::own_address::OwnAddress;
 use crate::network::own_trust::OwnTrust;
-use crate::network::peers::Peers;
+use crate::network::peers::{PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use crate::network::tls::NodeCertificate;
 use crate::network::{own_directory, server, tls};
@@ -151,9 +152,11 @@ pub struct Services<'a> {
     reports: Reports,
     software: Software,
     api_certificate: ApiCertificate,
+    mesh: mesh::Exchange,
 }
 
 impl<'a> Services<'a> {
+    #[expect(clippy::too_many_arguments, reason = "the services that start earlier")]
     pub fn new(
         host: &'a LocalHost,
         consensus: &Consensus<TokioRuntime>,
@@ -162,7 +165,9 @@ impl<'a> Services<'a> {
         controller: ControllerHandle,
         instances: Instances,
         storage: &Pools,
+        mesh: Mesh,
     ) -> Self {
+        let mesh = mesh::Exchange { mesh, consensus: consensus.clone(), peers: peers.clone() };
         let settings = SettingsCheck::new(&host.postgres, host.run_as, &host.layout.run(), instances.clone());
         let backups = Backups::new(Nodes { consensus: consensus.clone(), peers: peers.clone() }, instances.clone());
         let audit = Audit::new(host.layout.journal(), consensus.clone(), peers.clone());
@@ -184,6 +189,7 @@ impl<'a> Services<'a> {
             reports: Reports::default(),
             software: Software::default(),
             api_certificate: ApiCertificate::new(&host.config),
+            mesh,
         }
     }
 
@@ -204,6 +210,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            mesh: self.mesh.clone(),
             lines: self.lines.clone(),
             gateway: self.gateway.clone(),
             reachability: self.reachability.clone(),
@@ -251,6 +258,9 @@ impl<'a> Services<'a> {
             reachability: self.reachability.clone(),
         };
         tokio::spawn(address.run(stop.clone()));
+        let joined_by = self.host.identity.peers.iter();
+        let joined_by = joined_by.map(|peer| PeerAddress { node: peer.node, host: peer.host.clone(), port: peer.port });
+        tokio::spawn(mesh::run(self.mesh.clone(), self.reachability.clone(), joined_by.collect(), stop.clone()));
         tokio::spawn(self.reachability.clone().run(
             self.consensus.clone(),
             self.peers.clone(),
@@ -331,6 +341,7 @@ impl<'a> Services<'a> {
             timing: self.host.config.timing,
             software: self.software,
             api_certificate: self.api_certificate,
+            mesh: self.mesh.mesh,
             session,
             leases: self.leases,
             instances: self.instances,

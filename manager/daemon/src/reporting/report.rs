@@ -83,6 +83,7 @@ pub struct Reporter {
     pub reachability: Reachability,
     pub software: Software,
     pub api_certificate: ApiCertificate,
+    pub mesh: crate::mesh::Mesh,
     pub backups: Backups,
 }
 
@@ -145,6 +146,7 @@ impl Reporter {
         let is_own = leader == self.consensus.node();
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
+        findings.extend(self.mesh.findings(&record));
         findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));
         findings.extend(self.older_builds(&record).await);
         let round_trips = self.peers.round_trips();

@@ -2,7 +2,7 @@
 
 use crate::ids::NodeId;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::RangeInclusive;
 
@@ -68,13 +68,24 @@ pub enum MeshChange {
     },
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum StateAsked {
+    AsSeen,
+    /// Also test the way to each peer outside the mesh.
+    WithOutside,
+}
+
 /// What a node knows of its tunnels now.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct MeshState {
     /// Why the node cannot take part, such as a missing program.
     pub trouble: Option<String>,
+    pub has_endpoint: bool,
     pub tunnels: BTreeMap<NodeId, Tunnel>,
+    /// The peers whose daemon this node cannot reach outside the mesh. It is empty unless that was asked for.
+    pub unreachable_outside: BTreeSet<NodeId>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]

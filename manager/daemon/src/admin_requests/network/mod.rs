@@ -7,6 +7,7 @@ use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::network::NetworkService;
 use pgstead_types::WallTime;
+use pgstead_types::network::mesh::{MeshState, StateAsked};
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Command;
 
@@ -16,6 +17,10 @@ impl NetworkService for NodeBackend {
         self.try_begin_format().await;
         self.check_knows_regions("this network feature")?;
         self.propose(Command::Network { at: WallTime::now(), change }).await
+    }
+
+    async fn mesh_states(&self, asked: StateAsked) -> std::collections::BTreeMap<pgstead_types::NodeId, MeshState> {
+        self.mesh.states(asked).await
     }
 
     async fn await_certificates(&self) -> Vec<String> {
