@@ -27,4 +27,5 @@ mod roles_and_databases;
 mod session_memory;
 mod streaming;
 mod symlinks;
+mod timeline_start;
 mod wal_volume;

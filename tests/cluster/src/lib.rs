@@ -10,6 +10,7 @@ mod place;
 mod processes;
 mod reference_postgres;
 mod testbed;
+mod wal_position;
 mod wan;
 mod writers;
 

@@ -3,6 +3,7 @@
 mod edges;
 mod home;
 mod reads;
+mod traffic;
 
 use crate::support::{Bed, LONG_LEASE, with_own_network};
 use pgstead_cluster_tests::{Setup, Wan};
