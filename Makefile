@@ -166,10 +166,14 @@ bench-gateway: ## Measure the gateway beside direct connections, PgBouncer and H
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-gateway
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" scripts/bench-gateway.sh target/release/bench-gateway
 
+# The delays a-b, a-c and b-c of `bench-regions`, in ms.
+ROUND_TRIPS ?= 30,80,150
+
 .PHONY: bench-regions
-bench-regions: ## Lose each of three distant regions in turn under pgbench, and print the write gaps, as root (PGSTEAD_BIN names a binary)
-	@scripts/setup.sh postgres faults
-	@binary=$$(scripts/binary.sh); scripts/bench-regions.py "$$binary" target/bench-regions
+bench-regions: ## Measure three distant regions beside the same nodes without delay, as root (PARTS=failover,copy for some)
+	@scripts/setup.sh build postgres faults
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-regions
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) ROUND_TRIPS=$(ROUND_TRIPS) target/release/bench-regions
 
 MINUTES ?= 30
 
