@@ -111,3 +111,28 @@ async fn renew(consensus: &Consensus<TokioRuntime>, record: &Record, cluster: &C
 pub fn server_hosts(record: &Record) -> BTreeSet<String> {
     record.nodes.values().map(|node| node.host.clone()).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_api::fake::{APP, record};
+    use pgstead_types::network::settings::NetworkChange;
+
+    #[test]
+    fn a_shared_certificate_gets_the_names_under_the_domain_and_its_renewal_raises_the_serial() {
+        let (mut record, at) = (record(), WallTime(0));
+        assert!(missing(&record, &record.clusters[&APP]).is_empty());
+        let change = NetworkChange::SetDomain { domain: Some("pg.internal".into()) };
+        record.apply(&Command::Network { at, change }).unwrap();
+        let (cluster, serial) = (record.clusters[&APP].clone(), record.trust.serial);
+        let names = missing(&record, &cluster);
+        assert_eq!(Vec::from_iter(&names), ["*.app.pg.internal", "*.ro.app.pg.internal", "app.pg.internal"]);
+
+        let mut secrets = cluster.secrets;
+        secrets.server_hosts.extend(names);
+        let change = ClusterChange::ReplaceSecrets { secrets };
+        record.apply(&Command::ChangeCluster { at, cluster: APP, revision: cluster.revision, change }).unwrap();
+        assert!(missing(&record, &record.clusters[&APP]).is_empty());
+        assert_eq!(record.trust.serial, serial + 1);
+    }
+}

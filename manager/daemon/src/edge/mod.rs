@@ -43,6 +43,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         layout: layout.clone(),
         config: config.gateway,
         listen: config.listen,
+        dns_listen: config.dns.listen,
         node: me,
         host: config.host.clone(),
         signer: pki::cluster::make_gateway_signer(&signer)?,

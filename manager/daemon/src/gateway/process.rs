@@ -38,6 +38,7 @@ pub struct GatewayFeed {
     pub layout: Layout,
     pub config: GatewayConfig,
     pub listen: Option<std::net::IpAddr>,
+    pub dns_listen: Option<std::net::SocketAddr>,
     pub node: NodeId,
     /// This node's configured host, which the record may not have yet.
     pub host: String,
@@ -141,8 +142,14 @@ impl GatewayFeed {
     /// The current routes, without the lines. `None` until the record has this node.
     fn routes(&self, leaves: &Mutex<Leaves>) -> Option<Routes> {
         let newest = self.lines.directory().borrow().clone();
-        let here =
-            Here { node: self.node, host: &self.host, listen: self.listen, signer: &self.signer, layout: &self.layout };
+        let here = Here {
+            node: self.node,
+            host: &self.host,
+            listen: self.listen,
+            dns_listen: self.dns_listen,
+            signer: &self.signer,
+            layout: &self.layout,
+        };
         let Some(consensus) = &self.consensus else {
             // After its join, an edge has only the addresses of the nodes.
             return (newest.version.revision > 0).then(|| routes::of_edge(&newest, &here));

@@ -11,7 +11,7 @@ use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::RouteSessions;
 use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
 use pgstead_types::{MemberId, NodeId};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 /// The version of the routing table's format; see `Routes`.
@@ -23,6 +23,7 @@ pub(super) struct Here<'a> {
     pub host: &'a str,
     /// The setting from `node.toml`.
     pub listen: Option<IpAddr>,
+    pub dns_listen: Option<SocketAddr>,
     pub signer: &'a GatewaySigner,
     pub layout: &'a Layout,
 }
@@ -44,6 +45,7 @@ pub(super) fn of_edge(newest: &IssuedDirectory, here: &Here<'_>) -> Routes {
         network: RouteNetwork {
             here: here.node,
             listen_host: here.listen_host(),
+            dns_listen: here.dns_listen,
             directory: newest.directory.clone(),
             ..RouteNetwork::default()
         },
@@ -151,7 +153,8 @@ mod tests {
     fn route_with(change: impl FnOnce(&mut Directory)) -> ClusterRoute {
         let (record, layout) = (record(), Layout::new(std::path::Path::new("/data")));
         let signer = GatewaySigner { certificate_pem: String::new(), key_pem: Secret::new("") };
-        let here = Here { node: node(1), host: "db1", listen: None, signer: &signer, layout: &layout };
+        let here =
+            Here { node: node(1), host: "db1", listen: None, dns_listen: None, signer: &signer, layout: &layout };
         let mut newest = record.issue_directory(None, node(2));
         newest.version.revision += 5;
         change(&mut newest.directory);

@@ -121,6 +121,7 @@ pub fn start_gateway(
         layout: layout.clone(),
         config: config.gateway,
         listen: config.listen,
+        dns_listen: config.dns.listen,
         node: identity.node,
         host: config.host.clone(),
         signer: pki::cluster::make_gateway_signer(&NodeSigner::new(identity.node, &identity.key_pem)?)?,

@@ -121,8 +121,11 @@ fn addresses(target: &Target<'_>, kind: RecordType, hosts: &Hosts) -> Option<Vec
 
 fn texts(target: &Target<'_>) -> Vec<RData> {
     let regions: BTreeSet<&str> = target.nodes.iter().map(|node| node.region.as_str()).collect();
-    let text = |region| TXT::new(vec![format!("region={region}"), format!("epoch={}", target.cluster.epoch.0)]);
-    regions.into_iter().map(text).map(RData::TXT).collect()
+    let text = |region| {
+        let strings = [format!("region={region}"), format!("epoch={}", target.cluster.epoch.0)];
+        TXT::try_new(strings.into_iter().map(String::into_bytes)).ok()
+    };
+    regions.into_iter().filter_map(text).map(RData::TXT).collect()
 }
 
 /// The target is the name itself, because certificates have that name.

@@ -5,6 +5,7 @@
 mod cancelled_commits;
 mod cancels;
 mod client_rules;
+mod dns;
 mod failovers;
 mod handover;
 mod leader_changes;

@@ -28,7 +28,7 @@ impl NetworkService for NodeBackend {
     }
 
     fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines> {
-        Default::default()
+        self.lines.lines().borrow().clone()
     }
 
     async fn measure_lines(&self) -> pgstead_api::network::MeasuredLines {

@@ -2,6 +2,7 @@
 
 mod edges;
 mod home;
+mod names;
 mod reads;
 mod traffic;
 
