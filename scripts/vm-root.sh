@@ -54,7 +54,7 @@ kernel=$(depends linux-image-amd64 | sed -n 's/^ *Depends: //p' | head -n 1)
 postgres=$(depends postgresql | sed -n 's/^ *Depends: \(postgresql-[0-9]*\)$/\1/p' | head -n 1)
 [ -n "$kernel" ] && [ -n "$postgres" ] || fail "Debian's $suite names no kernel or no Postgres"
 programs=(base-files base-passwd bash busybox-static coreutils cryptsetup-bin dmsetup e2fsprogs grep iproute2 kmod libc-bin lvm2 mount nftables
-    "$postgres" "postgresql-client-${postgres#*-}" procps sed thin-provisioning-tools tzdata util-linux xfsprogs)
+    "$postgres" "postgresql-client-${postgres#*-}" procps sed thin-provisioning-tools tzdata util-linux wireguard-tools xfsprogs)
 # Their libraries. The compiler for queries is a library of its own, and huge.
 mapfile -t libraries < <(depends --recurse "${programs[@]}" | grep -E '^(lib|zlib1g)' | grep -vE '^(libllvm|libperl|libpython|.*-perl$)' | sort -u)
 # Names that only other packages provide cannot be fetched.
@@ -92,7 +92,7 @@ kmod() {
 kmod depmod -b "$work/kernel" "$version"
 wanted=(virtio_blk virtio_pci ext4 xfs loop dm-mod dm-thin-pool dm-snapshot dm-crypt dm-flakey dm-delay dm-zero dm-bufio
     veth bridge nf_tables nft_ct nf_conntrack virtio_net virtio_rng crc32c_generic aes_generic xts ecb sha256_generic algif_skcipher
-    algif_hash sch_netem crypto_simd)
+    algif_hash sch_netem crypto_simd wireguard)
 mkdir -p "$modules"
 cp "$work/kernel/lib/modules/$version"/modules.{builtin,builtin.modinfo,order} "$modules/"
 for module in "${wanted[@]}"; do

@@ -11,8 +11,18 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Programs that can belong to a node. Other programs that name the node's directory, such as an editor or `tail`, are ignored.
-const PROGRAMS: [&str; 9] =
-    ["pgstead", "setsid", "nsenter", "setpriv", "postgres", "initdb", "pg_basebackup", "pg_rewind", "pg_ctl"];
+const PROGRAMS: [&str; 10] = [
+    "pgstead",
+    "setsid",
+    "nsenter",
+    "setpriv",
+    "postgres",
+    "initdb",
+    "pg_basebackup",
+    "pg_rewind",
+    "pg_ctl",
+    "wireguard-go",
+];
 
 /// A process, identified by its pid and its start time together, because pids are reused.
 #[derive(Clone, PartialEq, Eq, Debug)]

@@ -287,7 +287,9 @@ impl Testbed {
     }
 
     fn launcher(&self, number: usize) -> Vec<String> {
-        let on_host = self.setup.wan.as_ref().map(|wan| wan.launcher(number));
+        // wireguard-go detaches from the daemon. Only its working directory shows that it belongs to this node.
+        let directory = format!("--wd={}", self.node(number).folder.display());
+        let on_host = self.setup.wan.as_ref().map(|wan| [wan.launcher(number), vec![directory]].concat());
         on_host.or_else(|| Some(self.setup.lab.as_ref()?.launcher(number))).unwrap_or_default()
     }
 

@@ -5,6 +5,7 @@ use crate::problem::Problem;
 use crate::view::{NetworkView, World};
 use axum::Json;
 use axum::extract::State;
+use pgstead_types::network::mesh::StateAsked;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -18,9 +19,12 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<NetworkView> {
-    let measured = app.network().measure_lines().await;
+    let has_mesh = app.record().network.mesh.is_some();
+    let mesh =
+        async { if has_mesh { app.network().mesh_states(StateAsked::AsSeen).await } else { Default::default() } };
+    let (measured, mesh) = tokio::join!(app.network().measure_lines(), mesh);
     let (record, raft) = (app.record(), app.raft());
     let world =
         World { record: &record, observed: None, answering: app.node(), controller: app.controller(), raft: &raft };
-    Json(NetworkView::new(&world, &measured))
+    Json(NetworkView::new(&world, &measured, &mesh))
 }

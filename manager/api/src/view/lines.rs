@@ -2,9 +2,11 @@
 
 use super::{FindingView, World};
 use crate::network::MeasuredLines;
+use pgstead_types::NodeId;
 use pgstead_types::network::lines::LineState;
+use pgstead_types::network::mesh::MeshState;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use utoipa::ToSchema;
 
 /// The lines as one node has measured them, or has heard of them from the hosts that it reaches.
@@ -40,6 +42,9 @@ pub struct RegionLineView {
     pub round_trip_us: Option<u32>,
     /// The highest loss among those lines that are up.
     pub loss_percent: Option<u8>,
+    /// The nodes through which the mesh sends traffic between the two regions.
+    #[serde(default)]
+    pub relays: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -56,13 +61,17 @@ pub struct LineView {
     pub loss_percent: Option<u8>,
     /// How often the line went down in the last five minutes.
     pub outages: u8,
+    /// The node through which the mesh sends this traffic. State and round trip are then those of the relayed path.
+    pub relay: Option<String>,
 }
 
 impl NetworkView {
-    pub(crate) fn new(world: &World<'_>, measured: &MeasuredLines) -> Self {
+    pub(crate) fn new(world: &World<'_>, measured: &MeasuredLines, mesh: &BTreeMap<NodeId, MeshState>) -> Self {
         let hosts = &measured.directory.nodes;
         let all = measured.matrix.iter().flat_map(|(from, row)| row.iter().map(move |(to, line)| (from, to, line)));
         let lines = all.filter_map(|(from, to, line)| {
+            let tunnel = mesh.get(from).and_then(|state| state.tunnels.get(to)).filter(|tunnel| tunnel.carries_traffic);
+            let relay = tunnel.and_then(|tunnel| hosts.get(&tunnel.relay?)).map(|relay| relay.name.clone());
             let (from, to) = (hosts.get(from)?, hosts.get(to)?);
             Some(LineView {
                 from: from.name.clone(),
@@ -77,6 +86,7 @@ impl NetworkView {
                 round_trip_us: line.round_trip_us,
                 loss_percent: (line.state == LineState::Up).then_some(line.loss_percent),
                 outages: line.outages,
+                relay,
             })
         });
         let mut lines: Vec<LineView> = lines.collect();
@@ -110,6 +120,7 @@ fn by_regions(lines: &[LineView]) -> Vec<RegionLineView> {
             },
             round_trip_us: lines.iter().filter_map(|line| line.round_trip_us).min(),
             loss_percent: lines.iter().filter_map(|line| line.loss_percent).max(),
+            relays: Vec::from_iter(BTreeSet::from_iter(lines.iter().filter_map(|line| line.relay.clone()))),
         }
     };
     pairs.into_iter().map(sum).collect()

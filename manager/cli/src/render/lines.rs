@@ -1,7 +1,7 @@
 //! The lines between regions or between hosts, with their findings.
 
 use super::layout::{findings, or_dash, table, words};
-use pgstead_api::view::{LineView, NetworkView, RegionLineView};
+use pgstead_api::view::{LineStateView, LineView, NetworkView, RegionLineView};
 
 fn round_trip(microseconds: Option<u32>) -> String {
     or_dash(microseconds.map(|took| {
@@ -14,10 +14,14 @@ fn loss(percent: Option<u8>) -> String {
     or_dash(percent.map(|percent| format!("{percent} %")))
 }
 
+fn state(state: LineStateView, relays: &[String]) -> String {
+    if relays.is_empty() { words(&state) } else { format!("{}, through {}", words(&state), relays.join(", ")) }
+}
+
 pub fn region_lines(view: &NetworkView, width: u16) -> String {
     let row = |line: &RegionLineView| {
         let (from, to) = (line.from.clone(), line.to.clone());
-        vec![from, to, words(&line.state), round_trip(line.round_trip_us), loss(line.loss_percent)]
+        vec![from, to, state(line.state, &line.relays), round_trip(line.round_trip_us), loss(line.loss_percent)]
     };
     let head = ["region", "to", "state", "round trip", "loss"];
     with_findings(view, table(&head, view.regions.iter().map(row).collect(), width), width)
@@ -27,7 +31,7 @@ pub fn host_lines(view: &NetworkView, width: u16) -> String {
     let row = |line: &LineView| {
         let (from, to) = (format!("{} ({})", line.from, line.from_region), format!("{} ({})", line.to, line.to_region));
         let (took, lost) = (round_trip(line.round_trip_us), loss(line.loss_percent));
-        vec![from, to, words(&line.state), took, lost, line.outages.to_string()]
+        vec![from, to, state(line.state, line.relay.as_slice()), took, lost, line.outages.to_string()]
     };
     let head = ["from", "to", "state", "round trip", "loss", "outages"];
     with_findings(view, table(&head, view.lines.iter().map(row).collect(), width), width)

@@ -1,0 +1,81 @@
+#!/bin/bash
+# Inside the machine: three nodes on the kernel's WireGuard. WAL streams that began before the mesh survive a broken line and the mesh's end.
+set -euo pipefail
+# shellcheck source=/dev/null
+. /payload/common.sh
+export PGSTEAD_PROFILE=/tmp/admin.json
+
+in_node() { nsenter --net="/run/netns/n$1" "${@:2}"; }
+start_node() { in_node "$1" pgstead node run --config "/etc/pgstead/n$1.toml" >>"/var/log/pgstead-$1.log" 2>&1 & }
+
+ip link add br0 type bridge
+ip addr add 10.1.0.254/24 dev br0
+ip link set br0 up
+for n in 1 2 3; do
+    ip netns add "n$n"
+    ip link add "v$n" type veth peer name eth0 netns "n$n"
+    ip link set "v$n" master br0 up
+    ip -n "n$n" addr add "10.1.0.$n/24" dev eth0
+    ip -n "n$n" link set eth0 up
+    ip -n "n$n" link set lo up
+    cat >"/etc/pgstead/n$n.toml" <<END
+name = "n$n"
+host = "10.1.0.$n"
+zone = "z$n"
+data_dir = "/var/lib/pgstead-$n"
+run_as = "postgres"
+# Three hosts in one machine that is emulated.
+[timing]
+heartbeat_ms = 1000
+raft_heartbeat_ms = 600
+raft_election_ms_min = 3000
+raft_election_ms_max = 4500
+suspicion_ms = 5000
+lease_ms = 20000
+[mesh]
+endpoint = "10.1.0.$n:7481"
+END
+done
+in_node 1 pgstead init --config /etc/pgstead/n1.toml
+install -m 600 /var/lib/pgstead-1/secrets/admin.json "$PGSTEAD_PROFILE"
+start_node 1
+within 60 pgstead status
+for n in 2 3; do
+    pgstead token create >/tmp/token
+    within 60 nsenter --net="/run/netns/n$n" bash -c "pgstead node join --config /etc/pgstead/n$n.toml --token - </tmp/token"
+    start_node "$n"
+done
+within 120 bash -c "[ \$(pgstead mesh show --output json | grep -c '\"trouble\": *null') = 3 ]"
+
+within 300 pgstead cluster create app --members 3
+healthy() { within 120 bash -c "pgstead cluster list | tr -s ' ' | grep '^app healthy .* 3/3 '"; }
+# A WAL stream that breaks comes back with another pid.
+senders() { pgstead psql app -- -qAt -c "SELECT string_agg(pid::text, ' ' ORDER BY pid) FROM pg_stat_replication"; }
+streams_go_on() {
+    within 60 pgstead psql app -- -qc "CREATE TABLE $1 AS SELECT generate_series(1, 20000)"
+    healthy
+    [ "$(senders)" = "$before" ] || fail "$1: the WAL senders were $before, and are $(senders)"
+    say "$1: both WAL streams go on"
+}
+healthy
+before=$(senders)
+
+pgstead mesh enable --timeout 2m || fail "the mesh did not come up"
+[ -n "$(in_node 1 ip link show type wireguard)" ] || fail "the device is not the kernel's"
+streams_go_on enabled
+
+leader=$(pgstead member list --cluster app | tr -s ' ' | grep ' leader ' | cut -d' ' -f3 | tr -d n)
+far=$((leader % 3 + 1))
+in_node "$leader" nft -f - <<END
+table ip cut {
+    chain arriving { type filter hook prerouting priority 0; iifname "eth0" ip saddr 10.1.0.$far drop; }
+    chain leaving { type filter hook postrouting priority 0; oifname "eth0" ip daddr 10.1.0.$far drop; }
+}
+END
+within 60 bash -c "pgstead mesh show | grep 'through n$((far % 3 + 1)) *healthy'"
+streams_go_on relayed
+in_node "$leader" nft delete table ip cut
+
+within 60 pgstead mesh disable
+within 60 bash -c "! nsenter --net=/run/netns/n1 ip link | grep pgstead"
+streams_go_on disabled
