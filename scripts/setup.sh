@@ -4,8 +4,8 @@
 # Usage: scripts/setup.sh [build] [postgres] [test] [vm] [verify]     (all of them when none is named)
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
-#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, an LDAP server (not
-#              started), and in target/ a newer Postgres and an S3 server
+#   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
+#              arping; an LDAP server, BIRD and unbound (none is started); and in target/ a newer Postgres and an S3 server
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
@@ -99,6 +99,12 @@ check_test() {
     has jq || packages+=(jq)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     has slapd || [ -x /usr/sbin/slapd ] || packages+=(slapd)
+    has bird || [ -x /usr/sbin/bird ] || packages+=(bird2)
+    has unbound || [ -x /usr/sbin/unbound ] || packages+=(unbound)
+    has dig || packages+=(bind9-dnsutils)
+    has arping || packages+=(iputils-arping)
+    has wg || packages+=(wireguard-tools)
+    has wireguard-go || has wireguard || packages+=(wireguard-go)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
@@ -188,6 +194,15 @@ install_packages() {
     if [[ " ${packages[*]} " == *" slapd "* ]]; then
         echo "slapd slapd/no_configuration boolean true" | as_root debconf-set-selections
     fi
+    # Debian starts these at once, and unbound would become the machine's resolver. The tests run their own in namespaces.
+    local pair unit
+    for pair in bird2:bird unbound:unbound unbound:unbound-resolvconf; do
+        unit=${pair#*:}.service
+        if [[ " ${packages[*]} " == *" ${pair%:*} "* ]] && [ -d /run/systemd/system ]; then
+            say "masking $unit, so that it does not start; 'systemctl unmask $unit' undoes that"
+            as_root systemctl --quiet mask "$unit"
+        fi
+    done
     "${apt[@]}" install -y --no-install-recommends "${packages[@]}" ||
         fail "apt-get could not install ${packages[*]}; see its own words above"
     as_root rm -f "$drop_in"
