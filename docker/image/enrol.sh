@@ -14,7 +14,7 @@ fail() {
     [ ! -e /etc/pgstead/extra.toml ] || cat /etc/pgstead/extra.toml
 } >/etc/pgstead/node.toml
 
-if [ ! -e "$secrets/node.json" ]; then
+if [ ! -e "$secrets/node.json" ] && [ ! -e "$secrets/edge.json" ]; then
     if [ -n "${PGSTEAD_JOIN_TOKEN-}" ]; then
         pgstead node join >/dev/null
     # A profile shows that the deployment exists. A first node that lost its volume must not create a second one.

@@ -39,8 +39,9 @@ impl<'a> World<'a> {
     }
 
     pub(super) fn node_ref(&self, id: NodeId) -> NodeRef {
-        let name = self.record.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.clone());
-        NodeRef { id, name }
+        let of_edge = || self.record.network.edges.get(&id).map(|edge| &edge.name);
+        let name = self.record.nodes.get(&id).map(|node| &node.name).or_else(of_edge);
+        NodeRef { id, name: name.map_or_else(|| id.to_string(), String::clone) }
     }
 }
 

@@ -4,8 +4,9 @@ use super::in_prepared_regions;
 use crate::https::{self, ClientCertificate};
 use crate::support::{Bed, LOAD, SOON, session};
 use anyhow::{Context, ensure};
+use pgstead_api::client::Profile;
 use pgstead_api::view::EdgeView;
-use pgstead_cluster_tests::Writers;
+use pgstead_cluster_tests::{Wan, Writers};
 use pgstead_drills::load::Target;
 use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
@@ -69,6 +70,17 @@ async fn wait_for_directory(
         if is_it(&saved["directory"]) { Ok(()) } else { Err(saved.to_string()) }
     };
     bed.wait_for(&format!("the edge has saved {what}"), SOON, is_saved).await
+}
+
+async fn wait_for_answer(bed: &Bed, wan: &Wan, edge: usize, path: &str, text: &str) -> anyhow::Result<()> {
+    let url = format!("{}{path}", Profile::load(&bed.profile())?.servers[edge - 1]);
+    // The edge signs its own certificate.
+    let curl = ["curl", "--silent", "--insecure", "--noproxy", "*", url.as_str()];
+    let says = async || match wan.run(edge, &curl).await {
+        Ok(said) if said.stdout.contains(text) => Ok(()),
+        other => Err(format!("{other:?}")),
+    };
+    bed.wait_for(&format!("the edge's {path} says {text:?}"), SOON, says).await
 }
 
 /// The contents of all files below a directory.
@@ -231,8 +243,11 @@ fn an_edge_learns_new_nodes_starts_alone_and_moves_with_a_new_token() -> anyhow:
         let listens =
             async || tokio::net::TcpStream::connect(&address).await.map(drop).map_err(|error| error.to_string());
         bed.wait_for("the edge listens without any node", SOON, listens).await?;
+        wait_for_answer(&bed, &wan, EDGE, "/readyz", "reaches no node").await?;
         wan.heal();
         wan.cut('x', 'a');
+        wait_for_answer(&bed, &wan, EDGE, "/readyz", "ready\n").await?;
+        wait_for_answer(&bed, &wan, EDGE, "/metrics", "pgstead_edge_ready{").await?;
         let open = session(&read_write).await?;
         wan.heal();
 
