@@ -35,7 +35,7 @@ COPY --from=build /pgstead /usr/local/bin/
 USER 999:999
 ENV PGSTEAD_PROFILE=/var/lib/pgstead-admin/admin.json
 VOLUME /var/lib/pgstead
-EXPOSE 7480 6400 6401 6402
+EXPOSE 7480 6400 6401 6402 7453 7453/udp
 HEALTHCHECK --interval=5s --timeout=4s --start-period=2m CMD ["/usr/local/lib/pgstead/ready.sh"]
 # Guards and the gateway outlive the daemon, so process 1 must reap orphans.
 ENTRYPOINT ["tini", "--"]

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds the images and tries docker/compose.yaml: drills, backups in S3, a graceful stop, and new containers with new addresses.
+# Builds the images and tries docker/compose.yaml: names, drills, backups in S3, a graceful stop, and new containers with new addresses.
 set -euo pipefail
 PGSTEAD_BIN=$("$(dirname "$0")/binary.sh")
 cd "$(dirname "$0")/.."
@@ -7,6 +7,8 @@ source scripts/checks.bash
 # A project of its own: the end of this script deletes its volumes.
 project=pgstead-try
 export PGSTEAD_BIN COMPOSE_PROJECT_NAME=$project COMPOSE_FILE=docker/compose.yaml
+# A subnet of its own too, so that the test can run beside the usual project.
+export PGSTEAD_SUBNET=172.29.54
 nodes=(db1 db2 db3)
 out=target/try-docker
 
@@ -21,6 +23,15 @@ healthy() {
     local service
     for service in "${nodes[@]}" admin; do same "$service" healthy "$(inspect "$service" '{{.State.Health.Status}}')"; done
     same "the cluster" healthy "$(pgstead cluster show app --output json | jq -r .health)"
+}
+
+# The saved string has verify-full. Each region has one node, so the name stands for the leader's host.
+name_leads_to_leader() {
+    local found
+    found=$(docker exec "$project-admin" getent ahostsv4 app.pg.internal | awk '{print $1}' | sort -u)
+    same "app.pg.internal" "$(address "$(leader)")" "$found"
+    same "in recovery" f "$(docker exec "$project-admin" bash -c \
+        'psql -XAtc "SELECT pg_is_in_recovery()" "$(cat /var/lib/pgstead-app/by-name/read_write.uri)"')"
 }
 
 check_stopped_cleanly() {
@@ -50,15 +61,17 @@ docker/build.sh
 remove_containers --volumes
 trap '[ $? -eq 0 ] || echo "the logs are in $out/compose.log" >&2; remove_containers --volumes' EXIT
 
-step "start three nodes and the store"
+step "start three nodes, the resolver and the store"
 compose up --detach --no-build
 wait_for 240 "a healthy cluster" healthy
 same "the user" postgres "$(docker exec "$project-db1" id -un)"
 sql app 'CREATE TABLE kept AS SELECT generate_series(1, 10000) AS id'
+same "the DNS servers" "ap eu us" "$(pgstead dns show --output json | jq -r '[.servers[].region] | sort | join(" ")')"
+wait_for 60 "the cluster's name" name_leads_to_leader
 
 step "drills"
 PGSTEAD_REPORT=$out docker/drill.sh "${patient[@]}" --cluster app --confirm app \
-    postmaster-killed host-lost host-frozen zone-lost rolling-restart ten-switchovers
+    postmaster-killed host-lost host-frozen zone-lost region-lost rolling-restart ten-switchovers
 wait_for 120 "a healthy cluster" healthy
 
 step "back up to S3, and try a restore"
@@ -73,6 +86,7 @@ compose stop "$node"
 check_stopped_cleanly "$node"
 [[ $(docker logs "$project-$node" 2>&1) != *"without a handover"* && $(leader) != "$node" ]] || fail "$node did not hand over"
 sql app 'INSERT INTO kept VALUES (10001)'
+wait_for 60 "the name of the new leader" name_leads_to_leader
 occupy_address
 compose start "$node"
 [ "$(address "$node")" != "$before" ] || fail "$node still has the address $before"
@@ -94,8 +108,9 @@ while read -r before service; do
     echo "$service: $before -> $(address "$service")"
     [ "$(address "$service")" != "$before" ] || fail "$service has kept its address"
 done <<<"$old"
-compose start admin
+compose start dns admin
 wait_for 120 "a healthy cluster" healthy
+wait_for 60 "the name with the new address" name_leads_to_leader
 sql app 'INSERT INTO kept VALUES (10002)'
 same "rows" 10002 "$(sql app 'SELECT count(*) FROM kept')"
 

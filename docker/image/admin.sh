@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# The service `admin` of compose.yaml: creates the repository and the cluster once, then stays for `docker compose exec`.
+# The service `admin` of compose.yaml: creates the repository, the cluster and its names once, then stays for `docker compose exec`.
 set -euo pipefail
 umask 077
 cd /var/lib/pgstead-admin
@@ -28,7 +28,7 @@ add_repository() {
         pgstead repository add s3 --url s3://backups/pgstead --endpoint http://s3:8333 --credentials-file - --recovery-key-file recovery.key
 }
 
-create_cluster() { pgstead cluster show app || pgstead cluster create app --memory 512MB --survive zone --repository s3; }
+create_cluster() { pgstead cluster show app || pgstead cluster create app --memory 512MB --survive region --repository s3; }
 healthy() { pgstead cluster show app --output json | jq -en 'input.health == "healthy"'; }
 
 if [ ! -e created ]; then
@@ -37,7 +37,9 @@ if [ ! -e created ]; then
     retry add_repository
     retry create_cluster
     retry healthy
-    retry pgstead cluster connection app --save /var/lib/pgstead-app
+    retry pgstead dns enable --domain pg.internal
+    retry pgstead cluster connection app --hosts --save /var/lib/pgstead-app
+    retry pgstead cluster connection app --save /var/lib/pgstead-app/by-name
     touch created
     echo "admin: cluster app is ready"
 fi

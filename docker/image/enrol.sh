@@ -12,6 +12,8 @@ fail() {
     jq -nr '{name: env.PGSTEAD_NAME, host: env.PGSTEAD_HOST, region: env.PGSTEAD_REGION, zone: env.PGSTEAD_ZONE,
              data_dir: "/var/lib/pgstead"} | to_entries[] | select(.value) | "\(.key) = \(.value | tojson)"'
     [ ! -e /etc/pgstead/extra.toml ] || cat /etc/pgstead/extra.toml
+    # A table comes last, because extra.toml may have keys outside of any table.
+    jq -nr 'env.PGSTEAD_DNS // empty | select(. != "") | "\n[dns]\nlisten = \(tojson)"'
 } >/etc/pgstead/node.toml
 
 if [ ! -e "$secrets/node.json" ] && [ ! -e "$secrets/edge.json" ]; then
