@@ -16,10 +16,17 @@ async fn reader_at(bed: &Bed, node: usize) -> anyhow::Result<String> {
     Ok(client.query_one("select host(inet_server_addr())", &[]).await?.get(0))
 }
 
-async fn reads_go_to(bed: &Bed, gateway: usize, member: usize) -> anyhow::Result<()> {
-    let arrives = async || match reader_at(bed, gateway).await {
-        Ok(host) if host == bed.node(member).host => Ok(()),
-        other => Err(format!("{other:?}")),
+/// Waits for this many sessions in a row on the member. Standbys that share sessions take turns, so they never get two in a row.
+/// One slow connection on a busy machine may open a breaker, and the row then starts again.
+async fn reads_go_to(bed: &Bed, gateway: usize, member: usize, in_a_row: usize) -> anyhow::Result<()> {
+    let arrives = async || {
+        for _ in 0..in_a_row {
+            match reader_at(bed, gateway).await {
+                Ok(host) if host == bed.node(member).host => {}
+                other => return Err(format!("{other:?}")),
+            }
+        }
+        Ok(())
     };
     bed.wait_for(&format!("the gateway of node {gateway} reads from node {member}"), SOON, arrives).await
 }
@@ -58,19 +65,15 @@ fn reads_stay_in_their_region_and_shift_to_the_next_one_and_back() -> anyhow::Re
         }
         // Node 2 stands beside the leader, so it is outside the sync set.
         for (gateway, member) in [(1, 2), (2, 2), (3, 3), (4, 4)] {
-            reads_go_to(&bed, gateway, member).await?;
-            for _ in 0..3 {
-                let host = reader_at(&bed, gateway).await?;
-                ensure!(host == bed.node(member).host, "the gateway of node {gateway} read from {host}");
-            }
+            reads_go_to(&bed, gateway, member, 4).await?;
         }
 
         // The standby of c streams on, but takes no new connection.
         let postmaster = bed.postmaster("app", 4).await?;
         ensure!(postmaster.signal(rustix::process::Signal::STOP));
-        reads_go_to(&bed, 4, 2).await?;
+        reads_go_to(&bed, 4, 2, 2).await?;
         ensure!(postmaster.signal(rustix::process::Signal::CONT));
-        reads_go_to(&bed, 4, 4).await?;
+        reads_go_to(&bed, 4, 4, 2).await?;
 
         let mut add = ["replay", "add", "web", "--cluster", "app", "--port", "8080"].map(String::from).to_vec();
         for (region, router) in [('a', "10.1.0.254"), ('c', "10.3.0.254")] {
@@ -85,6 +88,6 @@ fn reads_stay_in_their_region_and_shift_to_the_next_one_and_back() -> anyhow::Re
         ensure!(answer.starts_with("HTTP/1.1 200") && answer.ends_with('a'), "{answer}");
 
         bed.pgstead(&["cluster", "update", "app", "--reads", "spread"]).await?.output().context("--reads spread")?;
-        reads_go_to(&bed, 4, 3).await
+        reads_go_to(&bed, 4, 3, 1).await
     })
 }
