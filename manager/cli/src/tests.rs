@@ -19,6 +19,7 @@ mod addresses;
 mod advice;
 mod edges;
 mod gateway_keys;
+mod lines;
 mod sessions;
 mod updates;
 

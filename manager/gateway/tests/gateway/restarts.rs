@@ -39,6 +39,23 @@ async fn a_restarted_gateway_serves_from_its_saved_routes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_lines_alone_is_not_saved() {
+    let mut world = World::new().await;
+    let (daemon, mut routes) = (world.daemon.as_ref().unwrap(), world.routes.clone());
+    routes.network.lines.misses_most_voters = true;
+    // The routes keep their revision, so only the end of a refusal shows that the gateway has taken them.
+    daemon.send(pgstead_types::routes::Routes { version: 99, ..routes.clone() });
+    eventually("the refusal is said", async || !daemon.last_heard()["errors"][0].is_null()).await;
+    daemon.send(routes);
+    eventually("the lines are in force", async || daemon.last_heard()["errors"][0].is_null()).await;
+    world.daemon = None;
+    world.restart_gateway().await;
+    let saved = std::fs::read(world.options.state_dir.join("routes.json")).unwrap();
+    let saved: pgstead_types::routes::Routes = serde_json::from_slice(&saved).unwrap();
+    assert_eq!(saved, world.routes);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn routes_that_cannot_be_taken_leave_the_last_ones_in_force() {
     let mut world = World::new().await;
     let postgres = Postgres::start(&world.certificates).await;

@@ -14,6 +14,15 @@ async fn exit_codes_json_and_the_events_of_a_failover_are_as_documented() -> any
     let bed = Bed::with_cluster(3).await?;
     let code = async |args: &[&str]| bed.pgstead(args).await.map(|said| said.code);
 
+    // One region sends no pings, until an operator asks for the lines.
+    let is_quiet = async || match crate::https::send(&bed, 1, None, "GET /metrics HTTP/1.1", b"").await {
+        Ok(answer) if !answer.text.contains("pgstead_line_") => Ok(()),
+        _ => Err("it has metrics of lines, or no metrics".to_string()),
+    };
+    bed.wait_for("node 1 sends no pings", LATER, is_quiet).await?;
+    let lines = bed.pgstead(&["network", "--nodes"]).await?.output()?;
+    ensure!(lines.matches(" up ").count() == 6, "{lines}");
+
     let help = bed.pgstead(&["--help"]).await?.output()?;
     for line in
         ["0    done", "2    wrong usage", "3    no such thing", "4    refused", "5    no server", "6    waited in vain"]

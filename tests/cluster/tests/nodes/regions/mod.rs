@@ -2,6 +2,7 @@
 
 mod edges;
 mod home;
+mod lines;
 mod mesh;
 mod names;
 mod reads;
