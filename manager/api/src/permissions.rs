@@ -74,6 +74,10 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/addresses", Viewer, Deployment),
     ("PUT", "/v1/addresses/{address}", Admin, Deployment),
     ("DELETE", "/v1/addresses/{address}", Admin, Deployment),
+    // The shared port.
+    ("GET", "/v1/shared-port", Viewer, Deployment),
+    ("PUT", "/v1/shared-port", Admin, Deployment),
+    ("DELETE", "/v1/shared-port", Admin, Deployment),
     // CAs and certificates.
     ("GET", "/v1/ca", Viewer, Filtered),
     ("POST", "/v1/ca/steps", Admin, Deployment),

@@ -19,6 +19,7 @@ mod objects;
 mod placement;
 mod replay;
 mod sessions;
+mod shared_port;
 mod since;
 mod time_forms;
 
@@ -43,6 +44,7 @@ pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommand
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
+pub use shared_port::SharedPortCommands;
 
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
@@ -77,6 +79,9 @@ pub enum Commands {
     /// Give clusters names under a domain, and show the nodes that answer DNS queries
     #[command(subcommand)]
     Dns(DnsCommands),
+    /// Serve all clusters on one port, chosen by the host name that a client dials
+    #[command(subcommand)]
+    SharedPort(SharedPortCommands),
     /// List the secrets that are still to be changed after a break-in
     #[command(subcommand)]
     Exposure(ExposureCommands),

@@ -21,6 +21,7 @@ mod edges;
 mod gateway_keys;
 mod lines;
 mod sessions;
+mod shared_port;
 mod updates;
 
 /// As the binary composes it.

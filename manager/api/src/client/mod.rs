@@ -23,6 +23,7 @@ mod profile;
 mod repeating;
 mod replays;
 mod sessions;
+mod shared_port;
 
 pub use calls::Updated;
 pub use error::ClientError;

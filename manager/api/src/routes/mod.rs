@@ -32,6 +32,7 @@ mod role_limits;
 pub mod rollback;
 pub mod sessions;
 pub mod settings;
+pub mod shared_port;
 pub mod snapshots;
 pub mod tokens;
 pub mod volumes;

@@ -65,6 +65,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
+        "enableSharedPort" => json!({ "port": 5432 }),
         "createExtension" => json!({ "name": "hstore" }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
         "stepCa" | "stepClusterCa" => json!({ "step": "rotate" }),

@@ -29,6 +29,7 @@ mod objects;
 mod placement;
 mod replay;
 mod sessions;
+mod shared_port;
 mod slots;
 mod snapshot;
 mod spec_schema;
@@ -72,6 +73,7 @@ pub use objects::{
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use replay::{ReplayBody, ReplayView};
 pub use sessions::{GatewaySessionView, GatewaySessionsView, SessionReasonView};
+pub use shared_port::{SharedClusterView, SharedPortView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;

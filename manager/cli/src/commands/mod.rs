@@ -29,6 +29,7 @@ mod repository_add;
 mod restore;
 mod rollback;
 mod sessions;
+mod shared_port;
 mod snapshot;
 mod snapshot_loss;
 mod superuser;
@@ -72,6 +73,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Mesh(command) => mesh::run(command, client, screen).await,
+        Commands::SharedPort(command) => shared_port::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,

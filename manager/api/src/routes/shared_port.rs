@@ -1,0 +1,64 @@
+//! `/v1/shared-port`: the one port on which every gateway serves all clusters that consent.
+
+use crate::app::App;
+use crate::extract::Body;
+use crate::problem::{Code, Problem};
+use crate::view::SharedPortView;
+use axum::Json;
+use axum::extract::State;
+use pgstead_types::network::settings::NetworkChange;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(show, enable, disable))
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SharedPortBody {
+    /// Usually 5432. It must be free on every node and edge.
+    #[schema(minimum = 1, maximum = 65535)]
+    pub port: u16,
+}
+
+/// The shared port, and the clusters that it serves.
+#[utoipa::path(get, path = "/v1/shared-port", tag = "network", operation_id = "getSharedPort", responses(
+    (status = 200, body = SharedPortView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn show(State(app): State<App>) -> Json<SharedPortView> {
+    Json(SharedPortView::new(&app.record()))
+}
+
+/// Opens the shared port on every gateway, in place of an earlier one.
+///
+/// It serves only the clusters whose spec has `gateway.shared_port = true`.
+#[utoipa::path(put, path = "/v1/shared-port", tag = "network", operation_id = "enableSharedPort", request_body = SharedPortBody, responses(
+    (status = 200, body = SharedPortView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn enable(State(app): State<App>, Body(body): Body<SharedPortBody>) -> Result<Json<SharedPortView>, Problem> {
+    if body.port == 0 {
+        return Err(Problem::new(Code::Invalid, "clients cannot dial port 0; expected 1 to 65535, such as 5432"));
+    }
+    let replaced = app.record().network.shared_port.filter(|before| *before != body.port);
+    app.network().change_network(NetworkChange::SetSharedPort { port: Some(body.port) }).await?;
+    let mut view = SharedPortView::new(&app.record());
+    view.warnings.extend(replaced.map(|before| format!("port {before} is closed; change the clients that use it")));
+    Ok(Json(view))
+}
+
+/// Closes the shared port. Open sessions go on.
+#[utoipa::path(delete, path = "/v1/shared-port", tag = "network", operation_id = "disableSharedPort", responses(
+    (status = 200, body = SharedPortView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn disable(State(app): State<App>) -> Result<Json<SharedPortView>, Problem> {
+    app.network().change_network(NetworkChange::SetSharedPort { port: None }).await?;
+    Ok(Json(SharedPortView::new(&app.record())))
+}
