@@ -89,18 +89,27 @@ impl Target {
 
     /// The same hosts, beginning with another one.
     pub fn beginning_with(&self, first: usize) -> Self {
+        self.with_hosts(first, usize::MAX)
+    }
+
+    /// Only one of the hosts, like an application that knows no other gateway than its region's.
+    pub fn only(&self, number: usize) -> Self {
+        self.with_hosts(number, 1)
+    }
+
+    fn with_hosts(&self, first: usize, most: usize) -> Self {
         let (mut hosts, mut ports) = (self.config.get_hosts().to_vec(), self.config.get_ports().to_vec());
         let (hosts_len, ports_len) = (hosts.len().max(1), ports.len().max(1));
         hosts.rotate_left(first % hosts_len);
         // One port per host, or one for all.
         ports.rotate_left(first % ports_len);
         let mut config = Config::new();
-        for host in &hosts {
+        for host in hosts.iter().take(most) {
             if let tokio_postgres::config::Host::Tcp(host) = host {
                 config.host(host);
             }
         }
-        for port in &ports {
+        for port in ports.iter().take(most) {
             config.port(*port);
         }
         if let Some(user) = self.config.get_user() {

@@ -8,6 +8,7 @@ use super::log::Log;
 use super::site::{DATABASE, Site, Stage, say};
 use super::watch::Watch;
 use crate::drill::check::STATEMENTS_MAX;
+use crate::drill::parts::Action;
 use crate::load::{Appends, Target};
 use crate::stage::deployment::{STEP_TIME, wait_for};
 use crate::verdict::record::Verdict;
@@ -78,7 +79,10 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         nodes.begin_losing_packets().await;
     }
     let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
-    let load = Appends::start_at((0..drill.clients).map(|number| target.beginning_with(number)), drill.per_second);
+    // A cut line takes no gateway away. A client that changed gateways would hide that its own region cannot write.
+    let stays = !drill.has(|action| action != Action::LineCut);
+    let of_client = |number| if stays { target.only(number) } else { target.beginning_with(number) };
+    let load = Appends::start_at((0..drill.clients).map(of_client), drill.per_second);
     let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
     let course = Course { site, target, application, load: &load, watch: &watch, faults: &faults, begun };
     let both = futures::future::try_join(course.run(&mut held, &mut log), application.run_during(&faults));

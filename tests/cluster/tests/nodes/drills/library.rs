@@ -12,7 +12,9 @@ async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Resu
     if listed["needs_root"] == true && !has_root()? {
         return Ok(());
     }
-    let said = bed.drill(&format!("{name} --short {ANY_SPEED}"), &[], 0).await?;
+    // A limit on this gap also makes the fault last until each client has written, so only drills that have one get a longer one.
+    let per_client = if name == "line-cut" { " --expect=client_gap=1m" } else { "" };
+    let said = bed.drill(&format!("{name} --short {ANY_SPEED}{per_client}"), &[], 0).await?;
     ensure!(said.stdout.starts_with(&format!("PASSED {name}: ")) && said.stdout.lines().count() == 1, "{said:?}");
     let verdict = bed.verdict()?;
     ensure!(verdict["rows_acknowledged"].as_u64() > Some(0) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
@@ -42,6 +44,12 @@ fn leaves_home_once(verdict: &Value) -> bool {
 /// Checks that commits took at least the simulated network delay. Without root, `region-lost` runs without delay, so the check is skipped.
 fn has_real_delay(verdict: &Value, nearest_ms: u64) -> bool {
     commits_take_at_least(verdict, nearest_ms) || matches!(has_root(), Ok(false))
+}
+
+/// The cut lasts until every client has written, and the one beyond the cut line can only do so through the third region.
+fn takes_detour(verdict: &Value) -> bool {
+    println!("the longest gap of one region's client: {:?} ms", measured(verdict, "client_gap"));
+    verdict["timeline"]["faults"][0]["other_end"].is_array() && verdict["errors"].to_string().contains("take a detour")
 }
 
 fn slows_commits(verdict: &Value) -> bool {
@@ -77,7 +85,7 @@ library! {
     control_plane_lost: |verdict| verdict["findings"]["no_quorum"].is_string(),
     zone_lost: loses_two_hosts,
     region_lost: |verdict| loses_two_hosts(verdict) && has_real_delay(verdict, 80),
-    line_cut: |verdict| verdict["timeline"]["faults"][0]["other_end"].is_array() && has_real_delay(verdict, 40),
+    line_cut: |verdict| takes_detour(verdict) && has_real_delay(verdict, 40),
     region_flapping: leaves_home_once,
     address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],
     rolling_restart: changes_leader_unnoticed(1),
