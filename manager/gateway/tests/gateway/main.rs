@@ -33,4 +33,5 @@ mod session_state;
 mod sessions;
 mod shared_snapshots;
 mod switchovers;
+mod tunnels;
 mod world;

@@ -2,7 +2,7 @@
 //!
 //! The roles are those of [`OwnLeaves`]. `app` logs in by SCRAM, and may create objects in the schema `public`.
 
-use crate::own_leaves::{Connected, OwnLeaves};
+use crate::own_leaves::{Authority, Connected, OwnLeaves};
 use crate::postgres::{PASSWORD, Postgres};
 use crate::raw::Raw;
 use crate::world::{World, eventually};
@@ -22,6 +22,9 @@ pub struct Pair {
     /// A switchover or failover swaps the two servers.
     pub leader: Postgres,
     pub standby: Postgres,
+    pub ca: Authority,
+    /// The root of the node whose signer the gateway has.
+    pub root_pem: String,
     step: u64,
 }
 
@@ -32,7 +35,7 @@ impl Pair {
 
     /// With more settings for both servers, each `name=value`.
     pub async fn start_with(settings: &[&str], adjust: impl FnOnce(&mut GatewayOptions)) -> Self {
-        let OwnLeaves { mut world, postgres: leader, .. } =
+        let OwnLeaves { mut world, postgres: leader, ca, root_pem, .. } =
             OwnLeaves::start_with(&[&SETTINGS[..], settings].concat(), adjust).await;
         leader.sql("grant all on schema public to app").await;
         let standby = leader.start_copy().await;
@@ -43,7 +46,7 @@ impl Pair {
                 route.sessions.timeline = Some(Timeline(1));
             })
             .await;
-        Self { world, leader, standby, step: 0 }
+        Self { world, leader, standby, ca, root_pem, step: 0 }
     }
 
     /// A tokio-postgres client of the read-write port, as `app`.

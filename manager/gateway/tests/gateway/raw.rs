@@ -158,7 +158,12 @@ impl Raw {
 
     /// Has the present request cancelled, and returns when that was done.
     pub async fn cancel(&self) {
-        let mut stream = TcpStream::connect(&self.address).await.unwrap();
+        self.cancel_at(&self.address).await;
+    }
+
+    /// The same through another gateway or port.
+    pub async fn cancel_at(&self, address: &str) {
+        let mut stream = TcpStream::connect(address).await.unwrap();
         let length = u32::try_from(self.key.len() + 8).unwrap();
         let packet = [&length.to_be_bytes(), &80_877_102u32.to_be_bytes()[..], &self.key].concat();
         stream.write_all(&packet).await.unwrap();
