@@ -27,7 +27,8 @@ pub struct SharedClusterView {
 impl SharedPortView {
     pub fn new(record: &Record) -> Self {
         let (directory, port) = (record.directory(), record.network.shared_port);
-        let serves = |cluster: &&DirectoryCluster| cluster.on_shared_port && !cluster.is_aside && cluster.closed.is_none();
+        let serves =
+            |cluster: &&DirectoryCluster| cluster.on_shared_port && !cluster.is_aside && cluster.closed.is_none();
         let mut served: Vec<&DirectoryCluster> = directory.clusters.values().filter(serves).collect();
         served.sort_by(|one, other| one.name.cmp(&other.name));
         let (mut clusters, mut warnings) = (Vec::new(), Vec::new());
@@ -40,7 +41,8 @@ impl SharedPortView {
             let own = own.into_iter().filter(|own| own.parse::<std::net::IpAddr>().is_err());
             let server_names: Vec<String> = under_domain.chain(own).collect();
             if server_names.is_empty() {
-                let why = shared.first().map(|shared| format!(" (another cluster has {shared} too)")).unwrap_or_default();
+                let why =
+                    shared.first().map(|shared| format!(" (another cluster has {shared} too)")).unwrap_or_default();
                 warnings.push(format!(
                     "no host name chooses cluster {name}{why}, so its clients cannot use sslmode=verify-full on the shared port; run \
                      `pgstead dns enable`, or add a name to [tls] names"

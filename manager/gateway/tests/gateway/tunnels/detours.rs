@@ -150,6 +150,7 @@ async fn twenty_of_twenty_cancels_find_their_gateway() {
         let tls = crate::own_leaves::connector(pair.world.rustls_client());
         client.cancel_token().cancel_query_raw(stream, tls).await.unwrap();
     };
-    let (slept, ()) = soon("the cancel works", async { tokio::join!(value(&client, "select pg_sleep(600)"), cancel) }).await;
+    let (slept, ()) =
+        soon("the cancel works", async { tokio::join!(value(&client, "select pg_sleep(600)"), cancel) }).await;
     assert_eq!(code(&slept.unwrap_err()), "57014");
 }

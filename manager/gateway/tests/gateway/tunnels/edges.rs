@@ -1,7 +1,8 @@
 //! The gateway of an edge. It has no cluster's key, and passes every client on.
 
 use super::{
-    A, B, C, EDGE, assert_cancels, at, change, id, listed, log_in, node_mut, serves, set_line, start_gateway, start_pair,
+    A, B, C, EDGE, assert_cancels, at, change, id, listed, log_in, node_mut, serves, set_line, start_gateway,
+    start_pair,
 };
 use crate::own_leaves::{OWN_DN, connector};
 use crate::pair::value;

@@ -75,7 +75,8 @@ async fn a_name_or_an_option_chooses_a_cluster_that_consents() {
     }
 
     // A cancel names no cluster.
-    let mut own_port = Raw::log_in(&pair.world, &pair.world.read_write(), &[("user", "app"), ("database", "postgres")]).await;
+    let mut own_port =
+        Raw::log_in(&pair.world, &pair.world.read_write(), &[("user", "app"), ("database", "postgres")]).await;
     assert_cancels(&pair, &mut own_port, &address).await;
     assert_cancels(&pair, &mut own_port, &at(EDGE, &address)).await;
     let conninfo = format!("{} user=app options=--pgstead.cluster=hr", pair.world.conninfo(&pair.world.read_write()));
