@@ -1,18 +1,20 @@
 //! The packet socket on which a gateway hears and sends the ARP frames about one floating address.
 
 use super::frames::{self, FRAME_BYTES, Mac, SENDER_IP_AT, TARGET_IP_AT, Word};
-use socket2::{Domain, Protocol, SockAddr, SockFilter, Socket, Type};
+use socket2::{Domain, Protocol, SockAddr, SockFilter, SockRef, Socket, Type};
 use std::io::{self, Read};
+use std::mem::MaybeUninit;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6};
 use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
+use tokio::net::UdpSocket;
 
 const ETH_P_ARP: u16 = 0x0806;
 /// A flood of frames must not delay the renewal of the address.
 const FRAMES_AT_ONCE_MAX: usize = 64;
 
 pub struct Arp {
-    socket: AsyncFd<Socket>,
+    /// A packet socket. Tokio has no type for one, and only waits for it.
+    socket: UdpSocket,
     pub device: u32,
     address: Ipv4Addr,
 }
@@ -23,28 +25,27 @@ impl Arp {
         let protocol = Protocol::from(i32::from(ETH_P_ARP.to_be()));
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(protocol))?;
         socket.attach_filter(&filter(device, address))?;
-        Ok(Self { socket: AsyncFd::with_interest(socket, Interest::READABLE)?, device, address })
+        Ok(Self { socket: UdpSocket::from_std(socket.into())?, device, address })
     }
 
     pub fn say(&self, word: Word, from: Mac) -> io::Result<()> {
         // Safe Rust cannot build a `sockaddr_ll`. To send a whole frame, Linux reads only its protocol and its device, and a
         // `sockaddr_in6` has its port and its flow label at those two offsets.
         let to = SockAddr::from(SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, ETH_P_ARP, self.device, 0));
-        self.socket.get_ref().send_to(&frames::encode(word, from, self.address), &to).map(drop)
+        SockRef::from(&self.socket).send_to(&frames::encode(word, from, self.address), &to).map(drop)
     }
 
-    /// Returns when [`Self::take_heard`] may have a frame.
+    /// Returns when [`Self::take_heard`] has a frame.
     pub async fn stirred(&self) {
-        if let Ok(mut ready) = self.socket.readable().await {
-            ready.clear_ready();
-        }
+        let peek = || SockRef::from(&self.socket).peek(&mut [MaybeUninit::uninit()]);
+        let _ = self.socket.async_io(Interest::READABLE, peek).await;
     }
 
     /// The frames that have arrived, without waiting.
     pub fn take_heard(&self) -> Vec<(Mac, Word)> {
         let mut frame = [0; FRAME_BYTES];
         let next = || {
-            let length = self.socket.get_ref().read(&mut frame).ok()?;
+            let length = (&*SockRef::from(&self.socket)).read(&mut frame).ok()?;
             Some(frames::decode(&frame[..length], self.address))
         };
         std::iter::from_fn(next).take(FRAMES_AT_ONCE_MAX).flatten().collect()

@@ -255,3 +255,19 @@ fn describe(election: &Election, fitness: Fitness, holds: bool, now: Tick) -> Ou
         _ => (AddressState::Probing, None),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rustix::thread::{CapabilitySets, capabilities, set_capabilities};
+
+    /// Capabilities belong to a thread, and each test has its own.
+    #[tokio::test]
+    async fn a_gateway_without_the_capability_names_it() {
+        let none = CapabilitySets { effective: CapabilitySet::empty(), ..capabilities(None).unwrap() };
+        set_capabilities(None, none).unwrap();
+        let situation = Situation { network: &RouteNetwork::default(), board: &Board::default(), can_listen: true };
+        let refused = Keeper::new([192, 0, 2, 77].into(), AddressKind::Anycast).keep(&situation).await.unwrap_err();
+        assert!(refused.to_string().contains("lacks the capability CAP_NET_ADMIN"), "{refused}");
+    }
+}

@@ -49,7 +49,8 @@ pub async fn keep_all(mut inputs: Inputs, stop: impl Future) {
     let (mut running, mut stop) = (Vec::new(), pin!(stop));
     loop {
         let table = inputs.routes.borrow_and_update().clone();
-        let all = table.network.directory.settings.addresses.iter();
+        // The API has checked them already, but a loopback or multicast address must never reach a device.
+        let all = table.network.directory.settings.addresses.iter().filter(|(_, one)| one.check().is_ok());
         let wanted = all.map(|(name, one)| Wanted { name: name.clone(), address: one.address, kind: one.kind });
         running = ensure(running, wanted.collect(), &inputs).await;
         drop(table);
@@ -142,4 +143,28 @@ fn report(board: &Board, name: &str, seen: AddressSeen) {
         }
         is_new
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::network::addresses::SharedAddress;
+
+    #[test]
+    fn only_an_address_without_any_port_cannot_serve() {
+        let address = IpAddr::from([192, 0, 2, 10]);
+        let check = |listen_host: &str, sockets: &[(&str, bool)]| {
+            let mut network = RouteNetwork { listen_host: listen_host.into(), ..RouteNetwork::default() };
+            let shared = SharedAddress { address, kind: AddressKind::Anycast, names: Vec::new() };
+            network.directory.settings.addresses.insert("db".into(), shared);
+            let state =
+                |(socket, is_bound): &(&str, bool)| (socket.to_string(), is_bound.then_some(()).ok_or("taken".into()));
+            check_ports(&network, &sockets.iter().map(state).collect(), address)
+        };
+        let taken = Some("192.0.2.10:1: taken".to_string());
+        assert_eq!(check("10.0.0.1", &[]), (true, None));
+        assert_eq!(check("10.0.0.1", &[("192.0.2.10:1", false), ("192.0.2.10:2", true)]), (true, taken.clone()));
+        assert_eq!(check("10.0.0.1", &[("192.0.2.10:1", false), ("10.0.0.1:1", true)]), (false, taken));
+        assert_eq!(check("0.0.0.0", &[("0.0.0.0:1", false)]), (false, None), "the own port has its own finding");
+    }
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that panics has failed, which is what it should do then")]
 
+mod addresses;
 mod cancelled_commits;
 mod cancels;
 mod client_rules;

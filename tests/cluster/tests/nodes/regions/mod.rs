@@ -1,5 +1,6 @@
 //! Real nodes in several regions, each in a network namespace of its own, with lines that have delay and can break.
 
+mod addresses;
 mod detours;
 mod edges;
 mod home;
