@@ -2,8 +2,8 @@
 
 use super::{get, router, send_as};
 use crate::Backend;
-use crate::fake::{Fake, TOKEN, node};
-use pgstead_types::network::mesh::{MeshChange, MeshOffer};
+use crate::fake::{Fake, TOKEN, node, record};
+use pgstead_types::network::mesh::{MeshChange, MeshNode, MeshOffer, MeshSettings, NETWORK_DEFAULT};
 use pgstead_types::network::settings::NetworkChange;
 use serde_json::{Value, json};
 
@@ -47,4 +47,30 @@ async fn a_mesh_goes_through_its_stages_and_refuses_bad_values() {
 
     assert_eq!(send_as(&api, TOKEN, "DELETE", "/v1/mesh", &Value::Null).await.json()["stage"], "disabled");
     assert!(fake.record().network.is_unused());
+}
+
+#[test]
+fn the_forecast_counts_the_loss_of_the_only_relay() {
+    let mut record = record();
+    for (id, region) in [(node(1), "a"), (node(2), "b"), (node(3), "c")] {
+        record.nodes.get_mut(&id).unwrap().region = region.to_string();
+    }
+    let observed = crate::fake::observations(&record);
+    let raft = crate::RaftSeen { voters: [node(1), node(2), node(3)].into(), no_quorum: None };
+    let survived = |record: &pgstead_types::record::Record| {
+        let world = crate::view::World {
+            record,
+            observed: Some(&observed),
+            answering: node(1),
+            controller: Some(node(1)),
+            raft: &raft,
+        };
+        let losses = crate::view::ClusterView::new(&world, &record.clusters[&crate::fake::APP]).losses;
+        Vec::from_iter(losses.iter().filter(|loss| loss.zone.is_none()).map(|loss| loss.effect.is_survived()))
+    };
+    assert_eq!(survived(&record), [true, true, true]);
+    let entry = |(id, number)| (id, MeshNode { number, has_changed_over: true, offer: offer(number) });
+    let nodes = [(node(1), 1), (node(2), 2), (node(3), 3)].into_iter().map(entry).collect();
+    record.network.mesh = Some(MeshSettings { network: NETWORK_DEFAULT, mtu: 1280, is_on: true, nodes });
+    assert_eq!(survived(&record), [false, true, true]);
 }

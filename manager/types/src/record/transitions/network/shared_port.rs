@@ -1,5 +1,6 @@
 //! Opens and closes the shared port, and keeps the ports that all gateways listen on apart.
 
+use crate::network::mesh::{INSIDE_CHECK_PORT, OUTSIDE_CHECK_PORT};
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict};
 use crate::time::WallTime;
@@ -27,6 +28,8 @@ impl Record {
             format!("the port of the daemon on {}", node.name)
         } else if let Some((name, _)) = self.network.replays.iter().find(|(_, replay)| replay.port == port) {
             format!("the port of the replay {name}")
+        } else if self.network.mesh.is_some() && [OUTSIDE_CHECK_PORT, INSIDE_CHECK_PORT].contains(&port) {
+            "a port of the mesh's checks".to_string()
         } else if self.network.shared_port == Some(port) {
             "the shared port".to_string()
         } else {
