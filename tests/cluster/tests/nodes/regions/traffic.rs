@@ -1,6 +1,6 @@
 //! Counts the bytes that cross the lines in a change of leader, and in the copy of a new member.
 
-use super::in_regions;
+use super::{in_prepared_regions, in_regions};
 use crate::support::{Bed, SOON, session};
 use anyhow::ensure;
 use pgstead_cluster_tests::{Line, Wan};
@@ -58,7 +58,11 @@ async fn place(bed: &Bed, members_in: &str) -> anyhow::Result<()> {
 
 #[test]
 fn a_new_member_copies_from_the_nearest_standby_and_from_the_leader_if_that_one_is_lost() -> anyhow::Result<()> {
-    in_regions("abbc", async |bed, wan| {
+    in_prepared_regions("abbc", async |mut bed, wan| {
+        // Nodes go by the shortest round trip of the last seconds, so the lines have their delay from the start.
+        wan.set_line('a', 'c', Line::of_ms(40));
+        wan.set_line('b', 'c', Line { bits_per_second: Some(8_000_000), ..Line::of_ms(4) });
+        bed.found_and_join().await?;
         let create = ["cluster", "create", "app", "--members-in", "a=1,b=1"];
         bed.pgstead(&create).await?.output()?;
         bed.lead_from(1).await?;
@@ -69,8 +73,6 @@ fn a_new_member_copies_from_the_nearest_standby_and_from_the_leader_if_that_one_
         let size = client.query_one(size, &[]).await?.get::<_, i64>(0) as u64;
         // Every new stream begins at the start of the current segment.
         bed.fill_wal_segment("app", 100_000).await?;
-        wan.set_line('a', 'c', Line::of_ms(40));
-        wan.set_line('b', 'c', Line { bits_per_second: Some(8_000_000), ..Line::of_ms(4) });
 
         let before = wan.bytes('a', 'b');
         place(&bed, "a=1,b=2").await?;
