@@ -1,4 +1,4 @@
-//! `pgstead dns`.
+//! `pgstead dns`: sets, removes and shows the domain under which clusters have names.
 
 use crate::args::DnsCommands;
 use crate::exit::Failure;
