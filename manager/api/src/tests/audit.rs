@@ -68,6 +68,13 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
             fake.add_token("old", Role::Viewer, Scope::Deployment, None);
             let path = filled(&path.replace("access-tokens/{token}", "access-tokens/old"));
             let (api, line, body) = (router(&fake), format!("{method} {path}"), changing_body(name));
+            // A feature that is off already stays so without an event.
+            if let Some(feature) = name.strip_prefix("disable") {
+                let earlier = fake.add_token("earlier", Role::Admin, Scope::Deployment, None);
+                let on =
+                    ask(&api, &earlier, &format!("PUT {path}"), &changing_body(&format!("enable{feature}")), &[]).await;
+                assert!(on.status.is_success(), "{name}: {}", on.text);
+            }
             let first = ask(&api, &token, &line, &body, &[("idempotency-key", "k")]).await;
             let events = caused(&fake, "ci");
             assert!(!events.concat().contains("hunter2"), "{name}: {events:?}");
