@@ -116,12 +116,12 @@ impl GatewayFeed {
         let mut renewal =
             tokio::time::interval(if self.clock.is_moved_by_test() { RENEWAL_IN_TESTS_EVERY } else { RENEWAL_EVERY });
         renewal.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let (mut routes, mut sent) = (self.routes(leaves), None);
+        let (mut routes, mut sent, mut is_refused) = (self.routes(leaves), None, false);
         loop {
             if let Some(routes) = &mut routes {
                 routes.network.lines = Lines::clone(&measured.borrow_and_update());
             }
-            if let Some(line) = routes.as_ref().and_then(|routes| news(routes, &mut sent))
+            if let Some(line) = routes.as_ref().and_then(|routes| news(routes, &mut sent, is_refused))
                 && writer.write_all(&line).await.is_err()
             {
                 return "it cannot be written to";
@@ -132,7 +132,10 @@ impl GatewayFeed {
                 _ = renewal.tick() => routes = self.routes(leaves),
                 Ok(()) = measured.changed() => {}
                 line = lines.next_line() => match line {
-                    Ok(Some(line)) => on_line(&line),
+                    Ok(Some(line)) => {
+                        is_refused = tells_of_refusal(&line);
+                        on_line(&line);
+                    }
                     Ok(None) | Err(_) => return "it closed",
                 },
             }
@@ -177,10 +180,13 @@ impl GatewayFeed {
 }
 
 /// The routes as one line of JSON. `None` if only their revisions differ from the routes that were sent last.
-fn news(routes: &Routes, sent: &mut Option<Routes>) -> Option<Vec<u8>> {
+///
+/// A gateway refuses routes that are older than a peer's, which the previous daemon gave it. It then needs the newer revisions too.
+fn news(routes: &Routes, sent: &mut Option<Routes>, is_refused: bool) -> Option<Vec<u8>> {
     let is_same = |sent: &Routes| {
         (&sent.clusters, &sent.signer, sent.trust_serial) == (&routes.clusters, &routes.signer, routes.trust_serial)
             && sent.network == routes.network
+            && (!is_refused || (sent.revision, sent.directory_revision) == (routes.revision, routes.directory_revision))
     };
     if sent.as_ref().is_some_and(is_same) {
         return None;
@@ -191,6 +197,10 @@ fn news(routes: &Routes, sent: &mut Option<Routes>) -> Option<Vec<u8>> {
     Some(line)
 }
 
+fn tells_of_refusal(line: &str) -> bool {
+    serde_json::from_str::<Status>(line).is_ok_and(|status| status.errors.iter().any(|error| error.address.is_empty()))
+}
+
 fn listen(socket: &Path) -> Option<UnixListener> {
     // An existing socket file is stale: this daemon holds the lock on the data directory, so the previous daemon is gone.
     let _ = std::fs::remove_file(socket);
@@ -198,4 +208,22 @@ fn listen(socket: &Path) -> Option<UnixListener> {
         .inspect_err(|error| tracing::error!(%error, socket = %socket.display(), "cannot listen for the gateway"));
     let _ = std::fs::set_permissions(socket, std::fs::Permissions::from_mode(0o600));
     listener.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_revision_alone_is_sent_only_to_a_gateway_that_has_refused_the_last_routes() {
+        let mut sent = None;
+        let mut sends = |directory_revision, status: &str| {
+            news(&Routes { directory_revision, ..Routes::default() }, &mut sent, tells_of_refusal(status)).is_some()
+        };
+        let (taken, refused) = (r#"{"applied":5}"#, r#"{"applied":5,"errors":[{"address":"","why":"older"}]}"#);
+        assert_eq!(
+            [sends(5, taken), sends(6, taken), sends(9, refused), sends(9, refused)],
+            [true, false, true, false]
+        );
+    }
 }
