@@ -69,8 +69,10 @@ fn bounded(text: &str) -> String {
     text.chars().take(CHARS_MAX).collect()
 }
 
+/// A copy of a finding that the edge's daemon has made.
 fn own_finding(finding: &Finding) -> Finding {
-    Finding::new(finding.severity, &bounded(&finding.code), bounded(&finding.message))
+    let (code, message) = (bounded(&finding.code), bounded(&finding.message));
+    Finding { severity: finding.severity, code, message, cluster: None, member: None, node: None }
 }
 
 fn silent(world: &World<'_>, edge: &EdgeRecord) -> Finding {
