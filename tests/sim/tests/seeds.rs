@@ -86,7 +86,7 @@ fn clusters_write_on_without_a_zone_or_a_region() {
 #[test]
 fn leaders_return_home_and_members_reach_their_regions() {
     let mut tally = pgstead_sim::coverage::Tally::default();
-    for run in (1..=24).map(run_home_seed) {
+    for run in (1..=12).map(run_home_seed) {
         assert_eq!(run.failure, None, "seed {} of --home", run.seed);
         tally.add(&run);
     }

@@ -26,6 +26,7 @@ const TIED: &[&str] = &[
     "checkUpdate.postgres",
     "updateCluster.members",
     "updateCluster.sync_replicas",
+    "updateCluster.regions",
     "updateCluster.zones_min",
     "updateCluster.survive",
     "updateCluster.snapshots",
@@ -147,7 +148,9 @@ impl Described {
     /// Values just outside the schema's limits.
     fn forbidden(&self, schema: &Value) -> Vec<Value> {
         let schema = self.resolve(schema);
-        let mut all = vec![json!({ "nonsense": 1 })];
+        // A table of counts takes any name, but no text as a count.
+        let has_counts = schema["additionalProperties"]["type"] == "integer";
+        let mut all = vec![json!({ "nonsense": if has_counts { json!("one") } else { json!(1) } })];
         if schema["pattern"].is_string() || schema["enum"].is_array() || schema["format"] == "uuid" {
             all.extend([json!("\u{1}"), json!("")]);
         }

@@ -37,11 +37,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use tls::TlsSpec;
 
+pub use crate::spec_values::members_in::{MembersIn, members_in_as_text, members_of, parse_members_in};
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
 pub use names::check_name;
-pub use regions::{MembersIn, members_in_as_text, members_of, parse_members_in};
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.

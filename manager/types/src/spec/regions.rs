@@ -1,37 +1,11 @@
 //! The spec's keys `leader_regions` and `members_in`: where the leader should be, and how many members each region has.
 
 use super::limits::MEMBERS_MAX;
-use super::{ClusterSpec, SpecError, check_name};
+use super::names::check_name;
+use super::{ClusterSpec, SpecError};
+use crate::spec_values::members_in::{members_in_as_text, members_of};
 use crate::survival::{Place, Survive};
-use std::collections::{BTreeMap, BTreeSet};
-
-/// The number of members in each region.
-pub type MembersIn = BTreeMap<String, u8>;
-
-/// The number of members that `members_in` asks for in total. `None` if it is empty.
-pub fn members_of(members_in: &MembersIn) -> Option<u8> {
-    members_in.values().copied().reduce(u8::saturating_add)
-}
-
-/// The counts as the command line takes them: `eu=2,us=1`. Events use this text, so it must not change.
-pub fn members_in_as_text(members_in: &MembersIn) -> String {
-    members_in.iter().map(|(region, count)| format!("{region}={count}")).collect::<Vec<_>>().join(",")
-}
-
-/// Parses `eu=2,us=1`. [`ClusterSpec::check`] checks the names and the sum.
-pub fn parse_members_in(text: &str) -> Result<MembersIn, String> {
-    let mut all = MembersIn::new();
-    for part in text.split(',') {
-        let shown: String = part.chars().take(60).collect();
-        let count = part.split_once('=').and_then(|(region, count)| Some((region.trim(), count.trim().parse().ok()?)));
-        let (region, count) = count
-            .ok_or_else(|| format!("{shown:?} is not a region with a count; expected a list such as eu=2,us=1"))?;
-        if all.insert(region.to_string(), count).is_some() {
-            return Err(format!("{shown:?} names its region a second time; expected each region once"));
-        }
-    }
-    Ok(all)
-}
+use std::collections::BTreeSet;
 
 impl ClusterSpec {
     /// Whether the spec has `leader_regions` or `members_in`.
@@ -143,14 +117,6 @@ mod tests {
         assert_eq!(["us", "eu", "ap", "sa"].map(|region| all.home_rank(region)), [0, 1, 2, 2]);
         assert_eq!(["eu", "sa"].map(|region| all.members_allowed_in(region)), [Some(2), Some(0)]);
         assert_eq!(all.members_in_as_text(), "ap=1,eu=2,us=2");
-    }
-
-    #[test]
-    fn a_list_of_counts_is_read_or_refused_with_an_example() {
-        assert_eq!(parse_members_in("us=1, eu=2"), Ok([("eu".to_string(), 2), ("us".to_string(), 1)].into()));
-        for text in ["", "eu", "eu=", "eu=-1", "eu=256", "eu=1,", "eu=1=2", "eu=1,eu=2", "é=\0"] {
-            assert!(parse_members_in(text).unwrap_err().contains("expected"), "{text:?}");
-        }
     }
 
     #[test]

@@ -3,6 +3,7 @@
 pub(crate) mod from_text;
 pub mod io_limits;
 pub mod maintenance_window;
+pub mod members_in;
 pub mod memory;
 pub(crate) mod placement_weights;
 pub mod replace_after;

@@ -4,7 +4,7 @@
 //! without the leader, instead of pausing all writes again and again.
 
 use super::memory::{RegionMemory, RegionPlan, RegionStep};
-use crate::assessments::home_regions::region_of;
+use crate::assessments::home_regions::{is_outside, region_of};
 use crate::observed::Observed;
 use crate::situations::switchover_check::check_switchover;
 use crate::timeouts::Policy;
@@ -22,7 +22,8 @@ pub(super) fn plan(
 ) -> RegionPlan {
     let (spec, region) = (&cluster.spec, region_of(observed, leader));
     let own_rank = spec.home_rank(region);
-    if own_rank == 0 || cluster.switchover.is_some() {
+    // A leader outside `members_in` hands over without a wait, and has a finding of its own.
+    if own_rank == 0 || cluster.switchover.is_some() || is_outside(cluster, observed, leader) {
         return RegionPlan::default();
     }
     let better = spec.leader_regions[..own_rank].join(" or ");
