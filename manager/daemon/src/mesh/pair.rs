@@ -16,6 +16,8 @@ const SILENT_AFTER: Duration = Duration::from_millis(600);
 const LARGE_SILENT_AFTER: Duration = Duration::from_secs(3);
 /// A change of path stalls TCP for a moment, so a flapping line must not attract the traffic.
 const RETURN_AFTER: Duration = Duration::from_secs(5);
+/// A path has failed only if the peer has sent this many later rounds. When a daemon stops, its last probes arrive later on longer paths.
+const ROUNDS_MISSED: u64 = 3;
 const CHECK_PROVEN_EVERY: Duration = Duration::from_secs(5);
 const CHECK_UNPROVEN_EVERY: Duration = Duration::from_millis(500);
 
@@ -36,6 +38,8 @@ pub enum Reached {
 #[derive(Default)]
 struct Path {
     heard_at: Option<Tick>,
+    /// The session and round of the last probe.
+    heard: (u64, u64),
     large_heard_at: Option<Tick>,
     /// Since when probes get through in both directions.
     passes_since: Option<Tick>,
@@ -68,7 +72,7 @@ impl Pair {
 
     pub fn on_probe(&mut self, path: u8, probe: Probe, has_full_size: bool, now: Tick) {
         let path = self.paths.entry(path).or_default();
-        path.heard_at = Some(now);
+        (path.heard_at, path.heard) = (Some(now), (probe.session, probe.round));
         if has_full_size {
             path.large_heard_at = Some(now);
         }
@@ -119,11 +123,21 @@ impl Pair {
     }
 
     fn choose_path(&self, relays: &[u8], now: Tick) -> u8 {
+        let Some((_, newest)) = self.newest else { return self.path };
+        if self.said(now).is_none() {
+            // A stopped daemon cannot follow a new choice, and its device still uses this path.
+            return newest.path;
+        }
         let healthy_for = |path: u8| Some(now.since(self.paths.get(&path)?.healthy_since?));
         if healthy_for(DIRECT) >= Some(RETURN_AFTER) {
             return DIRECT;
         }
-        if healthy_for(self.path).is_some() {
+        let may_have_stopped = self.paths.get(&self.path).is_some_and(|path| {
+            let (session, round) = path.heard;
+            let is_last_word = session == newest.session && newest.round.saturating_sub(round) < ROUNDS_MISSED;
+            is_last_word && !is_within(path.heard_at, SILENT_AFTER, now)
+        });
+        if healthy_for(self.path).is_some() || may_have_stopped {
             return self.path;
         }
         // After a restart, some path is heard first. It must not win by those milliseconds.

@@ -109,6 +109,20 @@ fn a_silent_daemon_and_five_percent_loss_change_no_path() {
 }
 
 #[test]
+fn a_choice_is_taken_back_if_the_other_daemon_stops_before_it_follows() {
+    let mut world = World::settled(1);
+    world.set(DIRECT, CUT);
+    while world.paths() == [DIRECT; 2] && world.round < 100 {
+        world.run(1);
+    }
+    assert_eq!(world.paths(), [3, DIRECT]);
+    RELAYS.into_iter().for_each(|path| world.set(path, CUT));
+    world.flying.clear();
+    world.run(10);
+    assert_eq!(world.paths(), [DIRECT; 2]);
+}
+
+#[test]
 fn a_flapping_line_attracts_no_traffic() {
     let mut world = World::settled(1);
     for way in [CUT, Way::default()].repeat(20) {
