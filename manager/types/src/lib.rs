@@ -5,6 +5,7 @@ pub mod access;
 pub mod backups;
 pub mod finding;
 pub mod ids;
+mod leader_changes;
 pub mod lease;
 pub mod network;
 pub mod placement;

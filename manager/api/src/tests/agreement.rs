@@ -66,6 +66,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
+        "putReplay" => json!({ "cluster": "app", "port": 8080, "backends": { "local": ["10.0.1.21:3000"] } }),
         "enableSharedPort" => json!({ "port": 5432 }),
         "createExtension" => json!({ "name": "hstore" }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
@@ -170,7 +171,7 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
-    let path = path.replace("{address}", "db");
+    let path = path.replace("{address}", "db").replace("{replay}", "web");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 

@@ -64,6 +64,7 @@ pub struct EnableMesh {
     /// A private IPv4 network of size /16 that no host uses. Default: `10.77.0.0/16`.
     pub network: Option<String>,
     /// Default: the present value, or 1280.
+    #[schema(minimum = 576, maximum = 8920)]
     pub mtu_bytes: Option<u16>,
 }
 

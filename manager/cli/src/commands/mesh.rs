@@ -1,4 +1,4 @@
-//! `pgstead mesh`.
+//! `pgstead mesh`: enables, shows and disables the mesh.
 
 use crate::args::MeshCommands;
 use crate::exit::{Exit, Failure};

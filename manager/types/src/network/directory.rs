@@ -3,8 +3,8 @@
 use super::replays::Replay;
 use super::settings::NetworkSettings;
 use crate::ids::{ClusterId, MemberId, NodeId, RecoveryId};
+use crate::leader_changes::{Continuity, PlannedChange};
 use crate::position::{Epoch, Timeline};
-use crate::routes::sessions::{Continuity, PlannedChange};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,7 +47,7 @@ pub struct DirectoryCluster {
     pub last_leader: Option<MemberId>,
     /// The standbys that serve read-only sessions.
     pub replicas: BTreeSet<MemberId>,
-    /// Why the cluster refuses clients, as in [`crate::routes::ClusterRoute::closed`].
+    /// Why the cluster refuses clients. The text follows its name in the error.
     pub closed: Option<String>,
     /// A rollback has set the cluster aside. It keeps its `names`, and takes no clients.
     pub is_aside: bool,

@@ -1,5 +1,6 @@
 //! Creates a member's data directory from its upstream with `pg_basebackup`.
 
+use super::progress::percent_in;
 use super::rewind::checkpoint_on;
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, first_columns};
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
@@ -128,12 +129,6 @@ fn blames_method(stderr: &str, method: &str) -> bool {
     stderr.to_ascii_lowercase().contains(method)
 }
 
-/// Parses the percentage from a progress line such as `12345/67890 kB (18%), 0/1 tablespace`.
-pub fn percent_in(line: &str) -> Option<u8> {
-    let before = line.split_once("%)")?.0;
-    before.rsplit_once('(')?.1.trim().parse().ok().filter(|percent| *percent <= 100)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -143,12 +138,5 @@ mod tests {
         assert!(blames_method("pg_basebackup: error: this build does not support compression with ZSTD", "zstd"));
         assert!(blames_method("ERROR:  zstd compression is not supported by this build", "zstd"));
         assert!(!blames_method("pg_basebackup: error: could not read COPY data: server closed the connection", "zstd"));
-    }
-
-    #[test]
-    fn reads_the_progress_that_the_programs_print() {
-        assert_eq!(percent_in("  4567/22789 kB (20%), 0/1 tablespace"), Some(20));
-        assert_eq!(percent_in("56123/56123 kB (100%) copied"), Some(100));
-        assert_eq!(percent_in("waiting for checkpoint"), None);
     }
 }

@@ -4,6 +4,7 @@ pub mod adopt_fork;
 pub mod backup_session;
 pub mod basebackup;
 pub mod online_copy;
+mod progress;
 pub mod rewind;
 pub mod safety_copy;
 pub mod snapshot_wal_check;

@@ -1,6 +1,6 @@
 //! Rewinds a diverged data directory to the leader's history with `pg_rewind`.
 
-use super::basebackup::percent_in;
+use super::progress::percent_in;
 use crate::guard::StopMode;
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql};
