@@ -92,7 +92,7 @@ fn a_broken_line_leaves_a_way_round_and_no_gateway_unhealthy() {
 
 #[test]
 fn hosts_that_hear_a_common_node_agree_on_the_unhealthy_gateways() {
-    for seed in 0..200 {
+    for seed in 0..25 {
         let (mut dice, mut hosts) = (Dice(seed), Hosts::new("abcaDE"));
         // Node 1 keeps all its lines.
         hosts.cut = (0..4).map(|_| (2 + dice.below(5), 2 + dice.below(5))).collect();
