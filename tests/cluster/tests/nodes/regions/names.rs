@@ -136,6 +136,8 @@ fn one_name_leads_to_the_leader_before_and_after_the_loss_of_its_region() -> any
         ensure!(by_name.contains("@app.pg.internal:5432/"));
         until_done(&bed, &wan, &by_name, "insert into kept values (2)").await?;
 
+        // The first attempts dial the silent host. Each would wait for the 20 s of the printed string.
+        let by_name = format!("{by_name}&connect_timeout=3");
         wan.cut('a', 'b');
         wan.cut('a', 'c');
         bed.kill_node(1)?;
