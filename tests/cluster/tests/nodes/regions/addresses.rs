@@ -164,6 +164,7 @@ fn bird_announces_an_anycast_address_from_exactly_the_healthy_gateways() -> anyh
         ensure!(hung.signal(Signal::STOP));
         routes_become(&bed, &wan, &[1, 3]).await?;
         println!("anycast: withdrawn {:.2?} after its gateway hung", Tick::now().since(began));
+        ensure!(router_counts(&bed, &wan)?.0 == 2, "one withdrawal for each address");
         status_says(&bed, "has stopped renewing it").await?;
         ensure!(hung.signal(Signal::CONT));
         status_says(&bed, "has not been healthy for 10 s").await?;
