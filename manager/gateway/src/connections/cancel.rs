@@ -112,7 +112,7 @@ impl CancelKeys {
             return Box::pin(self.siblings.pass_cancel(key.pid, key.secret)).await;
         }
         let Some(done) = self.session(&key).map(|session| session.ask_cancel()) else {
-            tracing::info!("a cancel request names no session of this gateway; ignored");
+            tracing::info!("a cancel request names no session of this gateway");
             return;
         };
         let _ = tokio::time::timeout(SESSION_DEADLINE, done).await;

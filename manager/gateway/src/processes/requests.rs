@@ -134,7 +134,7 @@ impl Siblings {
         let (slot, request) = (Slot::of_session(id), Request::Cancel { id, secret });
         match tokio::time::timeout(CANCEL_DEADLINE, ask::<()>(&self.state_dir, slot, &request)).await {
             Ok(Ok(Some(()))) => {}
-            Ok(Ok(None)) => tracing::info!("a cancel request names no session of this gateway; ignored"),
+            Ok(Ok(None)) => tracing::info!("a cancel request names no session of this gateway"),
             Ok(Err(why)) => tracing::warn!(%slot, %why, "cannot pass a cancel request to an older gateway process"),
             Err(_) => tracing::warn!(%slot, "an older gateway process did not confirm a cancel request"),
         }

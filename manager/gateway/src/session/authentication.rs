@@ -335,7 +335,9 @@ async fn bounded<T>(
         biased;
         result = in_time(shared, login) => result,
         () = member_search::until_not(shared, cluster.route.cluster, |cluster| cluster.still_serves(target)) => {
-            Err(Aborted::Refused(ending::deposed(name, target)))
+            let is_cut_off = shared.cluster(cluster.route.cluster).is_some_and(|now| now.is_cut_off(target));
+            let takes_detour = is_cut_off && target.leads.is_some();
+            Err(Aborted::Refused(if takes_detour { ending::line_down(name) } else { ending::deposed(name, target) }))
         }
     }
 }
