@@ -169,9 +169,7 @@ impl Entrance<'_> {
             }
             Header::Probe { node } => {
                 let is_node = table.network.directory.nodes.get(&caller).is_some_and(|caller| !caller.is_edge);
-                if let Some(port) = self.cluster_port(&table).filter(|_| is_node)
-                    && host_answers(&table, Hop { node, port }).await
-                {
+                if is_node && host_answers(&table, node).await {
                     handshake::confirm(&mut tunnel).await?;
                 }
                 client::close(&mut tunnel).await;

@@ -1,6 +1,6 @@
 //! A client connection from its first byte to its last. `entrance` may pass it to another gateway, and `opening` logs the client in.
-//! Then one of two drivers serves it:
-//! `dedicated` with a backend of its own, or `pooled` with shared backends. `decision` says when a session parks, moves or ends.
+//! Then one of two drivers serves it: `dedicated` with a backend of its own, or `pooled` with shared backends.
+//! `decision` says when a session parks, moves or ends.
 
 mod attach;
 mod authentication;

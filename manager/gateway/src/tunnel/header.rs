@@ -19,7 +19,7 @@ pub enum Header {
     Client { address: SocketAddr, encryption: Encryption, on_shared_port: bool },
     /// Confirmed after the cancel is delivered. It is not forwarded again.
     Cancel { id: u32, secret: Vec<u8> },
-    /// Confirmed if that node's host answers on the dialled port.
+    /// Confirmed if that node's host answers the last gateway.
     Probe { node: NodeId },
 }
 

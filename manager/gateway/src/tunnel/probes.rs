@@ -68,7 +68,7 @@ async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>
         let has_mesh = table.network.directory.settings.has_mesh() && !table.is_edge();
         let waits_for_mesh = has_mesh && Tick::now().since(began) < MESH_GRACE;
         if let Some(port) = find_port(&table).filter(|_| !waits_for_mesh) {
-            let verdict = probe(&table, Hop { node, port }).await;
+            let verdict = probe(&table, node, port).await;
             if found.send_if_modified(|cuts| cuts.0.insert(node, verdict) != Some(verdict)) {
                 let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
                 tracing::info!(node, ?verdict, "probed a host whose line is down");
@@ -85,27 +85,36 @@ pub fn find_port(table: &RouteTable) -> Option<u16> {
     clusters.find(|cluster| cluster.on_edges || !table.is_edge()).map(|cluster| cluster.read_write_port)
 }
 
-async fn probe(table: &RouteTable, to: Hop) -> Verdict {
+/// `port` is the one on which other gateways take tunnels.
+async fn probe(table: &RouteTable, node: NodeId, port: u16) -> Verdict {
     let through_another = async {
         // An edge has no sessions of its own, so it needs no bypass.
-        let gateways = if table.is_edge() { Vec::new() } else { rank_bypasses(&table.network, &[vec![to.node]]) };
-        for node in gateways {
-            let header = Header::Probe { node: to.node };
-            if dial(table, Hop { node, ..to }, &header, &[], ONWARD_MAX).await.is_ok() {
+        let gateways = if table.is_edge() { Vec::new() } else { rank_bypasses(&table.network, &[vec![node]]) };
+        let header = Header::Probe { node };
+        for gateway in gateways {
+            if dial(table, Hop { node: gateway, port }, &header, &[], ONWARD_MAX).await.is_ok() {
                 return Verdict::Bypassed;
             }
         }
         Verdict::Silent
     };
-    let (answers, otherwise) = tokio::join!(host_answers(table, to), through_another);
+    let (answers, otherwise) = tokio::join!(host_answers(table, node), through_another);
     if answers { Verdict::Answers } else { otherwise }
 }
 
+/// The port that this gateway needs on a host. A firewall may treat the members' ports and the gateways' ports differently.
+fn find_needed_port(table: &RouteTable, node: NodeId) -> Option<u16> {
+    let mut clusters = table.network.directory.clusters.values().filter(|_| !table.is_edge());
+    let with_member = clusters.find(|cluster| cluster.members.values().any(|host| *host == node));
+    with_member.map(|cluster| cluster.postgres_port).or_else(|| find_port(table))
+}
+
 /// Whether the host's kernel accepts or refuses a connection in time.
-pub async fn host_answers(table: &RouteTable, to: Hop) -> bool {
-    let Some(node) = table.network.directory.nodes.get(&to.node).filter(|node| !node.is_edge) else { return false };
-    let connect = TcpStream::connect((node.host.as_str(), to.port));
-    match tokio::time::timeout(2 * round_trip(table, to.node) + SLACK, connect).await {
+pub async fn host_answers(table: &RouteTable, node: NodeId) -> bool {
+    let listed = table.network.directory.nodes.get(&node).filter(|listed| !listed.is_edge);
+    let Some((listed, port)) = listed.zip(find_needed_port(table, node)) else { return false };
+    let connect = TcpStream::connect((listed.host.as_str(), port));
+    match tokio::time::timeout(2 * round_trip(table, node) + SLACK, connect).await {
         Ok(Ok(_)) => true,
         Ok(Err(why)) => why.kind() == ErrorKind::ConnectionRefused,
         Err(_) => false,

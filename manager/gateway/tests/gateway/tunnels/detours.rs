@@ -1,8 +1,8 @@
 //! A gateway whose line to the members is down, and cancels that arrive at the wrong gateway.
 
 use super::{
-    A, B, C, SilentHost, assert_cancels, at, change, id, listed, log_in, node_mut, serves, set_line, start_gateway,
-    start_pair, until_one_sleeps,
+    A, B, C, SilentHost, assert_cancels, at, change, id, listed, log_in, node_mut, port_of, serves, set_line,
+    start_gateway, start_pair, until_one_sleeps,
 };
 use crate::own_leaves::OWN_DN;
 use crate::pair::value;
@@ -58,6 +58,7 @@ async fn a_cut_ends_sessions_and_new_ones_take_a_detour_and_stay_on_it() {
     assert_eq!(writer.value("show work_mem").await, "7MB", "the last gateway has kept the session");
 
     // The tunnel's own line breaks.
+    let _silent_gateway = SilentHost::on_ports(&[port_of(&read_write)]).await;
     change(&mut c, |routes| {
         node_mut(routes, B).host = SilentHost::HOST.into();
         set_line(routes, B, LineState::Down, 1000);

@@ -65,6 +65,7 @@ async fn start_pair() -> Pair {
     let (leader, standby) = (pair.leader.endpoint().member, pair.standby.endpoint().member);
     let cluster = DirectoryCluster {
         name: "app".into(),
+        postgres_port: pair.leader.endpoint().port,
         read_write_port: port_of(&pair.world.read_write()),
         read_only_port: port_of(&pair.world.read_only()),
         members: [(leader, id(A)), (standby, id(A))].into(),
@@ -104,20 +105,28 @@ async fn start_gateway(pair: &Pair, node: u8) -> World {
     world
 }
 
-/// A host that drops every SYN for the cluster's read-write port, because its queue of connections is full.
+/// A host that drops every SYN for some ports, because their queues of connections are full.
 struct SilentHost {
-    _listener: TcpListener,
-    _queued: TcpStream,
+    _sockets: Vec<(TcpListener, TcpStream)>,
 }
 
 impl SilentHost {
     const HOST: &str = "127.0.0.9";
 
+    /// The members' port is silent, and the gateway's port refuses connections.
     async fn start(pair: &Pair) -> Self {
-        let (socket, address) = (TcpSocket::new_v4().unwrap(), at(9, &pair.world.read_write()));
-        socket.set_reuseaddr(true).unwrap();
-        socket.bind(address.parse().unwrap()).unwrap();
-        Self { _listener: socket.listen(0).unwrap(), _queued: TcpStream::connect(&address).await.unwrap() }
+        Self::on_ports(&[pair.leader.endpoint().port]).await
+    }
+
+    async fn on_ports(ports: &[u16]) -> Self {
+        let mut sockets = Vec::new();
+        for port in ports {
+            let (socket, address) = (TcpSocket::new_v4().unwrap(), format!("{}:{port}", Self::HOST));
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(address.parse().unwrap()).unwrap();
+            sockets.push((socket.listen(0).unwrap(), TcpStream::connect(&address).await.unwrap()));
+        }
+        Self { _sockets: sockets }
     }
 }
 
