@@ -212,10 +212,11 @@ pub struct Past {
 }
 
 impl Past {
-    /// Whether the published leader has all these commits.
-    pub fn is_kept_by(self, continuity: Option<Continuity>) -> bool {
+    /// Whether the published leader of `epoch` has all these commits. That epoch can be older than the session's: a restarted daemon has
+    /// forgotten a peer's newer directory.
+    pub fn is_kept_by(self, epoch: Epoch, continuity: Option<Continuity>) -> bool {
         continuity.is_some_and(|Continuity { acknowledged_since, complete_since }| {
-            acknowledged_since <= self.epoch && (!self.has_weak_commits || complete_since <= self.epoch)
+            (acknowledged_since..=epoch).contains(&self.epoch) && (!self.has_weak_commits || complete_since <= self.epoch)
         })
     }
 }

@@ -187,8 +187,15 @@ fn only_a_leaving_standby_finishes_an_open_transaction() {
 #[test]
 fn weak_commits_need_a_complete_history() {
     let continuity = Some(Continuity { acknowledged_since: Epoch(3), complete_since: Epoch(5) });
-    let is_kept = |epoch, has_weak_commits| Past { epoch: Epoch(epoch), has_weak_commits }.is_kept_by(continuity);
+    let is_kept = |epoch, has_weak_commits| Past { epoch: Epoch(epoch), has_weak_commits }.is_kept_by(Epoch(5), continuity);
     assert_eq!([2, 3, 4, 5].map(|epoch| is_kept(epoch, false)), [false, true, true, true]);
     assert_eq!([2, 3, 4, 5].map(|epoch| is_kept(epoch, true)), [false, false, false, true]);
-    assert!(!Past { epoch: Epoch(9), has_weak_commits: false }.is_kept_by(None));
+    assert!(!Past { epoch: Epoch(9), has_weak_commits: false }.is_kept_by(Epoch(9), None));
+}
+
+#[test]
+fn the_leader_of_an_earlier_epoch_lacks_the_sessions_commits() {
+    let continuity = Some(Continuity { acknowledged_since: Epoch(1), complete_since: Epoch(1) });
+    let past = Past { epoch: Epoch(7), has_weak_commits: false };
+    assert_eq!([6, 7, 8].map(|epoch| past.is_kept_by(Epoch(epoch), continuity)), [false, true, true]);
 }

@@ -123,7 +123,7 @@ impl Driver<'_> {
         self.counted = session.login.shared.replicas.count(&session.cluster, &new.target);
         self.is_read_only |= new.target.leads.is_none();
         self.was_on_standby |= new.target.leads.is_none();
-        (self.epoch, self.has_changed) = (new.epoch, true);
+        (self.epoch, self.has_changed) = (self.epoch.max(new.epoch), true);
         if self.is_read_only && new.target.leads.is_some() {
             self.reset_return_pause();
             self.put_off_return(Tick::now());

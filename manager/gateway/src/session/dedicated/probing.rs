@@ -51,7 +51,7 @@ impl Driver<'_> {
         };
         // A standby follows each new leader, so its session's data belongs to the published epoch.
         if target.leads.is_none() && cluster.route.leader.is_some() && cluster.still_serves(&target) {
-            self.epoch = cluster.route.epoch;
+            self.epoch = self.epoch.max(cluster.route.epoch);
         }
         let probed = Probed { forwarded: session.relay.messages_forwarded(), state, cluster };
         let is_tied =

@@ -175,7 +175,7 @@ impl Driver {
         let mut targets = [&self.write_seat, &self.read_seat].into_iter().flatten().map(|seat| &seat.target);
         let Some(dropped) = targets.find(|target| !cluster.still_serves(target)) else { return Ok(()) };
         let is_lost = |past: Past| match cluster.route.leader {
-            Some(_) => !past.is_kept_by(cluster.route.sessions.continuity),
+            Some(_) => !past.is_kept_by(cluster.route.epoch, cluster.route.sessions.continuity),
             // A crash loses commits that did not wait for the disk, even if the same epoch goes on.
             None => {
                 past.has_weak_commits
@@ -200,7 +200,7 @@ impl Driver {
         let past =
             self.past.get_or_insert(Past { epoch: target.leads.unwrap_or(route.epoch), has_weak_commits: false });
         // A standby follows each new leader, but that must not hide the loss of the session's own writes.
-        let follows = route.leader.is_some() && past.is_kept_by(route.sessions.continuity);
+        let follows = route.leader.is_some() && past.is_kept_by(route.epoch, route.sessions.continuity);
         past.epoch = target.leads.unwrap_or(if follows { route.epoch } else { past.epoch });
         past.has_weak_commits |= (has_weak_commits || self.tracker.has_weak_commits()) && target.leads.is_some();
     }
