@@ -60,7 +60,7 @@ impl Executor<'_> {
                 copied = self.copy_from(&standby, progress) => copied,
                 never = self.renew_request(&request) => match never {},
             };
-            self.context.tried_sources.note(member, source);
+            self.context.tried_sources.note(member, source, Tick::now());
             return Ok(copied?);
         }
         Ok(self.copy_from(leader, progress).await?)
@@ -80,7 +80,7 @@ impl Executor<'_> {
             Some(Distance { member, place: node.place(), round_trip: self.context.peers.round_trips().to(node.id) })
         };
         let is_untried = |other: &MemberId| {
-            ![leader, self.member].contains(other) && !self.context.tried_sources.contains(self.member, *other)
+            ![leader, self.member].contains(other) && !self.context.tried_sources.contains(self.member, *other, Tick::now())
         };
         let standbys: Vec<Distance> = cluster.members.keys().copied().filter(is_untried).filter_map(distance).collect();
         let (here, leader) = (distance(self.member)?.place, distance(leader)?);
