@@ -102,7 +102,8 @@ pub(crate) fn plan(
         let misplaced = home_regions::misplaced(cluster, observed);
         let is_wanted = |member: &MemberRecord| !misplaced.is_empty() && !misplaced.contains(&member.id);
         let free = view.staying().filter(|member| !moves.waiting.contains(&member.id));
-        let free = free.filter(|member| !(is_wanted(member) && view.is_usable(member)));
+        // A cluster of one member cannot move, so its only standby in the right region stays even while it is unusable.
+        let free = free.filter(|member| !(is_wanted(member) && (view.is_usable(member) || cluster.spec.members == 1)));
         let order =
             |member: &&MemberRecord| (view.shortfall_without(member, None), is_wanted(member), view.usefulness(member));
         let next = moved.or_else(|| free.min_by_key(order));

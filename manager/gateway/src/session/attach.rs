@@ -145,7 +145,9 @@ impl<'a> Attach<'a> {
             });
         }
         // The continuity is final only with the leader. Without one, only standbys that have the session's WAL are tried.
-        if route.leader.is_some() && self.wish.past.is_some_and(|past| !past.is_kept_by(route.epoch, route.sessions.continuity)) {
+        if route.leader.is_some()
+            && self.wish.past.is_some_and(|past| !past.is_kept_by(route.epoch, route.sessions.continuity))
+        {
             return Err(Obstacle::CommitsMayBeLost.into());
         }
         Ok(cluster.clone())

@@ -216,7 +216,8 @@ impl Past {
     /// forgotten a peer's newer directory.
     pub fn is_kept_by(self, epoch: Epoch, continuity: Option<Continuity>) -> bool {
         continuity.is_some_and(|Continuity { acknowledged_since, complete_since }| {
-            (acknowledged_since..=epoch).contains(&self.epoch) && (!self.has_weak_commits || complete_since <= self.epoch)
+            (acknowledged_since..=epoch).contains(&self.epoch)
+                && (!self.has_weak_commits || complete_since <= self.epoch)
         })
     }
 }

@@ -201,6 +201,17 @@ fn a_smaller_cluster_loses_the_members_of_the_right_regions() {
 }
 
 #[test]
+fn a_cluster_of_one_keeps_its_standby_in_the_wanted_region_while_that_is_down() {
+    let stays = |counts| {
+        let mut world = spread(&["us", "eu"], &[]).members_in(counts).world.gone("b");
+        world.record.configs[0].sync_set = Default::default();
+        world.decide_and_apply().unwrap();
+        !world.record.is_leaving(member("b"))
+    };
+    assert_eq!((stays("eu=1"), stays("us=1")), (true, false));
+}
+
+#[test]
 fn an_update_ends_only_when_the_members_are_in_their_regions() {
     let ended = |counts| {
         let all = spread(&["eu", "eu", "us"], &[]).members_in(counts);

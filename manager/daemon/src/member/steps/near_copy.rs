@@ -80,7 +80,8 @@ impl Executor<'_> {
             Some(Distance { member, place: node.place(), round_trip: self.context.peers.round_trips().to(node.id) })
         };
         let is_untried = |other: &MemberId| {
-            ![leader, self.member].contains(other) && !self.context.tried_sources.contains(self.member, *other, Tick::now())
+            ![leader, self.member].contains(other)
+                && !self.context.tried_sources.contains(self.member, *other, Tick::now())
         };
         let standbys: Vec<Distance> = cluster.members.keys().copied().filter(is_untried).filter_map(distance).collect();
         let (here, leader) = (distance(self.member)?.place, distance(leader)?);

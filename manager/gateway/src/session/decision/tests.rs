@@ -187,7 +187,8 @@ fn only_a_leaving_standby_finishes_an_open_transaction() {
 #[test]
 fn weak_commits_need_a_complete_history() {
     let continuity = Some(Continuity { acknowledged_since: Epoch(3), complete_since: Epoch(5) });
-    let is_kept = |epoch, has_weak_commits| Past { epoch: Epoch(epoch), has_weak_commits }.is_kept_by(Epoch(5), continuity);
+    let is_kept =
+        |epoch, has_weak_commits| Past { epoch: Epoch(epoch), has_weak_commits }.is_kept_by(Epoch(5), continuity);
     assert_eq!([2, 3, 4, 5].map(|epoch| is_kept(epoch, false)), [false, true, true, true]);
     assert_eq!([2, 3, 4, 5].map(|epoch| is_kept(epoch, true)), [false, false, false, true]);
     assert!(!Past { epoch: Epoch(9), has_weak_commits: false }.is_kept_by(Epoch(9), None));
