@@ -88,7 +88,8 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
         continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
         change: cluster.planned_change().filter(|_| takes_clients),
         timeline: cluster.config().map(|config| config.timeline),
-        names: cluster.spec.tls.names.clone(),
+        // A rollback's replacement has the same names, and must not get their clients before it has taken over.
+        names: if cluster.takes_place.is_some() { Vec::new() } else { cluster.spec.tls.names.clone() },
         on_shared_port: cluster.spec.gateway.shared_port,
         on_edges: cluster.spec.gateway.edges,
     }

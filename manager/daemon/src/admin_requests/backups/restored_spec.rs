@@ -128,6 +128,19 @@ mod tests {
     }
 
     #[test]
+    fn only_a_replacement_keeps_the_consent_to_the_shared_port_and_to_edges() {
+        let mut source = ClusterSpec::named("app");
+        (source.gateway.shared_port, source.gateway.edges) = (true, true);
+        for (purpose, keeps) in
+            [(RestorePurpose::NewCluster, false), (RestorePurpose::Drill, false), (RestorePurpose::InPlace, true)]
+        {
+            let asked = RestoreBody { purpose, ..RestoreBody::default() };
+            let gateway = for_restore(&Record::default(), None, &source, &asked).unwrap().0.gateway;
+            assert_eq!((gateway.shared_port, gateway.edges), (keeps, keeps));
+        }
+    }
+
+    #[test]
     fn unsetting_an_absent_setting_gives_a_warning() {
         let source = ClusterSpec { settings: [("jit".into(), "off".into())].into(), ..ClusterSpec::named("app") };
         let change =

@@ -12,6 +12,7 @@ use pgstead_core::{PlacementRequest, place};
 use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, Record, TakesPlace};
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::gateway::GatewaySpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{ClusterId, NodeId, OperationId, SnapshotId, Tick, WallTime};
 use std::collections::BTreeSet;
@@ -248,6 +249,8 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         snapshots: SnapshotSchedule::Off,
         // The server names lead to the source, often through a load balancer that knows only the source's ports.
         tls: Default::default(),
+        // No firewall could keep clients from the copy, which may have old data and old passwords.
+        gateway: GatewaySpec { shared_port: false, edges: false, ..source.gateway.clone() },
         settings,
         ..source.clone()
     }

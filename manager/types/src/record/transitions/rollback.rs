@@ -183,6 +183,7 @@ impl Record {
         new.spec.snapshots = std::mem::replace(&mut old.spec.snapshots, SnapshotSchedule::Off);
         new.take_passwords_of(&old)?;
         self.hand_over_trust(&mut old, &mut new);
+        hand_over_consent(&old.spec, &mut new.spec);
         new.aside = None;
         old.revision += 1;
         new.revision += 1;
@@ -275,6 +276,14 @@ impl ClusterRecord {
             }
         }
     }
+}
+
+/// The consent to the shared port and to edges follows the name when a rollback is undone. A cluster with other rules for clients gains
+/// no consent, because those rules may have relied on a firewall.
+fn hand_over_consent(from: &ClusterSpec, to: &mut ClusterSpec) {
+    let has_same_rules = from.clients == to.clients;
+    to.gateway.shared_port = from.gateway.shared_port && (to.gateway.shared_port || has_same_rules);
+    to.gateway.edges = from.gateway.edges && (to.gateway.edges || has_same_rules);
 }
 
 #[cfg(test)]

@@ -102,6 +102,37 @@ fn a_rollback_is_undone_by_the_same_steps() {
 }
 
 #[test]
+fn a_replacement_has_no_server_names_in_the_directory_until_it_takes_over() {
+    let mut record = begun();
+    record.clusters.values_mut().for_each(|cluster| cluster.spec.tls.names = vec!["db.example.com".into()]);
+    let names = |record: &Record| [APP, NEW].map(|id| record.directory().clusters[&id].names.len());
+    assert_eq!(names(&record), [1, 0]);
+    change(&mut record, ClusterChange::SetAside { to: NEW }).unwrap();
+    assert_eq!(names(&record), [1, 0]);
+    take(&mut record, NEW, APP).unwrap();
+    assert_eq!(names(&record)[1], 1);
+}
+
+#[test]
+fn consent_follows_the_name_through_an_undo_unless_the_rules_for_clients_differ() {
+    // After the rollback, the consent to the shared port was given, and the consent to edges was taken back.
+    let undone = |clients: serde_json::Value| {
+        let mut record = done();
+        record.clusters.get_mut(&APP).unwrap().spec.gateway.edges = true;
+        let present = &mut record.clusters.get_mut(&NEW).unwrap().spec;
+        (present.gateway.shared_port, present.clients) = (true, serde_json::from_value(clients).unwrap());
+        let back = ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() };
+        change(&mut record, back).unwrap();
+        change_of(&mut record, NEW, ClusterChange::SetAside { to: APP }).unwrap();
+        take(&mut record, APP, NEW).unwrap();
+        let gateway = &record.clusters[&APP].spec.gateway;
+        (gateway.shared_port, gateway.edges)
+    };
+    assert_eq!(undone(serde_json::json!({})), (true, false));
+    assert_eq!(undone(serde_json::json!({ "allow": [] })), (false, false));
+}
+
+#[test]
 fn a_cluster_that_is_about_to_be_replaced_refuses_other_changes() {
     let whole = begun();
     let refused = |alter: &dyn Fn(&mut Record) -> Result<Applied, Refusal>| {
