@@ -30,7 +30,7 @@ pub struct Listeners {
     inherited: BTreeMap<String, TcpListener>,
     tasks: BTreeMap<String, Accepting>,
     status: watch::Sender<Listening>,
-    /// Each client connection holds a receiver.
+    /// Each client connection holds a receiver. It changes when this process stops accepting.
     connections: watch::Sender<()>,
 }
 
@@ -123,6 +123,7 @@ impl Listeners {
             accepting.stop().await;
         }
         self.status.send_modify(Listening::clear);
+        self.connections.send_replace(());
     }
 }
 
@@ -178,7 +179,7 @@ async fn listen(
                 match service.clone() {
                     Service::Replay(name) => {
                         tokio::spawn(async move {
-                            crate::replay::serve(shared, stream, from, name).await;
+                            crate::replay::serve(shared, stream, from, name, &open.0).await;
                             drop(open);
                         });
                     }

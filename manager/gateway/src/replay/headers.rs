@@ -37,6 +37,10 @@ pub fn prepare(head: &mut Parts, replay: &str, from: IpAddr) {
         headers.insert(header::HOST, host);
         head.uri = head.uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
     }
+    // The health checks of load balancers often use HTTP/1.0 without this header. A backend must refuse HTTP/1.1 without it.
+    if head.version < Version::HTTP_11 {
+        head.headers.entry(header::HOST).or_insert(HeaderValue::from_static("localhost"));
+    }
     head.version = Version::HTTP_11;
 }
 
@@ -108,6 +112,13 @@ mod tests {
         );
         assert_eq!(head.uri, "/cart?id=1");
         assert!(has_passed(&head.headers, "web") && !has_passed(&head.headers, "we"));
+    }
+
+    #[test]
+    fn a_request_of_http_1_0_gets_the_host_that_http_1_1_needs() {
+        let (mut head, ()) = http::Request::options("/").version(Version::HTTP_10).body(()).unwrap().into_parts();
+        prepare(&mut head, "web", [192, 0, 2, 7].into());
+        assert!(head.version == Version::HTTP_11 && head.headers.contains_key(header::HOST));
     }
 
     #[test]

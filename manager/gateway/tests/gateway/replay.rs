@@ -1,11 +1,12 @@
 //! The replay of HTTP requests, with backends that behave like an application's middleware.
 
-use crate::world::{World, free_port, soon};
+use crate::world::{Daemon, World, eventually, free_port, soon};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use pgstead_gateway::{Gateway, GatewayOptions};
 use pgstead_types::network::directory::{DirectoryCluster, DirectoryNode};
 use pgstead_types::network::replays::Replay;
 use pgstead_types::{MemberId, NodeId};
@@ -208,4 +209,45 @@ async fn a_request_that_a_backend_may_have_run_is_never_sent_again() {
     web.world.routes.network.directory.settings.replays.clear();
     web.world.push(|_| {}).await;
     assert!(TcpStream::connect(("127.0.0.1", web.port)).await.is_err());
+}
+
+/// Sends a request that leaves the connection open, and returns the answer.
+async fn ask_and_stay(stream: &mut TcpStream) -> String {
+    stream.write_all(b"GET / HTTP/1.1\r\nhost: shop\r\n\r\n").await.unwrap();
+    let mut answer = Vec::new();
+    while !answer.ends_with(b">") {
+        answer.push(soon("the answer arrives", stream.read_u8()).await.unwrap());
+    }
+    String::from_utf8(answer).unwrap()
+}
+
+#[tokio::test]
+async fn an_edge_ends_open_connections_when_the_cluster_takes_its_consent_back() {
+    let mut web = Web::start().await;
+    let mut stream = TcpStream::connect(("127.0.0.1", web.port)).await.unwrap();
+    assert!(ask_and_stay(&mut stream).await.starts_with("HTTP/1.1 200"));
+    let network = &mut web.world.routes.network;
+    network.directory.nodes.get_mut(&network.here).unwrap().is_edge = true;
+    web.world.push(|_| {}).await;
+    assert!(soon("the connection ends", stream.read_u8()).await.is_err());
+}
+
+#[tokio::test]
+async fn a_busy_connection_leaves_a_replaced_gateway_after_its_next_answer() {
+    let web = Web::start().await;
+    let mut stream = TcpStream::connect(("127.0.0.1", web.port)).await.unwrap();
+    assert!(!ask_and_stay(&mut stream).await.contains("connection: close"));
+
+    let routes_socket = web.world.dir.path().join("next.sock");
+    let daemon = Daemon::listen(&routes_socket);
+    daemon.send(web.world.routes.clone());
+    let options = GatewayOptions { routes_socket, take_over: Some(Default::default()), ..web.world.options.clone() };
+    let _successor = Gateway::start(options).await.unwrap();
+    let first = web.world.daemon.as_ref().unwrap();
+    eventually("the first process has retired", async || first.last_heard()["stage"] == "retired").await;
+
+    let answer = ask_and_stay(&mut stream).await;
+    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("connection: close"), "{answer}");
+    assert!(soon("the connection ends", stream.read_u8()).await.is_err());
+    assert!(web.ask("GET /", "", "").await.0.starts_with("HTTP/1.1 200"));
 }
