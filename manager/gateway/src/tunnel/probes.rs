@@ -24,6 +24,9 @@ const ONWARD_MAX: Duration = Duration::from_secs(1);
 /// The mesh needs up to 2 s to route around a broken line, and TCP then has to repeat its packets.
 const MESH_GRACE: Duration = Duration::from_secs(5);
 
+/// A host that has answered must miss this many probes in a row. The daemon's word may be old, and one lost SYN must end no session.
+const MISSES_AFTER_ANSWER: u8 = 3;
+
 type Routes = watch::Receiver<Arc<RouteTable>>;
 
 /// Calls `publish` whenever the verdicts differ from those in the routes. Returns when the routes are gone.
@@ -61,14 +64,25 @@ pub async fn follow(mut routes: Routes, publish: impl Fn(&Cuts)) {
     }
 }
 
+/// The number of probes that a host may still miss.
+#[derive(Default)]
+struct Steady(u8);
+
+impl Steady {
+    fn judge(&mut self, probed: Verdict) -> Verdict {
+        self.0 = if probed == Verdict::Answers { MISSES_AFTER_ANSWER } else { self.0.saturating_sub(1) };
+        if self.0 > 0 { Verdict::Answers } else { probed }
+    }
+}
+
 async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>) {
-    let began = Tick::now();
+    let (began, mut steady) = (Tick::now(), Steady::default());
     loop {
         let table = routes.borrow().clone();
         let has_mesh = table.network.directory.settings.has_mesh() && !table.is_edge();
         let waits_for_mesh = has_mesh && Tick::now().since(began) < MESH_GRACE;
         if let Some(port) = find_port(&table).filter(|_| !waits_for_mesh) {
-            let verdict = probe(&table, node, port).await;
+            let verdict = steady.judge(probe(&table, node, port).await);
             if found.send_if_modified(|cuts| cuts.0.insert(node, verdict) != Some(verdict)) {
                 let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
                 tracing::info!(node, ?verdict, "probed a host whose line is down");
@@ -118,5 +132,18 @@ pub async fn host_answers(table: &RouteTable, node: NodeId) -> bool {
         Ok(Ok(_)) => true,
         Ok(Err(why)) => why.kind() == ErrorKind::ConnectionRefused,
         Err(_) => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Verdict::{Answers, Bypassed};
+    use super::*;
+
+    #[test]
+    fn the_first_probe_counts_at_once_and_a_host_that_has_answered_may_miss_two() {
+        let mut steady = Steady::default();
+        let judged = [Bypassed, Answers, Bypassed, Answers, Bypassed, Bypassed, Bypassed].map(|one| steady.judge(one));
+        assert_eq!(judged, [Bypassed, Answers, Answers, Answers, Answers, Answers, Bypassed]);
     }
 }
