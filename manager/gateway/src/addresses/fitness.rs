@@ -26,6 +26,8 @@ pub enum Unfit {
     CutOff,
     #[error("the daemon is down, and the gateway reaches no leader")]
     DeadRoutes,
+    #[error("no cluster allows edges")]
+    NoConsent,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -96,6 +98,10 @@ impl Surroundings<'_> {
 
     /// The reason to withdraw that the routes give.
     pub fn trouble(&self) -> Option<Unfit> {
+        let is_edge = self.network.own_node().is_some_and(|own| own.is_edge);
+        if is_edge && !self.network.directory.clusters.values().any(|cluster| cluster.on_edges) {
+            return Some(Unfit::NoConsent);
+        }
         if self.network.own_node().is_some_and(|own| own.is_draining) && self.has_alternative() {
             return Some(Unfit::Drained);
         }

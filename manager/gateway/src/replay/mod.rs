@@ -27,7 +27,13 @@ const HEAD_DEADLINE: Duration = Duration::from_secs(75);
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// Serves one client connection of the replay `name`. `closed` changes when this process stops accepting clients.
-pub async fn serve(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, name: String, closed: &watch::Receiver<()>) {
+pub async fn serve(
+    shared: Arc<Shared>,
+    stream: TcpStream,
+    from: SocketAddr,
+    name: String,
+    closed: &watch::Receiver<()>,
+) {
     let Ok(_place) = shared.http_backends.clients.clone().try_acquire_owned() else { return };
     if ensure_alive_checked(&stream, &CLIENT).is_err() {
         return;

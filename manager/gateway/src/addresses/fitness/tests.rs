@@ -101,3 +101,12 @@ fn a_cut_counts_after_two_seconds_and_health_after_ten() {
     assert_eq!([at(18_900, None), at(19_000, None)], [Fitness::Recovering, Fitness::Fit]);
     assert_eq!(at(19_100, Some(Unfit::Drained)), Fitness::Unfit(Unfit::Drained));
 }
+
+#[test]
+fn an_edge_that_serves_no_cluster_attracts_no_clients() {
+    let mut network = network();
+    network.directory.nodes.get_mut(&id(1)).unwrap().is_edge = true;
+    assert_eq!(trouble(&network, None), Some(Unfit::NoConsent));
+    network.directory.clusters.values_mut().for_each(|cluster| cluster.on_edges = true);
+    assert_eq!(trouble(&network, None), None);
+}
