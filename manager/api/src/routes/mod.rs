@@ -11,6 +11,7 @@ pub mod connection;
 pub mod dns;
 pub mod edges;
 pub mod events;
+mod gateway_ports;
 mod gateway_warnings;
 pub mod health;
 pub mod join;

@@ -1,5 +1,6 @@
 //! `/v1/replays`: the ports on which gateways pass HTTP requests to an application, and replay them in the leader's region.
 
+use super::gateway_ports;
 use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body};
@@ -11,6 +12,8 @@ use http::StatusCode;
 use pgstead_types::network::replays::Replay;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::spec::check_name;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -19,18 +22,22 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 }
 
 /// All replays.
-#[utoipa::path(get, path = "/v1/replays", tag = "nodes", operation_id = "listReplays", responses(
+#[utoipa::path(get, path = "/v1/replays", tag = "network", operation_id = "listReplays", responses(
     (status = 200, body = Vec<ReplayView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>) -> Json<Vec<ReplayView>> {
-    let directory = app.record().directory();
-    Json(directory.settings.replays.iter().map(|(name, replay)| ReplayView::new(&directory, name, replay)).collect())
+    let (observed, record) = (app.observed().await, app.record());
+    let directory = record.directory();
+    let view = |(name, replay): (&String, &Replay)| {
+        ReplayView::new(&directory, name, replay, gateway_ports::taken(&record, observed.as_ref(), replay.port))
+    };
+    Json(record.network.replays.iter().map(view).collect())
 }
 
 /// Adds a replay, or replaces the one with this name.
-#[utoipa::path(put, path = "/v1/replays/{replay}", tag = "nodes", operation_id = "putReplay",
+#[utoipa::path(put, path = "/v1/replays/{replay}", tag = "network", operation_id = "putReplay",
     params(("replay" = String, Path, description = "Name")), request_body = ReplayBody, responses(
     (status = 200, body = ReplayView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -46,7 +53,7 @@ async fn put(
     let replay = Replay { cluster: body.cluster, port: body.port, backends: body.backends };
     replay.check().map_err(|why| Problem::new(Code::Invalid, why))?;
     let directory = app.record().directory();
-    let regions: std::collections::BTreeSet<&str> = directory.nodes.values().map(|node| node.region.as_str()).collect();
+    let regions: BTreeSet<&str> = directory.nodes.values().map(|node| node.region.as_str()).collect();
     if let Some(unknown) = replay.backends.keys().find(|region| !regions.contains(region.as_str())) {
         let (unknown, known): (String, _) = (unknown.chars().take(80).collect(), Vec::from_iter(regions).join(", "));
         return Err(Problem::new(
@@ -54,13 +61,24 @@ async fn put(
             format!("no node is in the region {unknown:?}; expected one of {known}"),
         ));
     }
-    let view = ReplayView::new(&directory, &name, &replay);
-    app.network().change_network(NetworkChange::PutReplay { name, replay }).await?;
-    Ok(Json(view))
+    let is_gateway = |backend: &&SocketAddr| {
+        backend.port() == replay.port && directory.nodes.values().any(|node| node.host.parse() == Ok(backend.ip()))
+    };
+    if let Some(backend) = replay.backends.values().flatten().find(is_gateway) {
+        let why =
+            format!("the backend {backend} is the replay's own port on a node; choose another port for the replay");
+        return Err(Problem::new(Code::Conflict, why));
+    }
+    gateway_ports::check_not_dns(&app.record(), app.observed().await.as_ref(), replay.port)?;
+    app.network().change_network(NetworkChange::PutReplay { name: name.clone(), replay: replay.clone() }).await?;
+    // A gateway that has loaded the change has also tried the port.
+    app.network().await_certificates().await;
+    let taken = gateway_ports::taken(&app.record(), app.observed().await.as_ref(), replay.port);
+    Ok(Json(ReplayView::new(&directory, &name, &replay, taken)))
 }
 
 /// Removes a replay. Gateways close its port.
-#[utoipa::path(delete, path = "/v1/replays/{replay}", tag = "nodes", operation_id = "removeReplay",
+#[utoipa::path(delete, path = "/v1/replays/{replay}", tag = "network", operation_id = "removeReplay",
     params(("replay" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -1,5 +1,6 @@
 //! `/v1/shared-port`: the one port on which every gateway serves all clusters that consent.
 
+use super::gateway_ports;
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
@@ -30,7 +31,14 @@ pub struct SharedPortBody {
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<SharedPortView> {
-    Json(SharedPortView::new(&app.record()))
+    Json(view(&app).await)
+}
+
+async fn view(app: &App) -> SharedPortView {
+    let (observed, record) = (app.observed().await, app.record());
+    let mut view = SharedPortView::new(&record);
+    view.warnings.extend(view.port.into_iter().flat_map(|port| gateway_ports::taken(&record, observed.as_ref(), port)));
+    view
 }
 
 /// Opens the shared port on every gateway, in place of an earlier one.
@@ -45,9 +53,12 @@ async fn enable(State(app): State<App>, Body(body): Body<SharedPortBody>) -> Res
     if body.port == 0 {
         return Err(Problem::new(Code::Invalid, "clients cannot dial port 0; expected 1 to 65535, such as 5432"));
     }
+    gateway_ports::check_not_dns(&app.record(), app.observed().await.as_ref(), body.port)?;
     let replaced = app.record().network.shared_port.filter(|before| *before != body.port);
     app.network().change_network(NetworkChange::SetSharedPort { port: Some(body.port) }).await?;
-    let mut view = SharedPortView::new(&app.record());
+    // A gateway that has loaded the change has also tried the port.
+    app.network().await_certificates().await;
+    let mut view = view(&app).await;
     view.warnings.extend(replaced.map(|before| format!("port {before} is closed; change the clients that use it")));
     Ok(Json(view))
 }

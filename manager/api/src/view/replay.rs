@@ -32,17 +32,25 @@ pub struct ReplayView {
     pub backends: BTreeMap<String, Vec<SocketAddr>>,
     /// The region that `region=leader` stands for now. `null` if the cluster does not exist any more.
     pub leader_region: Option<String>,
+    /// Gateways that cannot listen on the port, and a leader in a region without a backend.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
 }
 
 impl ReplayView {
-    pub fn new(directory: &Directory, name: &str, replay: &Replay) -> Self {
+    pub fn new(directory: &Directory, name: &str, replay: &Replay, mut warnings: Vec<String>) -> Self {
         let cluster = directory.cluster_named(&replay.cluster);
+        let leader_region = cluster.and_then(|(_, cluster)| directory.leader_region(cluster));
+        let without_backend = leader_region.filter(|region| !replay.backends.contains_key(*region));
+        warnings
+            .extend(without_backend.map(|region| format!("the leader is in {region}, where {name} has no backend")));
         Self {
             name: name.to_string(),
             cluster: replay.cluster.clone(),
             port: replay.port,
             backends: replay.backends.clone(),
-            leader_region: cluster.and_then(|(_, cluster)| directory.leader_region(cluster)).map(str::to_string),
+            leader_region: leader_region.map(str::to_string),
+            warnings,
         }
     }
 }

@@ -15,13 +15,14 @@ pub async fn run(command: &ReplayCommands, client: &Client, screen: &mut Screen<
                 body.backends.entry(region.clone()).or_default().push(*address);
             }
             let view = client.put_replay(name, &body).await?;
-            screen.show(&view, |_, _| format!("every gateway takes the requests of {name} on port {port}"))?;
-            match view.leader_region.filter(|region| !view.backends.contains_key(region)) {
-                Some(region) => screen.warn(&format!("the leader is in {region}, which has no backend")),
-                None => Ok(()),
-            }
+            screen.show(&view, |_, _| format!("the replay {name} is on port {port}"))?;
+            view.warnings.iter().try_for_each(|text| screen.warn(text))
         }
-        ReplayCommands::List => screen.show(&client.replays().await?, |all, width| list(all, width)),
+        ReplayCommands::List => {
+            let all = client.replays().await?;
+            screen.show(&all, |all, width| list(all, width))?;
+            all.iter().flat_map(|view| &view.warnings).try_for_each(|text| screen.warn(text))
+        }
         ReplayCommands::Remove { name } => {
             client.remove_replay(name).await?;
             screen.show(&serde_json::json!({ "removed": name }), |_, _| format!("replay {name} is removed"))

@@ -29,6 +29,7 @@ fn names(domain: &str, width: u16) -> String {
     let rows = [
         ("", "the gateways of the leader's region"),
         ("REGION.", "the gateways of that region, or of the nearest one"),
+        ("[REGION.]ro.", "the same gateways; read-only on the shared port"),
         ("leader.", "the leader's own host"),
         ("replicas.", "the standbys' own hosts"),
     ];

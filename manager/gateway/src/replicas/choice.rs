@@ -48,7 +48,9 @@ pub fn distance(cluster: &Cluster, member: MemberId) -> Duration {
     if cluster.route.sessions.near.contains(&member) {
         return Duration::ZERO;
     }
-    node_of(cluster, member).and_then(|node| cluster.network.round_trip(node)).unwrap_or(UNMEASURED)
+    // Another region is never as near as the own one, however short its line is.
+    let measured = node_of(cluster, member).and_then(|node| cluster.network.round_trip(node));
+    measured.map_or(UNMEASURED, |round_trip| round_trip.max(SAME_DISTANCE + Duration::from_micros(1)))
 }
 
 /// The measured round trip to the leader, by which waits for its answers grow.

@@ -15,6 +15,10 @@ async fn is_on_standby(pair: &Pair) -> bool {
 async fn only_nearest_any_prefers_a_near_leader_and_it_stays_read_only() {
     let mut pair = Pair::start().await;
     let (leader, standby) = (pair.leader.endpoint().member, pair.standby.endpoint().member);
+    let (id, node, network) =
+        (pair.world.routes.clusters[0].cluster, NodeId::from_u128(9), &mut pair.world.routes.network);
+    network.directory.clusters.entry(id).or_default().members.insert(standby, node);
+    network.lines.peers.insert(node, PeerLine { round_trip_us: Some(200), ..PeerLine::default() });
     pair.world
         .push(|route| (route.sessions.near, route.sessions.spec.reads) = ([leader].into(), Some(Reads::Nearest)))
         .await;
@@ -29,9 +33,7 @@ async fn only_nearest_any_prefers_a_near_leader_and_it_stays_read_only() {
     assert!(is_on_standby(&pair).await);
 
     // No client has to find out that the line to the standby is down.
-    let (id, node, network) =
-        (pair.world.routes.clusters[0].cluster, NodeId::from_u128(9), &mut pair.world.routes.network);
-    network.directory.clusters.entry(id).or_default().members.insert(standby, node);
+    let network = &mut pair.world.routes.network;
     network.lines.peers.insert(node, PeerLine { state: LineState::Down, ..PeerLine::default() });
     pair.world.push(|_| {}).await;
     assert!(!is_on_standby(&pair).await);

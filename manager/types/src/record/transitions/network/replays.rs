@@ -19,6 +19,8 @@ impl Record {
             self.check_port_is_free(replay.port)?;
         }
         self.network.replays.insert(name.to_string(), replay.clone());
+        // Gateways repeat the serial once they have tried the port.
+        self.trust.serial += 1;
         let message = format!("the replay {name} serves port {} for cluster {}", replay.port, replay.cluster);
         self.note(at, "replay_added", message, None, None);
         Ok(())

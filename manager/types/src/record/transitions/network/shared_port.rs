@@ -12,6 +12,8 @@ impl Record {
         }
         port.map_or(Ok(()), |port| self.check_port_is_free(port))?;
         self.network.shared_port = port;
+        // Gateways repeat the serial once they have tried the port.
+        self.trust.serial += 1;
         let message = port.map_or("the shared port is closed".to_string(), |port| format!("the shared port is {port}"));
         self.note(at, "shared_port_changed", message, None, None);
         Ok(())
