@@ -103,6 +103,7 @@ impl Backend for NodeBackend {
             observations.findings.extend(finding);
         }
         observations.findings.extend(pgstead_core::sessions_not_kept(&record, &view.observed, &self.policy));
+        observations.findings.extend(pgstead_core::replay_findings(&record));
         observations.findings.extend(pgstead_core::address_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));
         observations

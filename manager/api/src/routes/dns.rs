@@ -64,11 +64,26 @@ async fn enable(State(app): State<App>, Body(body): Body<DomainBody>) -> Result<
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn disable(State(app): State<App>) -> Result<Json<DnsView>, Problem> {
+    let removed = app.record().network.domain.clone();
     app.network().change_network(NetworkChange::SetDomain { domain: None }).await?;
-    Ok(Json(view(&app).await))
+    let mut view = view(&app).await;
+    view.warnings.extend(
+        removed.map(|domain| format!("the names under {domain} do not work any more, also on the shared port")),
+    );
+    Ok(Json(view))
 }
 
 async fn view(app: &App) -> DnsView {
     let observed = app.observed().await;
-    DnsView::new(&app.record(), observed.as_ref().map(|observed| &observed.dns))
+    let mut view = DnsView::new(&app.record(), observed.as_ref().map(|observed| &observed.dns));
+    for server in view.servers.iter_mut().flatten() {
+        if observed
+            .as_ref()
+            .and_then(|observed| observed.nodes.get(&server.node.id))
+            .is_some_and(|seen| !seen.reachable)
+        {
+            server.problem = Some(format!("{} is unreachable, so its DNS server may not answer", server.node.name));
+        }
+    }
+    view
 }

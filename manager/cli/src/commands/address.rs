@@ -104,7 +104,7 @@ fn list(all: &[AddressView], width: u16) -> String {
         return "no shared addresses; `pgstead address add` adds one".to_string();
     }
     let row = |view: &AddressView| {
-        let held_by = if view.held_by.is_empty() { "no reachable node".to_string() } else { view.held_by.join(" ") };
+        let held_by = if view.held_by.is_empty() { "none".to_string() } else { view.held_by.join(" ") };
         vec![view.name.clone(), view.address.to_string(), view.kind.as_str().to_string(), held_by, view.names.join(" ")]
     };
     let mut lines =

@@ -29,7 +29,7 @@ async fn an_address_is_added_listed_and_removed_and_mistakes_change_nothing() {
         assert!(failure.message.contains(advice), "{mistake}: {}", failure.message);
     }
     assert_eq!(all.run("address list --output json").await.json(), before);
-    assert!(all.run("address list").await.out.contains("no reachable node"));
+    assert!(all.run("address list").await.out.contains(" none"));
     all.run("address remove db").await.result.unwrap();
     assert!(all.run("address list").await.out.starts_with("no shared addresses"));
 }

@@ -17,6 +17,7 @@ pub mod node_roots;
 pub mod promises;
 pub mod rebuild;
 pub mod recovered_record;
+pub mod replays;
 pub mod slots;
 pub mod streaming;
 pub(crate) mod zone_survival;

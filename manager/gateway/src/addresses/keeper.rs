@@ -29,6 +29,11 @@ pub enum KeepError {
         "another program has configured this address on the host, so pgstead leaves it alone; remove it there, or choose another address"
     )]
     Configured,
+    #[error(
+        "the address lies in this host's own subnet, where it may belong to a router or another machine; choose an anycast address \
+         outside the hosts' subnets, or use --floating"
+    )]
+    InOwnSubnet,
     #[error("the device {0} has no ARP; use an anycast address on this network")]
     NoArp(String),
     #[error("a floating address must be an IPv4 address")]
@@ -79,6 +84,10 @@ impl Keeper {
         }
         let outcome = match (self.kind, self.address) {
             _ if assigned.is_some_and(|assigned| assigned.held_for.is_none()) => Err(KeepError::Configured),
+            // The host would stop answering that machine, and so could cut itself off.
+            (AddressKind::Anycast, _) if all.iter().any(|own| is_in_subnet(self.address, own)) => {
+                Err(KeepError::InOwnSubnet)
+            }
             (AddressKind::Anycast, _) => self.keep_anycast(&kernel, assigned, situation).await,
             (AddressKind::Floating, IpAddr::V4(address)) => self.keep_floating(&kernel, address, &all, situation).await,
             (AddressKind::Floating, IpAddr::V6(_)) => Err(KeepError::NotIpv4),
@@ -227,6 +236,15 @@ async fn remove(kernel: &Kernel, assigned: Option<&Assigned>, board: &Board) -> 
     let Some(assigned) = assigned else { return Ok(()) };
     board.disconnect(assigned.address);
     kernel.remove(assigned).await
+}
+
+fn is_in_subnet(address: IpAddr, of: &Assigned) -> bool {
+    let common_bits = match (address, of.address) {
+        (IpAddr::V4(one), IpAddr::V4(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        (IpAddr::V6(one), IpAddr::V6(other)) => (one.to_bits() ^ other.to_bits()).leading_zeros(),
+        _ => return false,
+    };
+    of.device != LOOPBACK && common_bits >= u32::from(of.prefix_length)
 }
 
 /// The device with the narrowest subnet that has the address.

@@ -131,6 +131,11 @@ fn bird_announces_an_anycast_address_from_exactly_the_healthy_gateways() -> anyh
             wan.shell(node, &format!("ip address add fd00:1::{node}/64 dev eth0 nodad"))?;
         }
         bed.create_cluster(&ClusterSpec::named("app")).await?;
+        // A host that took its router's address would cut itself off.
+        let refused = address(&bed, "add router 10.1.0.254 --anycast").await.err().map(|error| error.to_string());
+        ensure!(refused.as_ref().is_some_and(|why| why.contains("own subnet")), "{refused:?}");
+        holders_become(&bed, &wan, "10.1.0.254", &[]).await?;
+        address(&bed, "remove router").await?;
         address(&bed, &format!("add db {ANYCAST} --anycast --name db.example.com")).await?;
         address(&bed, &format!("add db6 {ANYCAST_V6} --anycast")).await?;
         let printed =
