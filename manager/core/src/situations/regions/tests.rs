@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::observed::testing::{END, OPERATION, World, at, lag, member, node, world};
+use crate::situations::remove_members;
 use crate::situations::switchover_check::closest_standby;
 use pgstead_types::record::{ClusterChange, EpochReason, NodeRecord, NodeService};
 use pgstead_types::spec::parse_members_in;
@@ -203,10 +204,11 @@ fn a_smaller_cluster_loses_the_members_of_the_right_regions() {
 #[test]
 fn a_cluster_of_one_keeps_its_standby_in_the_wanted_region_while_that_is_down() {
     let stays = |counts| {
-        let mut world = spread(&["us", "eu"], &[]).members_in(counts).world.gone("b");
-        world.record.configs[0].sync_set = Default::default();
-        world.decide_and_apply().unwrap();
-        !world.record.is_leaving(member("b"))
+        let all = spread(&["us", "eu"], &[]).members_in(counts);
+        let World { record, observed, policy, mut memory } = all.world.gone("b");
+        let primary = observed.fresh(&record, member("a"), &policy).unwrap().as_primary().unwrap();
+        let plan = remove_members::plan(&record, &observed, &policy, &mut memory, primary, member("a"));
+        plan.change != Some(ClusterChange::MarkLeaving { member: member("b"), instead_of: None })
     };
     assert_eq!((stays("eu=1"), stays("us=1")), (true, false));
 }
