@@ -527,3 +527,34 @@ fn the_entries_for_kept_sessions_keep_their_stored_form_and_migrate_a_snapshot_t
     assert_eq!(sessions, &json!({ "continuity": continuity, "step": 0 }));
     assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
 }
+
+#[test]
+fn the_network_entries_keep_their_stored_form_and_migrate_a_snapshot_to_version_12() {
+    use pgstead_types::spec::gateway::Reads;
+    use serde_json::json;
+    let released = include_str!("../../golden/snapshots-0.2.0.jsonl").lines().last().unwrap();
+    let snapshot = serde_json::from_str::<StoredSnapshot>(released).unwrap().into_raft().unwrap();
+    let mut record = (*snapshot.snapshot).clone();
+    let (id, name) = record.clusters.iter().map(|(id, cluster)| (*id, cluster.spec.name.clone())).next().unwrap();
+    let address = json!({ "address": "192.0.2.10", "kind": "anycast", "names": ["db.example.com"] });
+    let replay = json!({ "cluster": name, "port": 8080, "backends": { "eu": ["10.0.1.21:3000"] } });
+    for change in [
+        json!("begin"),
+        json!({ "set_shared_port": { "port": 5432 } }),
+        json!({ "set_domain": { "domain": "pg.internal" } }),
+        json!({ "put_address": { "name": "db", "address": address } }),
+        json!({ "put_replay": { "name": "web", "replay": replay } }),
+    ] {
+        let stored = json!({ "kind": "network", "body": { "at": 5, "change": change } });
+        let command: Command = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&command).unwrap(), stored);
+        record.apply(&command).unwrap();
+    }
+    assert_eq!(record.clusters[&id].reads(), Reads::Spread, "an upgrade moves no reads");
+    let migrated = SnapshotEnvelope::Known(Arc::new(record));
+    let stored = serde_json::to_value(&migrated).unwrap();
+    assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(12), &json!(7)));
+    let network = &stored["body"]["network"];
+    assert_eq!((&network["addresses"]["db"], &network["replays"]["web"]), (&address, &replay));
+    assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
+}

@@ -13,6 +13,7 @@ mod exposure;
 mod home;
 mod lock_out;
 mod node_keys;
+mod readers;
 mod recovered;
 mod sessions;
 mod upstreams;
