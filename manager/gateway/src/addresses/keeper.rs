@@ -86,7 +86,7 @@ impl Keeper {
             _ if assigned.is_some_and(|assigned| assigned.held_for.is_none()) => Err(KeepError::Configured),
             // The host would stop answering that machine, and so could cut itself off.
             (AddressKind::Anycast, _) if all.iter().any(|own| is_in_subnet(self.address, own)) => {
-                Err(KeepError::InOwnSubnet)
+                check_capability(CapabilitySet::NET_ADMIN, "CAP_NET_ADMIN").and(Err(KeepError::InOwnSubnet))
             }
             (AddressKind::Anycast, _) => self.keep_anycast(&kernel, assigned, situation).await,
             (AddressKind::Floating, IpAddr::V4(address)) => self.keep_floating(&kernel, address, &all, situation).await,
