@@ -171,7 +171,7 @@ ROUND_TRIPS ?= 30,80,150
 
 .PHONY: bench-regions
 bench-regions: ## Measure three distant regions beside the same nodes without delay, as root (PARTS=failover,copy for some)
-	@scripts/setup.sh build postgres faults
+	@scripts/setup.sh build postgres test
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-regions
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) ROUND_TRIPS=$(ROUND_TRIPS) target/release/bench-regions
 
