@@ -8,6 +8,8 @@ export PGSTEAD_PROFILE=/tmp/admin.json
 in_node() { nsenter --net="/run/netns/n$1" "${@:2}"; }
 start_node() { in_node "$1" pgstead node run --config "/etc/pgstead/n$1.toml" >>"/var/log/pgstead-$1.log" 2>&1 & }
 
+# `wg` reads its key there. On a real host, systemd or udev makes this link.
+ln -sfn /proc/self/fd/0 /dev/stdin
 ip link add br0 type bridge
 ip addr add 10.1.0.254/24 dev br0
 ip link set br0 up
@@ -18,6 +20,9 @@ for n in 1 2 3; do
     ip -n "n$n" addr add "10.1.0.$n/24" dev eth0
     ip -n "n$n" link set eth0 up
     ip -n "n$n" link set lo up
+    # The root disk has no room for a member.
+    mkdir -p "/var/lib/pgstead-$n"
+    mount -t tmpfs -o size=4g,mode=0755 "n$n" "/var/lib/pgstead-$n"
     cat >"/etc/pgstead/n$n.toml" <<END
 name = "n$n"
 host = "10.1.0.$n"
@@ -47,7 +52,7 @@ for n in 2 3; do
 done
 within 120 bash -c "[ \$(pgstead mesh show --output json | grep -c '\"trouble\": *null') = 3 ]"
 
-within 300 pgstead cluster create app --members 3
+within 120 pgstead cluster create app --members 3
 healthy() { within 120 bash -c "pgstead cluster list | tr -s ' ' | grep '^app healthy .* 3/3 '"; }
 # A WAL stream that breaks comes back with another pid.
 senders() { pgstead psql app -- -qAt -c "SELECT string_agg(pid::text, ' ' ORDER BY pid) FROM pg_stat_replication"; }
