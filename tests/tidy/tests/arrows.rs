@@ -18,6 +18,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("manager/consensus/histogram", Some(&[])),
     ("manager/gateway", Some(&[TYPES])),
     ("manager/api", Some(&[TYPES])),
+    ("manager/console", Some(&["pgstead-api", TYPES])),
     ("manager/cli", Some(&["pgstead-api", TYPES])),
     ("manager/daemon", None),
     ("volumes", Some(&[TYPES, NOFOLLOW, "pgstead-lvm"])),

@@ -56,8 +56,11 @@ const WITH_SESSIONS: u32 = 11;
 
 /// The version of a snapshot that may have network settings and home regions.
 const WITH_REGIONS: u32 = 12;
+
+/// The version of a snapshot that may have projects, webhooks, and events with fields for programs.
+const WITH_CONSOLE: u32 = 13;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_REGIONS;
+const SNAPSHOT_NEWEST: u32 = WITH_CONSOLE;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -272,6 +275,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_console() => WITH_CONSOLE,
                     () if record.knows_regions() => WITH_REGIONS,
                     () if record.has_sessions_state() => WITH_SESSIONS,
                     () if record.knows_access() => WITH_ACCESS,

@@ -312,6 +312,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Access { .. } => "access",
         Command::Audit { .. } => "audit",
         Command::Trust { .. } => "trust",
+        Command::BeginConsole { .. } => "begin_console",
         Command::KeepSessions { .. } => "keep_sessions",
         Command::Network { .. } => "network",
         Command::Requested { .. } => "requested",

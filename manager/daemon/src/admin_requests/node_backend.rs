@@ -150,12 +150,26 @@ impl NodeBackend {
 
     /// Refuses a feature until the record has the format for regions.
     pub(crate) fn check_knows_regions(&self, what: &str) -> Result<(), Rejected> {
+        self.check_format(pgstead_types::record::REGIONS, what, pgstead_core::why_no_regions)
+    }
+
+    /// Refuses a feature until the record has the format for projects and webhooks.
+    pub(crate) fn check_knows_console(&self, what: &str) -> Result<(), Rejected> {
+        self.check_format(pgstead_types::record::CONSOLE, what, pgstead_core::why_no_console)
+    }
+
+    fn check_format(
+        &self,
+        form: u32,
+        what: &str,
+        why_not: fn(&pgstead_types::record::Record, &pgstead_core::Observed) -> Option<String>,
+    ) -> Result<(), Rejected> {
         let record = self.consensus.record();
-        if record.knows_regions() {
+        if record.form >= form {
             return Ok(());
         }
         let view = self.controller.view().ok_or(Rejected::NotController)?;
-        let cause = pgstead_core::why_no_regions(&record, &view.observed);
+        let cause = why_not(&record, &view.observed);
         let cause = cause.unwrap_or_else(|| "the upgrade is not recorded yet; try again in a few seconds".to_string());
         Err(Rejected::Conflict { why: format!("{what} needs this version of pgstead on every host, but {cause}") })
     }

@@ -171,6 +171,10 @@ pub enum Command {
         at: WallTime,
         change: NetworkChange,
     },
+    /// Begins the format version [`super::CONSOLE`].
+    BeginConsole {
+        at: WallTime,
+    },
     /// Another command, with the sender of the request that caused it.
     Requested {
         by: Requester,

@@ -56,7 +56,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = REGIONS;
+pub const FORM: u32 = CONSOLE;
+/// The format version for projects, webhooks, and events with fields for programs.
+pub const CONSOLE: u32 = 8;
 /// The format version for the network settings, home regions, and the keys of a spec that choose where clients are served.
 pub const REGIONS: u32 = 7;
 /// The format version for the table `[gateway]`, the limits of roles, and planned changes that keep sessions.

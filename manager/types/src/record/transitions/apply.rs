@@ -143,6 +143,7 @@ impl Record {
             Command::Audit { at, change } => self.change_audit(*at, change)?,
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
+            Command::BeginConsole { at } => self.begin_console(*at)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;

@@ -8,6 +8,7 @@ mod backups;
 mod ca_rotation;
 mod cascade;
 mod certificate_stage;
+mod console;
 mod create;
 mod epoch;
 mod home;
