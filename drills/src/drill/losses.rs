@@ -116,6 +116,9 @@ mod tests {
             cluster: None,
             member: None,
             node: None,
+            title: String::new(),
+            remedy: None,
+            since: None,
         };
         let findings: Vec<FindingView> = codes.iter().map(finding).collect();
         judge(findings.iter(), ahead, change, &accepted.iter().copied().collect())

@@ -19,6 +19,25 @@ pub struct FindingView {
     pub cluster: Option<String>,
     pub member: Option<String>,
     pub node: Option<String>,
+    /// The finding in a few words, with the name of its subject. Older nodes send none.
+    #[serde(default)]
+    pub title: String,
+    /// What to do; absent if nothing needs doing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remedy: Option<RemedyView>,
+    /// When the finding began. Only errors and warnings that have lasted 10 s have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(format = "date-time")]
+    pub since: Option<String>,
+}
+
+/// What an operator can do about a finding.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RemedyView {
+    /// Plain text, with commands and names of settings in backticks.
+    pub text: String,
+    /// A command for a POSIX shell that begins the remedy or shows more; `null` if there is none.
+    pub command: Option<String>,
 }
 
 impl FindingView {
@@ -38,6 +57,9 @@ impl FindingView {
             cluster,
             member,
             node: finding.node.map(|id| world.node_ref(id).name),
+            title: finding.code.replace('_', " "),
+            remedy: None,
+            since: None,
         }
     }
 }

@@ -15,6 +15,9 @@ pub struct LossView {
     pub region: String,
     /// `null` for the whole region.
     pub zone: Option<String>,
+    /// The node's name, if the forecast is for one host.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
     /// `writes_go_on`, `writes_go_on_without_quorum`, `failover`, `fewer_copies`, `failover_with_loss`, `writes_wait`,
     /// `no_quorum`, `no_election` or `every_member`.
     #[schema(value_type = String)]
@@ -64,7 +67,7 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
         let left = super::mesh::region_left(world.record, &spread.hosts, is_lost);
         let is_cut_off = |host: &Host| left.as_ref().is_some_and(|left| host.place.region != *left);
         let effect = spread.effect(|host| is_lost(&host.place.region, &host.place.zone) || is_cut_off(host));
-        LossView { region: region.clone(), zone: zone.cloned(), effect, text: effect.to_string() }
+        LossView { region: region.clone(), zone: zone.cloned(), node: None, effect, text: effect.to_string() }
     };
     areas.into_iter().map(view).collect()
 }

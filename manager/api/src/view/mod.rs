@@ -33,6 +33,7 @@ mod shared_port;
 mod slots;
 mod snapshot;
 mod spec_schema;
+mod status;
 mod stores;
 mod volume;
 mod world;
@@ -56,7 +57,7 @@ pub use dns::{DnsServerView, DnsView};
 pub use edge::EdgeView;
 pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
-pub use finding::FindingView;
+pub use finding::{FindingView, RemedyView};
 pub use gateway_schema::GatewaySchema;
 pub use io_limits::IoLimitsSchema;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
@@ -77,6 +78,10 @@ pub use shared_port::{SharedClusterView, SharedPortView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;
+pub use status::{
+    AffectedClusterView, AreaView, Condition, FindingsView, ForecastView, Impact, LeaderChangeView, Level,
+    StatusClusterView, StatusCounts, StatusMemberView, StatusNodeView, StatusView, VerdictView,
+};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use volume::{VolumeState, VolumeView};
 pub use world::World;
