@@ -99,11 +99,25 @@ impl Sql {
     }
 
     async fn log_in(config: &InstanceConfig, database: &str, role: &str) -> Result<Self, NoConnection> {
+        let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing: "connect", waited: CONNECT_TIME_MAX });
+        let login = Self::log_in_without_deadline(config, database, role, &[]);
+        tokio::time::timeout(CONNECT_TIME_MAX, login).await.map_err(|_| too_slow)?
+    }
+
+    /// `settings` override those of every session of pgstead. The caller must limit its own wait.
+    pub async fn log_in_without_deadline(
+        config: &InstanceConfig,
+        database: &str,
+        role: &str,
+        settings: &[(&str, &str)],
+    ) -> Result<Self, NoConnection> {
         let doing = "connect";
         let mut options = tokio_postgres::Config::new();
         options.user(role).dbname(database);
         options.application_name("pgstead").ssl_mode(tokio_postgres::config::SslMode::Disable);
-        options.options(session_options::options(config.major, LoginRole::Superuser));
+        let mut words = vec![session_options::options(config.major, LoginRole::Superuser)];
+        words.extend(settings.iter().map(|(name, value)| session_options::option(name, value)));
+        options.options(words.join(" "));
         let socket = config.socket();
         let connect = async {
             let stream = dial(&socket).await.map_err(|error| match error.kind() {
@@ -115,9 +129,7 @@ impl Sql {
                 _ => NoConnection::Other(InstanceError::Sql { doing, error }),
             })
         };
-        let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing, waited: CONNECT_TIME_MAX });
-        let (client, mut connection) =
-            tokio::time::timeout(CONNECT_TIME_MAX, connect).await.map_err(|_| too_slow)??;
+        let (client, mut connection) = connect.await?;
         // This task drives the connection, and ends when the client is dropped.
         tokio::spawn(async move {
             // Poll for messages one by one. If the connection were simply awaited, the client library would log each warning of Postgres at

@@ -22,6 +22,8 @@ pub struct Instance {
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// The superuser connection that stays open between calls. See [`Instance::query_kept`].
     pub(crate) kept: tokio::sync::Mutex<Option<local_sql::Sql>>,
+    /// Held while a session for watching exists. See [`Instance::watch`].
+    pub(crate) watching: Arc<tokio::sync::Mutex<()>>,
     pub(crate) checkpointing: tokio::sync::Mutex<Option<background_work::Checkpoints>>,
     pub(crate) control: control_data::ControlCache,
     local_users: tokio::sync::OnceCell<Vec<String>>,
@@ -62,6 +64,7 @@ impl Instance {
             applied: Mutex::new(applied),
             changing: tokio::sync::Mutex::new(()),
             kept: tokio::sync::Mutex::new(None),
+            watching: Arc::default(),
             checkpointing: tokio::sync::Mutex::new(None),
             control: control_data::ControlCache::default(),
             local_users: tokio::sync::OnceCell::new(),

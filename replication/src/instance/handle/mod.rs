@@ -12,3 +12,4 @@ pub mod processes;
 pub mod program_versions;
 pub mod refused_links;
 pub mod upstream_source;
+pub mod watch_connection;
