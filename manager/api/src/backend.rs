@@ -231,6 +231,8 @@ pub enum PlacementAsked {
     New(Box<ClusterSpec>),
     /// An existing cluster: explains its current members and one more.
     More(ClusterId),
+    /// The replacement of one member of an existing cluster.
+    Replacement(ClusterId, MemberId),
 }
 
 /// Long work has begun; it is recorded and goes on without the caller.

@@ -40,6 +40,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/exposure", Viewer, Deployment),
     ("DELETE", "/v1/exposure/{entry}", Admin, Deployment),
     ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
+    ("GET", "/v1/nodes/{node}/drain/check", Viewer, Deployment),
     ("GET", "/v1/network", Viewer, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
     // Replays.
@@ -93,6 +94,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("POST", "/v1/clusters/{cluster}/move", Operator, Cluster),
     ("DELETE", "/v1/clusters/{cluster}/move", Operator, Cluster),
     ("POST", "/v1/clusters/{cluster}/restart", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/restart/check", Viewer, Cluster),
     ("POST", "/v1/clusters/{cluster}/restart/planned", Operator, Cluster),
     ("DELETE", "/v1/clusters/{cluster}/restart/planned", Operator, Cluster),
     ("POST", "/v1/clusters/{cluster}/switchover", Operator, Cluster),

@@ -19,6 +19,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::sessions::routes())
         .merge(routes::shared_port::routes())
         .merge(routes::certificates::routes())
+        .merge(routes::maintenance::routes())
         .merge(routes::members::routes())
         .merge(routes::mesh::routes())
         .merge(routes::moves::routes())

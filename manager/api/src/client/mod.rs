@@ -18,6 +18,7 @@ mod https;
 mod known_nodes;
 mod lines;
 mod lock_outs;
+mod maintenance;
 mod mesh;
 mod profile;
 mod repeating;

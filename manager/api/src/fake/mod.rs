@@ -31,6 +31,7 @@ use tower::ServiceExt;
 
 mod access;
 mod audit;
+mod backups;
 mod edges;
 mod handle;
 mod listener;
@@ -529,7 +530,10 @@ impl Backend for Fake {
         Err(Rejected::Conflict { why: "this node has no keys, and so locks no node out".into() })
     }
     fn backups(&self) -> Result<&dyn crate::backups::BackupService, Rejected> {
-        Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() })
+        if self.state().archives.is_empty() {
+            return Err(Rejected::Conflict { why: "this node has no disks, and so no backups".into() });
+        }
+        Ok(self)
     }
 
     async fn metrics(&self) -> String {

@@ -8,7 +8,9 @@ use std::time::Duration;
 pub(super) fn explain(record: &Record, asked: &PlacementAsked) -> PlacementExplained {
     let (wanted, cluster, weights) = match asked {
         PlacementAsked::New(spec) => (usize::from(spec.members), None, spec.placement_weights),
-        PlacementAsked::More(cluster) => (1, record.clusters.get(cluster), PlacementWeights::default()),
+        PlacementAsked::More(cluster) | PlacementAsked::Replacement(cluster, _) => {
+            (1, record.clusters.get(cluster), PlacementWeights::default())
+        }
     };
     let judged = |(place, node): (usize, &pgstead_types::NodeId)| {
         let terms = Terms { latency: 1000, free: 650, health: 1000, idle: 600 - 100 * place as u16 };

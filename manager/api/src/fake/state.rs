@@ -18,6 +18,10 @@ pub struct State {
     pub peers: BTreeMap<NodeId, Router>,
     /// The forwarded requests, as `METHOD path`.
     pub forwarded: Vec<String>,
+    /// Each cluster's backups. While this is empty, the node refuses all requests about backups.
+    pub archives: BTreeMap<pgstead_types::ClusterId, Vec<crate::view::ArchiveView>>,
+    /// Keeps every backup running, with this progress.
+    pub backup_progress: Option<String>,
     pub not_ready: Option<String>,
     /// The findings that block a change of leader.
     pub in_the_way: Vec<Finding>,

@@ -19,6 +19,7 @@ pub mod leaders;
 pub mod lines;
 mod listed_roles;
 pub mod lock_outs;
+pub mod maintenance;
 pub mod members;
 pub mod mesh;
 pub mod moves;

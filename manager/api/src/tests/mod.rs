@@ -8,6 +8,7 @@ mod description;
 mod event_search;
 mod forwarding;
 mod lock_outs;
+mod maintenance;
 mod mesh;
 mod permissions;
 mod released;

@@ -121,6 +121,11 @@ impl NodeBackend {
                 let cluster = record.clusters.get(id)?;
                 Some(place(record, facts, &cluster.spec, PlacementRequest::More { cluster, count: 1 }))
             }
+            PlacementAsked::Replacement(id, member) => {
+                let cluster = record.clusters.get(id)?;
+                let request = PlacementRequest::Replacement { cluster, member: *member, to: None };
+                Some(place(record, facts, &cluster.spec, request))
+            }
         };
         self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
         // This fails on a node that is not the controller, which happens if the request could not be forwarded. Only the controller has the
@@ -130,7 +135,7 @@ impl NodeBackend {
             return Err(Rejected::Conflict { why: "the cluster was deleted meanwhile".into() });
         };
         let cluster = match &asked {
-            PlacementAsked::New(_) => None,
+            PlacementAsked::New(_) | PlacementAsked::Replacement(..) => None,
             PlacementAsked::More(id) => record.clusters.get(id),
         };
         let present = cluster.map_or_else(Vec::new, |cluster| present(&record, &facts, cluster));

@@ -1,0 +1,81 @@
+//! `/v1/clusters/{cluster}/restart/check` and `/v1/nodes/{node}/drain/check`: dry runs of a restart and of a drain.
+
+use super::Look;
+use crate::app::App;
+use crate::backend::{PlacementAsked, Rejected};
+use crate::extract::{Asked, find_cluster, find_node};
+use crate::problem::Problem;
+use crate::view::{DrainCheckView, DrainedMemberView, NodeRef, RestartCheckView};
+use axum::Json;
+use axum::extract::State;
+use pgstead_types::record::{ClusterChange, Command, NodeService, Record};
+use pgstead_types::{OperationId, WallTime};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// Each member costs one placement on the controller.
+const MEMBERS_MAX: usize = 100;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(check_restart)).routes(routes!(check_drain))
+}
+
+/// Applies the command to a copy of the record, so that the check refuses exactly what the request would.
+fn refusal_of(record: &Record, command: &Command) -> Option<String> {
+    record.clone().apply(command).err().map(|refusal| Problem::from(Rejected::from(refusal)).detail)
+}
+
+/// Says whether a restart would begin now, in which order, and what would delay it. Changes nothing.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/restart/check", tag = "clusters", operation_id = "checkRestart",
+    params(("cluster" = String, Path, description = "Name or id")), responses(
+    (status = 200, body = RestartCheckView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn check_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Json<RestartCheckView>, Problem> {
+    let look = Look::take(&*app).await;
+    let cluster = find_cluster(&look.record, &asked)?;
+    let change = ClusterChange::RequestRestart { operation: OperationId::from_uuid(uuid::Uuid::now_v7()) };
+    let command =
+        Command::ChangeCluster { at: WallTime::now(), cluster: cluster.id, revision: cluster.revision, change };
+    Ok(Json(RestartCheckView::new(&look.world(), cluster, refusal_of(&look.record, &command))))
+}
+
+/// Says where each member of a node would move in a drain, and how many snapshots would be deleted. Changes nothing.
+#[utoipa::path(get, path = "/v1/nodes/{node}/drain/check", tag = "nodes", operation_id = "checkDrain",
+    params(("node" = String, Path, description = "Name or id")), responses(
+    (status = 200, body = DrainCheckView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn check_drain(State(app): State<App>, Asked(asked): Asked) -> Result<Json<DrainCheckView>, Problem> {
+    let look = Look::take(&*app).await;
+    let node = find_node(&look.record, &asked)?;
+    // Without the nodes' reports the answer would say that no snapshot is deleted.
+    let observed = look.observed.as_ref().ok_or_else(|| Problem::no_controller("the nodes' reports are missing"))?;
+    let mut held = Vec::from_iter(look.record.clusters_on(node.id));
+    held.sort_by(|a, b| a.0.spec.name.cmp(&b.0.spec.name));
+    let snapshots = observed.storage.get(&node.id).map_or(0, |storage| {
+        storage.snapshots.iter().filter(|seen| held.iter().any(|(_, member)| member.id == seen.member)).count()
+    });
+    let left_out = held.len().saturating_sub(MEMBERS_MAX);
+    held.truncate(MEMBERS_MAX);
+    // A placement may wait for an unreachable node, so all of them wait together.
+    let mut placements = Vec::new();
+    for (cluster, member) in &held {
+        placements.push(app.explain_placement(PlacementAsked::Replacement(cluster.id, member.id)));
+    }
+    let placements = futures::future::join_all(placements).await;
+    let mut members = Vec::new();
+    for ((cluster, member), placed) in held.into_iter().zip(placements) {
+        members.push(DrainedMemberView::new(&look.world(), cluster, member, &placed?));
+    }
+    let command = Command::SetNodeService { at: WallTime::now(), node: node.id, service: NodeService::Draining };
+    Ok(Json(DrainCheckView {
+        node: NodeRef { id: node.id, name: node.name.clone() },
+        refused: refusal_of(&look.record, &command),
+        members,
+        left_out,
+        snapshots,
+    }))
+}
