@@ -33,6 +33,7 @@ mod access;
 mod audit;
 mod backups;
 mod edges;
+mod fleet;
 mod handle;
 mod listener;
 mod network;
@@ -41,6 +42,7 @@ mod sample;
 mod sessions;
 mod state;
 
+pub use fleet::{Fleet, FleetState};
 pub use listener::{Ca, acceptor, ca, serve};
 use sample::new_cluster;
 pub use sample::{APP, PASSWORD, TOKEN, member, node};
