@@ -1,0 +1,92 @@
+//! A finding with its remedy, its command, and a link to the form that does the same.
+
+use super::cards::command;
+use super::states::Tone;
+use super::{paths, units};
+use maud::{Markup, html};
+use pgstead_api::view::FindingView;
+use pgstead_types::WallTime;
+
+/// The whole finding. Several go into a card, below its heading.
+pub(crate) fn finding(finding: &FindingView, now: WallTime) -> Markup {
+    let body = html! {
+        p { (prose(&finding.message)) " " code.code { (finding.code) } }
+        @if let Some(remedy) = &finding.remedy { p.advice { (prose(&remedy.text)) } }
+    };
+    around(finding, now, body)
+}
+
+/// A finding for a narrow card. The message and the remedy are cut to a few lines, and the title links to the whole text.
+pub(crate) fn brief_finding(finding: &FindingView, now: WallTime) -> Markup {
+    let text = finding.remedy.as_ref().map_or(&finding.message, |remedy| &remedy.text);
+    around(finding, now, html! { p title=(finding.message) { (prose(text)) } })
+}
+
+fn around(finding: &FindingView, now: WallTime, body: Markup) -> Markup {
+    let tone = Tone::from(finding.severity);
+    let title = if finding.title.is_empty() { &finding.code } else { &finding.title };
+    let subject = finding.cluster.as_deref().map(paths::cluster).or_else(|| finding.node.as_deref().map(paths::host));
+    let since = finding.since.as_deref().and_then(units::parse);
+    html! {
+        article.finding.(tone.class()) {
+            span.sign { (tone.icon()) span.unseen { (severity_word(tone)) } }
+            header {
+                h3 { a href=(subject.as_deref().unwrap_or("/ui/findings")) { (title) } }
+                @if let Some(since) = since { small { "for " (units::age(units::ms_between(since, now))) } }
+            }
+            (body)
+            @if let Some(text) = finding.remedy.as_ref().and_then(|remedy| remedy.command.as_deref()) {
+                div.remedy {
+                    (command(text))
+                    @if let Some((href, label)) = form_for(finding, text) { a.button href=(href) { (label) } }
+                }
+            }
+        }
+    }
+}
+
+fn severity_word(tone: Tone) -> &'static str {
+    match tone {
+        Tone::Bad => "Error",
+        Tone::Warn => "Warning",
+        _ => "Information",
+    }
+}
+
+/// The console's form for a remedy's command, if it has one.
+fn form_for(finding: &FindingView, command: &str) -> Option<(String, &'static str)> {
+    let of_cluster = |form: &str, label| Some((paths::cluster_page(finding.cluster.as_deref()?, form), label));
+    match command.split(' ').take(3).collect::<Vec<_>>()[..] {
+        ["pgstead", "node", "drain"] => Some((format!("{}/drain", paths::host(finding.node.as_deref()?)), "Drain…")),
+        ["pgstead", "cluster", "switchover"] => of_cluster("switchover", "Switch over…"),
+        ["pgstead", "cluster", "restart"] => of_cluster("restart", "Restart…"),
+        ["pgstead", "backup", "drill"] => of_cluster("drill", "Drill…"),
+        ["pgstead", "backup", "create"] => of_cluster("backup", "Back up…"),
+        _ => None,
+    }
+}
+
+/// A message of pgstead, with the parts between backticks as code.
+pub(crate) fn prose(text: &str) -> Markup {
+    let is_paired = text.matches('`').count().is_multiple_of(2);
+    html! {
+        @if is_paired {
+            @for (index, part) in text.split('`').enumerate() {
+                @if index % 2 == 1 { code { (part) } } @else { (part) }
+            }
+        } @else {
+            (text)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backticks_make_code_and_markup_stays_text() {
+        assert_eq!(prose("run `a <b>` now").into_string(), "run <code>a &lt;b&gt;</code> now");
+        assert_eq!(prose("it`s <i>").into_string(), "it`s &lt;i&gt;");
+    }
+}

@@ -1,0 +1,19 @@
+//! The pieces that several pages share. Each is a pure function from views to markup, and `assets/base.css` styles it.
+
+mod cards;
+mod charts;
+mod events;
+mod findings;
+mod icons;
+pub(crate) mod paths;
+mod states;
+mod timeline;
+pub(crate) mod units;
+
+pub(crate) use cards::{Card, command, empty, figure, more, scrolling};
+pub(crate) use charts::{Chart, sparkline};
+pub(crate) use events::event_list;
+pub(crate) use findings::{brief_finding, finding, prose};
+pub(crate) use icons::Icon;
+pub(crate) use states::{Tone, badge, gauge, health_badge, health_word};
+pub(crate) use timeline::{Track, timeline, timeline_legend};
