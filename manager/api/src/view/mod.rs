@@ -16,6 +16,7 @@ mod edge;
 mod events;
 mod finding;
 mod gateway_schema;
+mod history;
 mod io_limits;
 mod leaders;
 mod lines;
@@ -60,6 +61,10 @@ pub(crate) use events::EventPage;
 pub use events::{EventView, EventsView, RequesterView};
 pub use finding::{FindingView, RemedyView};
 pub use gateway_schema::GatewaySchema;
+pub use history::{
+    ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,
+    SeriesView, ServerLogLineView, ServerLogView,
+};
 pub use io_limits::IoLimitsSchema;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
 pub use lines::{LineStateView, LineView, NetworkView, RegionLineView};

@@ -1,0 +1,3 @@
+//! The nodes' part in a cluster's history.
+
+pub mod figures;
