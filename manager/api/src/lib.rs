@@ -11,6 +11,7 @@ pub mod ca_bundle;
 pub mod caller;
 pub mod certificates;
 pub mod client;
+pub mod console;
 pub mod history;
 pub mod lock_outs;
 pub mod network;

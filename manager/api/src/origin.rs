@@ -21,6 +21,10 @@ pub struct Origin {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientAddress(pub IpAddr);
 
+/// Marks a request that the console makes in the same process, for a page that has already counted toward the token's rate limit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct FromConsole;
+
 impl Origin {
     /// Any client can send the header with a forwarded address, so it counts only on a connection from one of the deployment's nodes.
     pub(crate) fn client_address(&self, headers: &HeaderMap, record: &Record) -> Option<ClientAddress> {

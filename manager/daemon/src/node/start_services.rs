@@ -228,7 +228,9 @@ impl<'a> Services<'a> {
         close_listeners: server::CloseListeners,
         stop: &Stop,
     ) -> anyhow::Result<JoinHandle<()>> {
-        let router = pgstead_api::router(Arc::new(backend.clone())).merge(internal_routes::router(Internal {
+        let shared = Arc::new(backend.clone());
+        let api = pgstead_api::router(shared.clone());
+        let router = api.clone().merge(pgstead_console::router(api, shared)).merge(internal_routes::router(Internal {
             backend: backend.clone(),
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),

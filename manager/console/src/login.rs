@@ -1,0 +1,86 @@
+//! The login with a token, and the logout.
+
+use crate::console::Console;
+use crate::frame;
+use crate::session::{self, SessionKey};
+use crate::visit::identify;
+use axum::extract::{Query, State};
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
+use axum::{Extension, Form, Router};
+use http::{HeaderMap, StatusCode, header};
+use maud::{Markup, html};
+use pgstead_api::origin::Origin;
+use pgstead_types::{Secret, WallTime};
+use serde::Deserialize;
+
+pub(crate) fn routes() -> Router<Console> {
+    Router::new().route("/ui/login", get(ask).post(log_in)).route("/ui/logout", post(log_out))
+}
+
+#[derive(Deserialize)]
+struct Login {
+    token: Option<Secret>,
+    next: Option<String>,
+}
+
+impl Login {
+    /// The page after the login. A link cannot make it another site.
+    fn next(&self) -> &str {
+        let is_page = |path: &&str| path.starts_with("/ui/") && path.bytes().all(|byte| byte.is_ascii_graphic());
+        self.next.as_deref().filter(is_page).unwrap_or("/ui")
+    }
+}
+
+async fn ask(headers: HeaderMap, Query(login): Query<Login>) -> Response {
+    // A link in an alert comes from another site, so the browser has withheld the cookie. It sends it if our own page asks again.
+    let is_from_elsewhere = headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site");
+    let head = html! {
+        @if is_from_elsewhere { meta http-equiv="refresh" content={ "0; url=" (login.next()) }; }
+    };
+    frame::outside(StatusCode::OK, "Log in", head, form(&login, None))
+}
+
+async fn log_in(
+    State(console): State<Console>,
+    origin: Option<Extension<Origin>>,
+    Form(login): Form<Login>,
+) -> Response {
+    let refuse = |status: StatusCode, why: &str| frame::outside(status, "Log in", html! {}, form(&login, Some(why)));
+    // People paste a token with the quotes and the comma that it has in a profile.
+    let is_padding = |letter: char| letter.is_whitespace() || ['"', ',', '\u{feff}'].contains(&letter);
+    let token = Secret::new(login.token.as_ref().map_or("", |token| token.expose().trim_matches(is_padding)));
+    if token.expose().is_empty() {
+        return refuse(StatusCode::UNAUTHORIZED, "the token is empty; paste the value of \"token\" from a profile");
+    }
+    if let Err(unread) = identify(&console, token.clone(), origin.map(|origin| origin.0)).await {
+        return refuse(unread.status(), &unread.text());
+    }
+    match SessionKey::of(&console.backend.record()).and_then(|key| key.begin(&token, WallTime::now())) {
+        Some(cookie) => ([(header::SET_COOKIE, cookie)], Redirect::to(login.next())).into_response(),
+        None => refuse(StatusCode::SERVICE_UNAVAILABLE, "this node cannot make a session now; try another node"),
+    }
+}
+
+async fn log_out() -> Response {
+    ([(header::SET_COOKIE, session::end())], Redirect::to("/ui/login")).into_response()
+}
+
+fn form(login: &Login, refusal: Option<&str>) -> Markup {
+    html! {
+        form.card method="post" action="/ui/login" {
+            (frame::brand())
+            h1 { "Log in" }
+            @if let Some(why) = refusal {
+                p.unread role="alert" { b { "Not logged in: " } (why) }
+            }
+            label for="token" { "Access token" }
+            input #token name="token" type="password" autocomplete="current-password" required autofocus;
+            input type="hidden" name="next" value=(login.next());
+            button.button.primary { "Log in" }
+            p.quiet {
+                code { "pgstead access create NAME --role operator" } " makes a token. The login lasts 12 hours."
+            }
+        }
+    }
+}
