@@ -108,6 +108,10 @@ id!(
     /// One base backup of a cluster.
     BackupId, "backup"
 );
+id!(
+    /// A URL to which the controller sends events.
+    WebhookId, "webhook"
+);
 
 /// Builds a node id from a number, for test suites that number their nodes, as openraft's does.
 impl From<u64> for NodeId {

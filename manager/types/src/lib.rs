@@ -4,6 +4,7 @@
 pub mod access;
 pub mod backups;
 pub mod finding;
+pub mod hooks;
 pub mod ids;
 mod leader_changes;
 pub mod lease;
@@ -24,11 +25,12 @@ pub mod text;
 pub mod time;
 pub mod timing;
 pub mod trust;
+pub mod webhooks;
 
 pub use finding::{Finding, Severity};
 pub use ids::{
     AccessTokenId, BackupId, ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId,
-    RepositoryId, SnapshotId, TokenId, VolumeId,
+    RepositoryId, SnapshotId, TokenId, VolumeId, WebhookId,
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
 pub use report::member_trouble::Trouble;

@@ -315,6 +315,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginConsole { .. } => "begin_console",
         Command::KeepSessions { .. } => "keep_sessions",
         Command::Network { .. } => "network",
+        Command::Webhook { .. } => "webhook",
         Command::Requested { .. } => "requested",
     }
 }
@@ -527,6 +528,30 @@ fn the_entries_for_kept_sessions_keep_their_stored_form_and_migrate_a_snapshot_t
     let sessions = &stored["body"]["clusters"][cluster.id.to_string()]["sessions"];
     assert_eq!(sessions, &json!({ "continuity": continuity, "step": 0 }));
     assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
+}
+
+#[test]
+fn the_entries_of_webhooks_and_hooks_keep_their_stored_form() {
+    use serde_json::json;
+    let (id, by) = (pgstead_types::WebhookId::from_u128(1), pgstead_types::AccessTokenId::from_u128(0));
+    let failing = json!({ "since": 4, "why": "the receiver answered 503" });
+    let progress = json!({ "round": 1, "next": 7, "delivered_at": 3, "failing": failing, "skipped": 2 });
+    for change in [
+        json!({ "add": { "id": id, "name": "pager", "url": "https://hooks.example/a", "private": false,
+            "kinds": ["finding_raised"], "cluster": "app", "secret": "whsec_1", "by": by } }),
+        json!({ "rotate": { "id": id, "secret": "whsec_2", "url": null, "by": by } }),
+        json!({ "replay": { "id": id, "next": 0, "by": by } }),
+        json!({ "save_progress": { id.to_string(): progress } }),
+        json!({ "disable": { "id": id, "progress": progress } }),
+        json!({ "remove": { "id": id, "by": by } }),
+    ] {
+        let stored = json!({ "kind": "webhook", "body": { "at": 5, "change": change } });
+        let command: Command = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&command).unwrap(), stored);
+    }
+    let announcement = ClusterChange::AnnounceStop { member: pgstead_types::MemberId::from_u128(1) };
+    let stored = json!({ "change": "announce_stop", "member": "00000000-0000-0000-0000-000000000001" });
+    assert_eq!(serde_json::to_value(announcement).unwrap(), stored);
 }
 
 #[test]

@@ -167,6 +167,7 @@ impl Reporter {
             addresses: self.gateway.addresses(&record.network),
             backups,
             dns: self.gateway.dns(),
+            hooks: Default::default(),
             record_form: pgstead_types::record::FORM,
             trust: crate::network::own_trust::seen(&self.peers, &record),
             parking: self.gateway.parking().borrow().clone(),

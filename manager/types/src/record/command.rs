@@ -19,6 +19,7 @@ use crate::settings::RestartWhen;
 use crate::spec::ClusterSpec;
 use crate::time::WallTime;
 use crate::trust::change::TrustChange;
+use crate::webhooks::recorded::WebhookChange;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -174,6 +175,10 @@ pub enum Command {
     /// Begins the format version [`super::CONSOLE`].
     BeginConsole {
         at: WallTime,
+    },
+    Webhook {
+        at: WallTime,
+        change: WebhookChange,
     },
     /// Another command, with the sender of the request that caused it.
     Requested {
@@ -467,6 +472,10 @@ pub enum ClusterChange {
     /// Makes a running switchover or restart go on without waiting for open transactions.
     SkipPatience {
         operation: OperationId,
+    },
+    /// Tells a member's node to run its hook `pre-stop`. Needs the format version [`super::CONSOLE`].
+    AnnounceStop {
+        member: MemberId,
     },
     /// Ends a switchover, with success or with a failure.
     EndSwitchover {

@@ -10,6 +10,7 @@ use crate::spec::CONSUMER_ROLE;
 use crate::time::WallTime;
 use crate::trust::authority::RotationPhase;
 use crate::trust::lock_out::{Fingerprint, FollowUp, LockOut};
+use crate::webhooks::recorded::Webhook;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -47,6 +48,8 @@ pub enum ExposedKind {
     SqlPasswords,
     LdapPasswords,
     TlsKey,
+    Webhook,
+    WebhookUrl,
     S3Key,
     HostS3Key,
     RepositoryKey,
@@ -66,6 +69,8 @@ impl ExposedKind {
             Self::SqlPasswords => "sql_passwords",
             Self::LdapPasswords => "ldap_passwords",
             Self::TlsKey => "tls_key",
+            Self::Webhook => "webhook",
+            Self::WebhookUrl => "webhook_url",
             Self::S3Key => "s3_key",
             Self::HostS3Key => "host_s3_key",
             Self::RepositoryKey => "repository_key",
@@ -128,6 +133,7 @@ impl Record {
             values.push(repository.key.expose());
             values.extend(repository.location.credentials.as_ref().map(|key| key.secret_access_key.expose()));
         }
+        values.extend(self.webhooks.values().flat_map(|webhook| [webhook.secret.expose(), webhook.url.expose()]));
         values.into_iter().filter(|value| !value.is_empty()).map(Fingerprint::of).collect()
     }
 
@@ -183,6 +189,7 @@ impl Record {
             all.extend(self.exposed_in(cluster).into_iter().map(|entry| entry.of(cluster.id)));
         }
         all.extend(self.repositories.values().flat_map(|repository| self.exposed_of_repository(repository)));
+        all.extend(self.webhooks.values().flat_map(|webhook| self.exposed_of_webhook(webhook)));
         all.sort_by(|a, b| (a.kind, a.cluster.is_some(), &a.name).cmp(&(b.kind, b.cluster.is_some(), &b.name)));
         all
     }
@@ -250,6 +257,23 @@ impl Record {
                  repository remove {name}`"
             );
             all.push(Exposed::new(ExposedKind::RepositoryKey, name, format!("the key of repository {name}"), remedy));
+        }
+        all
+    }
+
+    fn exposed_of_webhook(&self, webhook: &Webhook) -> Vec<Exposed> {
+        let (name, mut all) = (&webhook.name, Vec::new());
+        if self.was_exposed(webhook.secret.expose()) {
+            let what = format!("the signing secret of webhook {name}, which sends to {}", webhook.origin());
+            let remedy = format!(
+                "remove the webhook if you do not know it; otherwise run `pgstead webhook rotate {name}`, and replace \
+                 the secret in the receiver"
+            );
+            all.push(Exposed::new(ExposedKind::Webhook, name, what, remedy));
+        }
+        if webhook.has_secret_url() && self.was_exposed(webhook.url.expose()) {
+            let remedy = format!("give the receiver a new URL, and run `pgstead webhook rotate {name} --url-file FILE`");
+            all.push(Exposed::new(ExposedKind::WebhookUrl, name, format!("the URL of webhook {name}"), remedy));
         }
         all
     }

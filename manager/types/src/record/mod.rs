@@ -38,13 +38,14 @@ pub use transitions::soft_delete::{KEEP_DEFAULT, KEEP_MAX};
 
 use crate::access::retries::Retries;
 use crate::access::tokens::Tokens;
-use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId};
+use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId, WebhookId};
 use crate::network::settings::NetworkSettings;
 use crate::secret::Secret;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
 use crate::trust::authority::{Authorities, Authority};
 use crate::trust::deployment::DeploymentTrust;
+use crate::webhooks::recorded::Webhook;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -117,6 +118,8 @@ pub struct Record {
     pub trust: DeploymentTrust,
     #[serde(default, skip_serializing_if = "is_default")]
     pub network: NetworkSettings,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub webhooks: BTreeMap<WebhookId, Webhook>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

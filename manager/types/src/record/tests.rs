@@ -17,6 +17,7 @@ mod readers;
 mod recovered;
 mod sessions;
 mod upstreams;
+mod webhooks;
 
 pub(super) const APP: ClusterId = ClusterId::from_u128(100);
 

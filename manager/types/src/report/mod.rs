@@ -8,6 +8,7 @@ pub mod storage;
 
 use crate::backups::BackupsSeen;
 use crate::finding::Finding;
+use crate::hooks::HooksSeen;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId};
 use crate::network::addresses::AddressesSeen;
 use crate::position::{Bytes, Epoch, Lsn, Position, Timeline};
@@ -68,6 +69,8 @@ pub struct NodeReport {
     /// The shared addresses at the node's gateway.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: AddressesSeen,
+    #[serde(default, skip_serializing_if = "HooksSeen::is_empty")]
+    pub hooks: HooksSeen,
 }
 
 /// One member as its own node sees it.

@@ -1,6 +1,7 @@
 //! Operators' requests that are stored in a cluster's record: switchovers, restarts, rollbacks, new settings and deletion.
 
 use super::home::Home;
+use crate::hooks::AnnouncedStop;
 use crate::ids::{ClusterId, MemberId, OperationId};
 use crate::position::Epoch;
 use crate::settings::Settings;
@@ -8,7 +9,7 @@ use crate::spec::ClusterSpec;
 use crate::spec_values::memory::MemorySize;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// A planned change of leader.
@@ -52,6 +53,9 @@ pub struct Planned {
     /// The leader's returns to `leader_regions`. It needs the format version [`crate::record::REGIONS`].
     #[serde(default, skip_serializing_if = "Home::is_default")]
     pub home: Home,
+    /// The stops for which nodes run their hook `pre-stop`. Read them through `ClusterRecord::announced_stop`.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub stops: BTreeMap<MemberId, AnnouncedStop>,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

@@ -9,6 +9,7 @@ use crate::trust::authority::{Rotation, RotationPhase};
 use crate::trust::change::TrustChange;
 use crate::trust::cluster::OwnCertificate;
 use crate::trust::lock_out::FollowUp;
+use crate::webhooks::recorded::Webhook;
 use std::path::Path;
 
 type Setter = fn(&mut Record, Secret);
@@ -32,6 +33,8 @@ const LISTED: &[(&str, &str, Setter)] = &[
     ("OwnCertificate.key_pem", "tls_key:app", |record, key_pem| {
         secrets(record).trust.certificate = Some(OwnCertificate { key_pem, ..OwnCertificate::default() });
     }),
+    ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
+    ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),
     ("Credentials.secret_access_key", "s3_key:near", |record, secret_access_key| {
         let key = Credentials { access_key_id: "id".into(), secret_access_key, session_token: None };
@@ -44,6 +47,7 @@ const COVERED: &[(&str, &str)] = &[
     ("ClusterSecrets.server_key_pem", "ca:app"),
     ("Credentials.session_token", "s3_key:near"),
     ("RepositoryRecord.wrapped_key", "repository_key:near"),
+    ("PreviousSecret.secret", "webhook:pager"),
     ("Forked.verifiers", "sql_passwords:app"),
     ("Restored.verifiers", "sql_passwords:app"),
 ];
@@ -54,12 +58,15 @@ const NOT_RECORDED: &[&str] = &[
     "ClusterChange",
     "ClusterRoute",
     "GatewaySigner",
+    "NewWebhook",
     "ObjectsAnswer",
     "ObjectsAsked",
     "PasswordHeld",
     "SettingsAsked",
     "Slot",
     "TrustChange",
+    "WebhookChange",
+    "WebhookUrl",
 ];
 
 fn secrets(record: &mut Record) -> &mut ClusterSecrets {
@@ -68,6 +75,14 @@ fn secrets(record: &mut Record) -> &mut ClusterSecrets {
 
 fn repository(record: &mut Record) -> &mut RepositoryRecord {
     record.repositories.get_mut("near").unwrap()
+}
+
+/// The record's only webhook. The first call adds it.
+fn webhook(record: &mut Record) -> &mut Webhook {
+    let id = crate::WebhookId::from_u128(1);
+    let pager = serde_json::json!({ "id": id, "name": "pager", "url": "", "private": false, "kinds": [], "secret": "",
+        "token": FOUNDING, "created_at": 0, "disabled": false, "progress": { "round": 0, "next": 0, "skipped": 0 } });
+    record.webhooks.entry(id).or_insert(serde_json::from_value(pager).unwrap())
 }
 
 /// A deployment with one cluster and one repository, whose secrets are all empty.

@@ -102,6 +102,7 @@ impl Record {
             _ => None,
         };
         self.note(at, kind, message, None, node);
+        self.remove_webhooks_without_token(at);
         Ok(())
     }
 

@@ -145,6 +145,7 @@ impl Record {
             Command::KeepSessions { .. } => self.keep_sessions(),
             Command::BeginConsole { at } => self.begin_console(*at)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
+            Command::Webhook { at, change } => self.change_webhooks(*at, change)?,
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;
                 self.extend_scope_to_copy(by.token, command);
@@ -205,6 +206,7 @@ impl Record {
         self.check_members_in(&cluster.spec, added)?;
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.drop_invalid_upstreams();
+        cluster.drop_ended_stops();
         cluster.revision += 1;
         cluster.note_returned(&before);
         cluster.note_change_for_sessions(&before, change);

@@ -132,6 +132,7 @@ impl ClusterRecord {
             ClusterChange::ResumeSessions => self.set_parking(false),
             ClusterChange::VacateStandbys { members } => self.vacate(members),
             ClusterChange::SkipPatience { operation } => self.skip_patience(*operation),
+            ClusterChange::AnnounceStop { member } => self.announce_stop(*member),
             ClusterChange::EndSwitchover { failure } => {
                 let ended = self.switchover.take().ok_or_else(|| conflict("no switchover is under way"))?;
                 if failure.is_none() && !ended.for_restart {

@@ -2,6 +2,7 @@
 
 mod access_tokens;
 pub(super) mod apply;
+mod announced_stops;
 mod apply_change;
 mod audit;
 mod backups;
@@ -33,3 +34,4 @@ mod sync_set;
 mod trust;
 mod update_spec;
 mod wal_fetch;
+mod webhooks;

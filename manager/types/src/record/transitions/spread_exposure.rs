@@ -33,6 +33,7 @@ impl Record {
         let certificates = self.clusters.values().filter_map(|cluster| cluster.secrets.trust.certificate.as_ref());
         let credentials = self.repositories.values().filter_map(|repository| repository.location.credentials.as_ref());
         let keys = certificates.map(|own| &own.key_pem).chain(credentials.map(|key| &key.secret_access_key));
+        let keys = keys.chain(self.webhooks.values().flat_map(|webhook| [&webhook.secret, &webhook.url]));
         keys.map(|key| Fingerprint::of(key.expose())).collect()
     }
 
