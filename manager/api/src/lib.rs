@@ -50,6 +50,7 @@ pub mod stores;
 mod unknown_input;
 pub mod view;
 mod wait;
+pub mod webhooks;
 mod whole_body;
 
 pub use backend::{

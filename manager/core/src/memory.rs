@@ -119,6 +119,8 @@ pub struct Memory {
     /// The operation that will remove a deleted cluster, and since when this controller has seen it deleted.
     pub(crate) deleted: Option<(OperationId, Tick)>,
     pub(crate) sessions: SessionsMemory,
+    /// The announced stops by their revision: the member, and since when this controller has waited for its hook.
+    pub(crate) stops: BTreeMap<u64, (MemberId, Tick)>,
 }
 
 impl Memory {

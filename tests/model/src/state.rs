@@ -397,7 +397,7 @@ impl State {
             let nodes = (0..self.members.len()).filter(|n| hears & (1 << n) != 0).map(|n| {
                 let report = NodeReport {
                     addresses: Default::default(),
-hooks: Default::default(),
+                    hooks: Default::default(),
                     backups: Default::default(),
                     node: node_id(n),
                     session: 1,

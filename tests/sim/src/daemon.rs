@@ -316,7 +316,7 @@ impl World {
         let session = daemon.session;
         let mut report = NodeReport {
             addresses: Default::default(),
-hooks: Default::default(),
+            hooks: Default::default(),
             backups: Default::default(),
             node: id,
             session,

@@ -25,6 +25,7 @@ mod repeating;
 mod replays;
 mod sessions;
 mod shared_port;
+mod webhooks;
 
 pub use calls::Updated;
 pub use error::ClientError;

@@ -41,6 +41,7 @@ mod placement;
 mod sample;
 mod sessions;
 mod state;
+mod webhooks;
 
 pub use fleet::{Fleet, FleetState};
 pub use listener::{Ca, acceptor, ca, serve};

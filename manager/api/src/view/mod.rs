@@ -38,6 +38,7 @@ mod spec_schema;
 mod status;
 mod stores;
 mod volume;
+mod webhooks;
 mod world;
 mod writes;
 
@@ -91,6 +92,7 @@ pub use status::{
 };
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use volume::{VolumeState, VolumeView};
+pub use webhooks::{IssuedWebhookView, WebhookView};
 pub use world::World;
 
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, TokenId};

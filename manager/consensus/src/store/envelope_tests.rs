@@ -535,7 +535,8 @@ fn the_entries_of_webhooks_and_hooks_keep_their_stored_form() {
     use serde_json::json;
     let (id, by) = (pgstead_types::WebhookId::from_u128(1), pgstead_types::AccessTokenId::from_u128(0));
     let failing = json!({ "since": 4, "why": "the receiver answered 503" });
-    let progress = json!({ "round": 1, "next": 7, "delivered_at": 3, "failing": failing, "skipped": 2 });
+    let progress =
+        json!({ "round": 1, "next": 7, "delivered_at": 3, "failing": failing, "recovered_at": 1, "skipped": 2 });
     for change in [
         json!({ "add": { "id": id, "name": "pager", "url": "https://hooks.example/a", "private": false,
             "kinds": ["finding_raised"], "cluster": "app", "secret": "whsec_1", "by": by } }),

@@ -12,6 +12,7 @@ use std::time::Duration;
 mod election;
 mod far_standbys;
 mod planned_operations;
+mod pre_stop;
 mod sessions;
 mod zone_survival;
 

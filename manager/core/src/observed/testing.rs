@@ -154,7 +154,7 @@ impl World {
         };
         let report = NodeReport {
             addresses: Default::default(),
-hooks: Default::default(),
+            hooks: Default::default(),
             backups: Default::default(),
             node: node(name),
             session: 1,

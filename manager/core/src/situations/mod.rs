@@ -14,6 +14,7 @@ pub mod move_member;
 pub mod move_sessions;
 pub mod new_epoch;
 pub mod overridden_settings;
+pub mod pre_stop;
 pub mod promotion;
 pub mod record_behind;
 pub mod regions;

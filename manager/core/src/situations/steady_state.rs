@@ -3,8 +3,8 @@
 
 use super::new_epoch::leave_set;
 use super::{
-    cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, remove_members, restart,
-    roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
+    cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, pre_stop, remove_members,
+    restart, roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
 };
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
@@ -55,6 +55,7 @@ pub(crate) fn plan(
         }
     };
     let plan = under_running_leader(cluster, observed, policy, memory, primary, leader);
+    let plan = pre_stop::before_standby_stops(cluster, observed, policy, memory, plan);
     move_sessions::vacate_first(cluster, observed, policy, memory, primary, plan)
 }
 

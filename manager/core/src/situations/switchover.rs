@@ -1,7 +1,7 @@
 //! Plans a switchover: the leader checkpoints, the gateways park its sessions, and it stops cleanly, which sends all its WAL. An ordinary
 //! election then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
 
-use super::{move_sessions, new_epoch};
+use super::{move_sessions, new_epoch, pre_stop};
 use crate::assessments::streaming::streams;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
@@ -71,11 +71,14 @@ pub(crate) fn plan(
     };
     let checkpointed =
         observed.last(cluster, leader).is_some_and(|report| report.checkpointed == Some(switchover.operation));
+    let is_parking = cluster.sessions.as_ref().is_some_and(|sessions| sessions.parking);
     match blocked {
-        None if checkpointed => move_sessions::park_and_drain(cluster, observed, policy, memory, switchover),
-        _ if cluster.sessions.as_ref().is_some_and(|sessions| sessions.parking) => {
-            Plan::change(ClusterChange::ResumeSessions)
+        None if checkpointed => {
+            // Clients that are held already never wait for a hook.
+            let hook = if is_parking { None } else { pre_stop::wait(cluster, observed, policy, memory, leader) };
+            hook.unwrap_or_else(|| move_sessions::park_and_drain(cluster, observed, policy, memory, switchover))
         }
+        _ if is_parking => Plan::change(ClusterChange::ResumeSessions),
         _ if observed.now >= deadline => {
             let why = blocked.unwrap_or_else(|| "the leader's checkpoint took too long".to_string());
             let failure = Some(format!("{} was not ready: {why}", target.name));

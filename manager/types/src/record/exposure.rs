@@ -272,7 +272,8 @@ impl Record {
             all.push(Exposed::new(ExposedKind::Webhook, name, what, remedy));
         }
         if webhook.has_secret_url() && self.was_exposed(webhook.url.expose()) {
-            let remedy = format!("give the receiver a new URL, and run `pgstead webhook rotate {name} --url-file FILE`");
+            let remedy =
+                format!("give the receiver a new URL, and run `pgstead webhook rotate {name} --url-file FILE`");
             all.push(Exposed::new(ExposedKind::WebhookUrl, name, format!("the URL of webhook {name}"), remedy));
         }
         all

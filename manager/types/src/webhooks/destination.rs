@@ -33,7 +33,9 @@ pub struct OwnHosts {
 pub enum Forbidden {
     #[error("the URL uses plain HTTP; use HTTPS, or ask an admin to add the webhook with --private")]
     PlainHttp,
-    #[error("the host has a private address, or is part of this deployment; only an admin can allow that, with --private")]
+    #[error(
+        "the host has a private address, or is part of this deployment; only an admin can allow that, with --private"
+    )]
     Private,
     #[error("the host has a link-local, multicast, reserved or metadata address, which no webhook may reach")]
     Special,
@@ -121,7 +123,11 @@ mod tests {
     fn assert_verdicts(addresses: &str, port: u16, expected: Verdicts) {
         for text in addresses.split_whitespace() {
             let to = SocketAddr::new(text.parse().unwrap(), port);
-            assert_eq!([Allowed::Public, Allowed::Private].map(|allowed| check_address(to, allowed, &own())), expected, "{to}");
+            assert_eq!(
+                [Allowed::Public, Allowed::Private].map(|allowed| check_address(to, allowed, &own())),
+                expected,
+                "{to}"
+            );
         }
     }
 
@@ -168,7 +174,11 @@ mod tests {
             ("http://169.254.169.254/", [Err(Forbidden::Special); 2]),
         ] {
             let url = WebhookUrl::parse(text).unwrap();
-            assert_eq!([Allowed::Public, Allowed::Private].map(|allowed| check_url(&url, allowed, &own())), expected, "{text}");
+            assert_eq!(
+                [Allowed::Public, Allowed::Private].map(|allowed| check_url(&url, allowed, &own())),
+                expected,
+                "{text}"
+            );
         }
     }
 }

@@ -4,10 +4,6 @@ use super::recorded::Webhook;
 use crate::access::tokens::Tokens;
 use crate::finding::Finding;
 use crate::time::WallTime;
-use std::time::Duration;
-
-/// A receiver that restarts is back before the retries after 1 s and 5 s are used up.
-const FAILING_AFTER: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum WebhookState {
@@ -49,7 +45,7 @@ pub fn finding(webhook: &Webhook, tokens: &Tokens, now: WallTime) -> Option<Find
     match WebhookState::of(webhook, tokens, now) {
         WebhookState::Active => None,
         WebhookState::Failing => {
-            let failing = webhook.progress.failing.as_ref().filter(|failing| failing.since.plus(FAILING_AFTER) <= now)?;
+            let failing = webhook.progress.failing.as_ref().filter(|failing| failing.is_lasting(now))?;
             let text = format!("webhook {name} has delivered nothing since {}: {}", failing.since, failing.why);
             Some(Finding::warning("webhook_failing", text))
         }

@@ -54,6 +54,8 @@ pub struct Progress {
     pub delivered_at: Option<WallTime>,
     /// Set from a failed attempt to the next delivery.
     pub failing: Option<Failing>,
+    /// When the last failure ended that had lasted long enough for a finding.
+    pub recovered_at: Option<WallTime>,
     /// The number of messages that were given up because the receiver kept refusing them.
     pub skipped: u64,
 }
@@ -73,12 +75,27 @@ pub enum WebhookChange {
     /// Adds a webhook whose first event is the one after its own `webhook_added`.
     Add(NewWebhook),
     /// Gives a webhook a new signing secret, and possibly a new URL.
-    Rotate { id: WebhookId, secret: Secret, url: Option<Secret>, by: AccessTokenId },
+    Rotate {
+        id: WebhookId,
+        secret: Secret,
+        url: Option<Secret>,
+        by: AccessTokenId,
+    },
     /// Enables a webhook, and moves its cursor to `next` if that is given.
-    Replay { id: WebhookId, next: Option<u64>, by: AccessTokenId },
-    Remove { id: WebhookId, by: AccessTokenId },
+    Replay {
+        id: WebhookId,
+        next: Option<u64>,
+        by: AccessTokenId,
+    },
+    Remove {
+        id: WebhookId,
+        by: AccessTokenId,
+    },
     /// The receiver has answered 410.
-    Disable { id: WebhookId, progress: Progress },
+    Disable {
+        id: WebhookId,
+        progress: Progress,
+    },
     /// Saves the cursors. It makes no event, or each delivery would cause another.
     SaveProgress(BTreeMap<WebhookId, Progress>),
 }
@@ -98,6 +115,13 @@ pub struct NewWebhook {
 /// Builds a signing secret from 256 random bits in hexadecimal. The 64 digits are valid base64, and receivers decode them to 48 bytes.
 pub fn signing_secret(random: &Secret) -> Secret {
     Secret::new(format!("{SECRET_PREFIX}{}", random.expose()))
+}
+
+impl Failing {
+    /// Whether the failure is worth a finding. A receiver that only restarts is back sooner.
+    pub fn is_lasting(&self, now: WallTime) -> bool {
+        self.since.plus(Duration::from_secs(30)) <= now
+    }
 }
 
 impl Webhook {

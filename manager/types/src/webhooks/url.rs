@@ -78,7 +78,8 @@ fn parse_host(text: &str) -> Option<String> {
         return inner.strip_suffix(']')?.parse::<Ipv6Addr>().ok().map(|address| address.to_string());
     }
     let is_label = |label: &str| {
-        (1..=63).contains(&label.len()) && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
+        (1..=63).contains(&label.len())
+            && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
     };
     let name = text.strip_suffix('.').unwrap_or(text);
     // A resolver reads `2130706433`, `0x7f.1` and `010.0.0.1` as addresses, and a person does not.
@@ -112,7 +113,15 @@ mod tests {
         let authorities = "a.example@b.example a.example\\b 2130706433 0x7f.1 010.0.0.1 127.1 [fe80::1%25eth0] ::1 [::1 \
                            a.example: a.example:0 a.example:+1 a.example:65536 a..example a%2eexample bücher.example";
         let hosts = authorities.split_whitespace().map(|authority| format!("https://{authority}/hunter2"));
-        let others = ["", "hunter2", "ftp://a.example/hunter2", "https:///hunter2", "https://a/hunter2#x", "https://a/hunter2\r\nx", &long];
+        let others = [
+            "",
+            "hunter2",
+            "ftp://a.example/hunter2",
+            "https:///hunter2",
+            "https://a/hunter2#x",
+            "https://a/hunter2\r\nx",
+            &long,
+        ];
         for text in hosts.chain(others.map(str::to_string)) {
             let why = WebhookUrl::parse(&text).expect_err(&text).to_string();
             assert!(!why.contains("hunter2"), "{why}");

@@ -40,7 +40,9 @@ fn with_webhook() -> Record {
     record.apply(&Command::BeginConsole { at: WallTime(0) }).unwrap();
     for n in [1, 2] {
         let token = token(n, Role::Owner, Scope::Cluster { ids: [APP].into() });
-        record.apply(&Command::Access { at: WallTime(0), change: AccessChange::Create { token, by: FOUNDING } }).unwrap();
+        record
+            .apply(&Command::Access { at: WallTime(0), change: AccessChange::Create { token, by: FOUNDING } })
+            .unwrap();
     }
     apply(&mut record, WebhookChange::Add(new(1, OWNER))).unwrap();
     record
@@ -70,7 +72,10 @@ fn an_owner_reaches_neither_private_addresses_nor_the_webhooks_of_others() {
     apply(&mut record, rotate(None, PEER)).unwrap();
     apply(&mut record, rotate(Some("https://new.example/hunter2"), OWNER)).unwrap();
     let events = serde_json::to_string(&record.events.iter().map(|event| &event.message).collect::<Vec<_>>()).unwrap();
-    assert!(events.contains("https://new.example") && !events.contains("hunter2") && !events.contains("whsec_"), "{events}");
+    assert!(
+        events.contains("https://new.example") && !events.contains("hunter2") && !events.contains("whsec_"),
+        "{events}"
+    );
 }
 
 #[test]
@@ -122,7 +127,9 @@ fn a_webhook_that_does_not_deliver_has_a_finding() {
 fn a_webhook_ends_with_its_token() {
     let mut record = with_webhook();
     apply(&mut record, WebhookChange::Add(new(2, PEER))).unwrap();
-    record.apply(&Command::Access { at: WallTime(0), change: AccessChange::Revoke { id: OWNER, by: FOUNDING } }).unwrap();
+    record
+        .apply(&Command::Access { at: WallTime(0), change: AccessChange::Revoke { id: OWNER, by: FOUNDING } })
+        .unwrap();
     assert_eq!(Vec::from_iter(record.webhooks.values().map(|webhook| webhook.name.as_str())), ["w2"]);
     assert_eq!(record.events.back().unwrap().message, "webhook w1 was removed with its token");
     assert!(apply(&mut record, WebhookChange::Add(new(3, OWNER))).is_err());
@@ -137,7 +144,10 @@ fn a_webhook_that_an_exposed_token_adds_is_exposed() {
     let command = Box::new(Command::Webhook { at: WallTime(0), change });
     record.apply(&Command::Requested { by, retry: None, command }).unwrap();
     let entries = record.exposed(WallTime(0)).into_iter().map(|entry| entry.id());
-    assert_eq!(Vec::from_iter(entries.filter(|id| id.starts_with("webhook"))), ["webhook:w1", "webhook:w2", "webhook_url:w1"]);
+    assert_eq!(
+        Vec::from_iter(entries.filter(|id| id.starts_with("webhook"))),
+        ["webhook:w1", "webhook:w2", "webhook_url:w1"]
+    );
 }
 
 #[test]

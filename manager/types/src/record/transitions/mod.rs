@@ -1,8 +1,8 @@
 //! How each command changes the record. `apply` is the entry point, and the other files each handle one subject.
 
 mod access_tokens;
-pub(super) mod apply;
 mod announced_stops;
+pub(super) mod apply;
 mod apply_change;
 mod audit;
 mod backups;

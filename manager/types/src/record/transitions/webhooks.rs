@@ -79,7 +79,10 @@ impl Record {
             WebhookChange::Disable { id, progress } => {
                 let webhook = self.save_progress(*id, progress).ok_or_else(|| conflict("the webhook has changed"))?;
                 webhook.disabled = true;
-                ("webhook_disabled", format!("webhook {} was disabled, because its receiver answered 410", webhook.name))
+                (
+                    "webhook_disabled",
+                    format!("webhook {} was disabled, because its receiver answered 410", webhook.name),
+                )
             }
             WebhookChange::SaveProgress(all) => {
                 for (id, progress) in all {
@@ -154,7 +157,13 @@ impl Record {
             if tokens.contains(&webhook.token) {
                 self.webhooks.insert(id, webhook);
             } else {
-                self.note(at, "webhook_removed", format!("webhook {} was removed with its token", webhook.name), None, None);
+                self.note(
+                    at,
+                    "webhook_removed",
+                    format!("webhook {} was removed with its token", webhook.name),
+                    None,
+                    None,
+                );
             }
         }
     }
