@@ -230,8 +230,12 @@ impl Relay {
             if !self.signals.peek().is_empty() {
                 return Err(Halt::Signal);
             }
-            if self.cancelling.is_some() || self.signals.has_cancel() {
-                self.step_cancels(context, member);
+            let has_cancel = self.signals.has_cancel();
+            if has_cancel && until != Until::Signal {
+                self.read_cancelled_request(context, client);
+            }
+            if self.cancelling.is_some() || has_cancel {
+                self.step_cancels(context, member, has_cancel);
             }
             self.flow.pass_answers(member.unread, member.parameters, tap)?;
             self.flow.pass_requests(until, tap)?;
@@ -276,9 +280,9 @@ impl Relay {
         }
     }
 
-    fn step_cancels<M>(&mut self, context: &mut Context<'_>, member: &MemberEnd<'_, M>) {
+    fn step_cancels<M>(&mut self, context: &mut Context<'_>, member: &MemberEnd<'_, M>, has_cancel: bool) {
         // A request that is being taken back is cancelled once it is held again.
-        let takes = self.signals.has_cancel() && !self.flow.is_taking_back();
+        let takes = has_cancel && !self.flow.is_taking_back();
         let mut receipts = if takes { self.signals.take_cancels() } else { Vec::new() };
         match &mut self.cancelling {
             Some(cancelling) => cancelling.add_waiting(std::mem::take(&mut receipts)),
@@ -330,10 +334,14 @@ impl Relay {
             if !self.signals.peek().is_empty() {
                 return Poll::Ready(Waited::Signal);
             }
+            let has_cancel = self.signals.has_cancel();
+            if has_cancel {
+                self.read_cancelled_request(context, client);
+            }
             if let Err(why) = self.flow.drop_requests() {
                 return Poll::Ready(Waited::Protocol(why));
             }
-            if self.signals.has_cancel()
+            if has_cancel
                 && self.is_safe()
                 && !self.signals.take_cancels().is_empty()
                 && self.has_request()
@@ -362,7 +370,14 @@ impl Relay {
             self.signals.register(self.waker.insert(context.waker().clone()));
         }
         // A cancel request from a pause is meant for the request that waits in the socket.
-        if std::mem::take(&mut self.is_resuming) && self.signals.has_cancel() && self.flow.wants_client_bytes() {
+        if std::mem::take(&mut self.is_resuming) && self.signals.has_cancel() {
+            self.read_cancelled_request(context, client);
+        }
+    }
+
+    /// A request and its cancel can both arrive before this task runs. The request would then be held, and its cancel lost.
+    fn read_cancelled_request(&mut self, context: &mut Context<'_>, client: &mut impl Stream) {
+        if self.flow.wants_client_bytes() {
             let _ = self.read_client(context, client);
         }
     }

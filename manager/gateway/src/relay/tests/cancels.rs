@@ -70,6 +70,24 @@ fn a_cancel_fails_a_held_request_and_reaches_no_backend() {
 }
 
 #[test]
+fn a_request_that_arrives_together_with_its_cancel_is_not_held() {
+    let mut bench = Bench::new();
+    {
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        assert_eq!(bench.relay.poll_wait(&mut context, &mut bench.client, None), Poll::Pending);
+        bench.client.send(&messages("Q"));
+        let _asked = bench.signals.ask_cancel();
+        assert_eq!(bench.relay.poll_wait(&mut context, &mut bench.client, None), Poll::Ready(Waited::Cancelled));
+    }
+    assert_eq!(bench.run(Until::Hold), None);
+    assert_eq!(bench.client.kinds(), "EZ");
+    bench.client.send(&messages("Q"));
+    let _asked = bench.signals.ask_cancel();
+    assert_eq!(bench.run(Until::Hold), None);
+    assert_eq!((bench.client.kinds(), bench.member.kinds()), ("EZ".into(), String::new()));
+}
+
+#[test]
 fn a_cancel_that_finds_the_session_idle_spares_the_next_request() {
     let mut bench = Bench::new();
     bench.run(Until::Signal);
