@@ -8,6 +8,7 @@ mod clients;
 mod cluster;
 mod common;
 mod connection;
+mod console;
 mod dns;
 mod gateway;
 mod home;
@@ -23,6 +24,7 @@ mod shared_port;
 mod since;
 mod time_forms;
 
+pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
 pub use backups::{
@@ -106,6 +108,8 @@ pub enum Commands {
     /// Pass HTTP requests to an application, and replay writes in the leader's region
     #[command(subcommand)]
     Replay(ReplayCommands),
+    /// Open the web console in a browser, logged in with this profile
+    Console(ConsoleArgs),
     /// Show the round trip and the loss between regions, or between hosts
     Network(NetworkArgs),
     /// Show long-running operations and wait for them

@@ -10,6 +10,7 @@ mod backups;
 mod calls;
 mod certificates;
 mod clients;
+mod console;
 mod dns;
 mod edges;
 mod error;
@@ -28,6 +29,7 @@ mod shared_port;
 mod webhooks;
 
 pub use calls::Updated;
+pub use console::ConsoleRelay;
 pub use error::ClientError;
 pub use events::EventQuery;
 pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
@@ -118,6 +120,20 @@ impl Client {
             named_nodes: Default::default(),
             kept: Mutex::new(None),
         })
+    }
+
+    /// A client of the same servers with the same token, for a task of its own.
+    pub fn another(&self) -> Self {
+        Self {
+            servers: self.servers.clone(),
+            chosen: self.chosen,
+            trusted: std::sync::Mutex::new((self.ca_pem(), self.tls())),
+            token: self.token.clone(),
+            named: Default::default(),
+            key_support: KeySupport::default(),
+            named_nodes: Default::default(),
+            kept: Mutex::new(None),
+        }
     }
 
     /// Nodes that the deployment has named, for [`KnownNodes::learn`].

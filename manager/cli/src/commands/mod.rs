@@ -9,6 +9,7 @@ mod certificate;
 mod clients;
 mod cluster;
 mod connection;
+mod console;
 mod deletion;
 pub mod dialog;
 mod dns;
@@ -69,6 +70,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         }
         Commands::Address(command) => address::run(command, client, screen).await,
         Commands::Ca(command) => ca::run(command, client, screen).await,
+        Commands::Console(args) => console::run(args, client, screen).await,
         Commands::Dns(command) => dns::run(command, client, screen).await,
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,

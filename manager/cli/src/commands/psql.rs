@@ -91,7 +91,7 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
     all
 }
 
-#[expect(clippy::disallowed_methods, reason = "the one program that the operator's commands run")]
+#[expect(clippy::disallowed_methods, reason = "the operator's commands run only this and a browser")]
 async fn spawn(
     environment: Vec<(&'static str, OsString)>,
     args: &[OsString],

@@ -341,11 +341,7 @@ impl Relay {
             if let Err(why) = self.flow.drop_requests() {
                 return Poll::Ready(Waited::Protocol(why));
             }
-            if has_cancel
-                && self.is_safe()
-                && !self.signals.take_cancels().is_empty()
-                && self.has_request()
-            {
+            if has_cancel && self.is_safe() && !self.signals.take_cancels().is_empty() && self.has_request() {
                 self.cancel_held_request();
                 return Poll::Ready(Waited::Cancelled);
             }
