@@ -134,6 +134,8 @@ pub trait Backend: Send + Sync + 'static {
     fn audit(&self) -> &dyn AuditService;
     /// The sessions at all gateways.
     fn sessions(&self) -> &dyn crate::sessions::SessionService;
+    /// The queries and statements of members.
+    fn queries(&self) -> &dyn crate::queries::QueryService;
     /// Lines, names, addresses, edges and the mesh.
     fn network(&self) -> &dyn crate::network::NetworkService;
     /// The removal of a compromised node.

@@ -30,6 +30,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/extensions/{extension}" => Effect::Outside("drop extension"),
         "/extensions/{extension}/update" => Effect::Outside("update extension"),
         "/sessions/{session}" => Effect::Outside("end session"),
+        "/queries/{pid}" => Effect::Outside("cancel query"),
         "/restore-points" => Effect::Outside("create restore point"),
         "/snapshots" => Effect::Job("take snapshot"),
         "/backups" => Effect::Job("take backup"),

@@ -67,6 +67,11 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
+    // Queries.
+    ("GET", "/v1/clusters/{cluster}/queries", Operator, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/queries/{pid}", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/queries/{pid}/check", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/statements", Operator, Cluster),
     // The domain.
     ("GET", "/v1/dns", Viewer, Deployment),
     ("PUT", "/v1/dns", Admin, Deployment),

@@ -26,6 +26,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::rollback::routes())
         .merge(routes::objects::routes())
         .merge(routes::placement::routes())
+        .merge(routes::queries::routes())
         .merge(routes::volumes::routes())
         .merge(routes::snapshots::routes())
         .merge(routes::replays::routes())
@@ -41,5 +42,6 @@ pub(crate) fn local_routes() -> OpenApiRouter<App> {
         .merge(routes::connection::routes())
         .merge(routes::lines::routes())
         .merge(routes::operations::routes())
+        .merge(routes::queries::local_routes())
         .merge(routes::events::routes())
 }

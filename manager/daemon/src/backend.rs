@@ -420,6 +420,10 @@ impl Backend for NodeBackend {
         self
     }
 
+    fn queries(&self) -> &dyn pgstead_api::queries::QueryService {
+        self
+    }
+
     fn sessions(&self) -> &dyn pgstead_api::sessions::SessionService {
         self
     }

@@ -72,6 +72,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
+        .route("/internal/members/{member}/queries", post(queries))
         .route("/internal/clusters/{cluster}/sessions", post(gateway_sessions))
         .route("/internal/clusters/{cluster}/sessions/{session}/end", post(end_session))
         .route(access_tokens::APPLIED_PATH, post(applied))
@@ -304,6 +305,18 @@ async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>
     match internal.instances.sessions(member).await {
         Ok(seen) => Json(seen).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
+    }
+}
+
+/// Lists or cancels the queries of a member on this node.
+async fn queries(
+    State(internal): State<Internal>,
+    Path(member): Path<MemberId>,
+    Json(asked): Json<crate::admin_requests::queries::Asked>,
+) -> Response {
+    match crate::admin_requests::queries::answer(&internal.instances, member, asked).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }
 }
 

@@ -11,6 +11,7 @@ pub mod lease;
 pub mod network;
 pub mod placement;
 pub mod position;
+pub mod queries;
 pub mod record;
 pub mod report;
 pub mod routes;

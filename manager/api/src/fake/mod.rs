@@ -38,6 +38,7 @@ mod handle;
 mod listener;
 mod network;
 mod placement;
+mod queries;
 mod sample;
 mod sessions;
 mod state;
@@ -524,6 +525,9 @@ impl Backend for Fake {
         Err(Rejected::Conflict { why: "this node signs no certificates".into() })
     }
     fn sessions(&self) -> &dyn crate::sessions::SessionService {
+        self
+    }
+    fn queries(&self) -> &dyn crate::queries::QueryService {
         self
     }
     fn network(&self) -> &dyn crate::network::NetworkService {

@@ -38,6 +38,10 @@ pub struct State {
     /// The events that have left the record.
     pub journal: Vec<EventRecord>,
     pub sessions: crate::sessions::GatewaySessions,
+    /// The pids of the queries that were cancelled or ended.
+    pub cancelled: BTreeSet<u32>,
+    /// Whether the members have not loaded `pg_stat_statements`.
+    pub lacks_statements: bool,
     pub edges: BTreeMap<NodeId, pgstead_types::network::edges::EdgeSeen>,
     pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.

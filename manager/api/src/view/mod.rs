@@ -29,6 +29,7 @@ mod mesh;
 mod node;
 mod objects;
 mod placement;
+mod queries;
 mod replay;
 mod sessions;
 mod shared_port;
@@ -80,6 +81,8 @@ pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
 };
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
+pub(crate) use queries::explain_obstacle;
+pub use queries::{CancelCheckView, QueriesView, QueryView, StatementView, StatementsView};
 pub use replay::{ReplayBody, ReplayView};
 pub use sessions::{GatewaySessionView, GatewaySessionsView, SessionReasonView};
 pub use shared_port::{SharedClusterView, SharedPortView};

@@ -1,21 +1,26 @@
 //! The Postgres instances of this node's members, so that code outside the members' tasks can query them.
 
 use super::served_copies::ServedCopies;
+use super::shared_answers::SharedAnswers;
 use pgstead_replication::Instance;
 use pgstead_replication::instance::{CloneProgress, WalNeeded};
 use pgstead_replication::proc::ProcessId;
+use pgstead_types::queries::{QueriesSeen, StatementsSeen};
 use pgstead_types::sessions::SessionsSeen;
 use pgstead_types::software::SoftwareUsed;
 use pgstead_types::{Bytes, Epoch, MemberId};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 /// The instance of each member on this node. Clones share the map.
 #[derive(Clone, Default)]
 pub struct Instances {
     by_member: Arc<Mutex<BTreeMap<MemberId, Arc<Instance>>>>,
     served_copies: ServedCopies,
+    queries: SharedAnswers<Result<QueriesSeen, String>>,
+    statements: SharedAnswers<Result<StatementsSeen, String>>,
 }
 
 impl Instances {
@@ -43,6 +48,22 @@ impl Instances {
     /// The client sessions on a member's Postgres.
     pub async fn sessions(&self, member: MemberId) -> Result<SessionsSeen, String> {
         self.get(member)?.sessions().await.map_err(|error| error.to_string())
+    }
+    /// The running queries on a member's Postgres. All viewers share one answer per second.
+    pub async fn queries(&self, member: MemberId) -> Result<QueriesSeen, String> {
+        let instance = self.get(member)?;
+        let read = async move { instance.queries().await.map_err(|error| crate::error_chain::chain(&error)) };
+        self.queries.get(member, Duration::from_secs(1), read).await
+    }
+    /// The top statements of a member's Postgres. They are read less often, because Postgres loads all their texts from a file.
+    pub async fn top_statements(&self, member: MemberId) -> Result<StatementsSeen, String> {
+        let instance = self.get(member)?;
+        let read = async move { instance.top_statements().await.map_err(|error| crate::error_chain::chain(&error)) };
+        self.statements.get(member, Duration::from_secs(5), read).await
+    }
+    /// Makes the next list of queries a new one, so that it shows the effect of a cancel.
+    pub fn forget_queries(&self, member: MemberId) {
+        self.queries.forget(member);
     }
     /// The extensions and other software that the cluster's databases use. The member must be the leader in `epoch`.
     pub async fn software_used(&self, member: MemberId, epoch: Epoch) -> Result<SoftwareUsed, String> {

@@ -4,4 +4,5 @@ pub mod durable_notes;
 pub mod instances;
 pub mod latest_reports;
 pub mod served_copies;
+pub mod shared_answers;
 pub mod tried_sources;

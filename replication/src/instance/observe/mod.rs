@@ -1,9 +1,13 @@
-//! Reads the state of a Postgres for the daemon's reports. Only `probe` also acts: it terminates WAL senders that endanger replication.
+//! Reads the state of a Postgres for reports and for operators. Three files also act: `probe` terminates WAL senders that endanger
+//! replication, `queries` cancels a query on request, and `statements` creates its extension.
 
 pub mod addresses;
 pub mod collations;
 pub mod health;
 pub mod probe;
+pub mod queries;
+mod query_text;
 pub mod sessions;
 pub mod software_used;
+pub mod statements;
 pub mod unlogged_tables;
