@@ -5,7 +5,8 @@
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
-#              arping; an LDAP server, BIRD and unbound (none is started); and in target/ a newer Postgres and an S3 server
+#              arping; an LDAP server, BIRD and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
+#              server and an accessibility checker
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
@@ -43,6 +44,7 @@ linters=no
 seaweedfs=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
+axe=no   # An npm package, under target/.
 vm=no    # A kernel and a root for it, under target/.
 
 # What is missing. ----------------------------------------------------------------------------------------------------
@@ -106,6 +108,9 @@ check_test() {
     has wg || packages+=(wireguard-tools)
     has wireguard-go || has wireguard || packages+=(wireguard-go)
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
+    has chromium || packages+=(chromium fonts-liberation)
+    cmp -s tests/browser/package.json target/browser/installed.json || axe=yes
+    [ "$axe" = no ] || has npm || packages+=(npm)
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
@@ -152,7 +157,7 @@ for part in "${parts[@]}"; do
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs" = nononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe" = nonononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -160,6 +165,7 @@ fi
 [[ " ${rust[*]-} " != *" toolchain "* ]] || say "will install Rust $rust_wanted with rustup, for this user"
 [[ " ${rust[*]-} " != *" components "* ]] || say "will install rustfmt and clippy with rustup, for this user"
 [ "$s3" = no ] || say "will install the Python packages of tests/cluster/requirements.txt into target/python"
+[ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
 [ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
 [ "$linters" = no ] || say "will install the Python packages of scripts/linters.txt into target/linters"
@@ -242,6 +248,14 @@ install_s3() {
     cp tests/cluster/requirements.txt target/python/
 }
 
+install_axe() {
+    mkdir -p target/browser
+    cp tests/browser/package.json target/browser/
+    npm install --prefix target/browser --silent --no-audit --no-fund --no-package-lock --ignore-scripts ||
+        fail "npm could not install tests/browser/package.json; see above"
+    cp tests/browser/package.json target/browser/installed.json
+}
+
 install_linters() {
     /usr/bin/python3 -m venv --clear target/linters
     target/linters/bin/python -m pip install --quiet --no-compile --requirement scripts/linters.txt ||
@@ -272,6 +286,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$deny" = no ] || install_deny
 [ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
+[ "$axe" = no ] || install_axe
 [ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh

@@ -1,0 +1,110 @@
+"""Starts Chromium, and checks a page: accessibility, the content security policy, its width, its size, and where it loads from."""
+
+import shutil
+from contextlib import contextmanager
+from pathlib import Path
+from urllib.parse import urlsplit
+
+from playwright.sync_api import expect, sync_playwright
+
+AXE = Path(__file__).parents[2] / "target/browser/node_modules/axe-core/axe.min.js"
+PAGE_BYTES_MAX = 150_000
+# Only a failing test waits this long.
+TIMEOUT_MS = 120_000
+LOOKS = [(1440, "light"), (390, "dark"), (1440, "dark"), (390, "light")]
+
+expect.set_options(timeout=TIMEOUT_MS)
+
+
+@contextmanager
+def chromium():
+    program = shutil.which("chromium")
+    assert program, "chromium is missing; run scripts/setup.sh test"
+    with sync_playwright() as playwright:
+        # Chromium's own requests to the internet must not leave the machine.
+        browser = playwright.chromium.launch(
+            executable_path=program, args=["--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.*"]
+        )
+        try:
+            yield browser
+        finally:
+            browser.close()
+
+
+class Tab:
+    """A page in a browser profile of its own. It collects every script error, policy report and request to another site."""
+
+    def __init__(self, browser, **options):
+        context = browser.new_context(viewport={"width": 1440, "height": 900}, ignore_https_errors=True, **options)
+        context.set_default_timeout(TIMEOUT_MS)
+        self.page = context.new_page()
+        self.faults = []
+        self.page.on("pageerror", lambda error: self.faults.append(f"script error: {error}"))
+        self.page.on("dialog", lambda dialog: (self.faults.append("markup ran as a script"), dialog.dismiss()))
+        self.page.on("console", self._on_message)
+        self.page.on("request", self._on_request)
+
+    def _on_message(self, message):
+        if "Content Security Policy" in message.text:
+            self.faults.append(message.text)
+
+    def _on_request(self, request):
+        if not request.is_navigation_request() and urlsplit(request.url).netloc != urlsplit(self.page.url).netloc:
+            self.faults.append(f"loaded from elsewhere: {request.url}")
+
+    def go(self, path):
+        site = urlsplit(self.page.url)
+        return self.page.goto(f"{site.scheme}://{site.netloc}{path}")
+
+    def size_bytes(self):
+        """The page with its style sheet, script and icon, uncompressed."""
+        return self.page.evaluate("""() => {
+            const entries = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")];
+            const sizes = new Map(entries.map((entry) => [entry.name, entry.decodedBodySize]));
+            return [...sizes.values()].reduce((sum, size) => sum + size, 0);
+        }""")
+
+    def check(self, looks=LOOKS[:2], pictures=None):
+        """Checks the present page at each width and colour scheme. With `pictures`, it saves a screenshot of each."""
+        page = self.page
+        page.wait_for_load_state()
+        found = [f"{self.size_bytes()} bytes"] if self.size_bytes() > PAGE_BYTES_MAX else []
+        page.evaluate(AXE.read_text())
+        for width, scheme in looks:
+            page.set_viewport_size({"width": width, "height": 900})
+            page.emulate_media(color_scheme=scheme)
+            # The checker blocks the page for seconds, so the page holds still meanwhile and is not taken for old.
+            violations = page.evaluate("""async () => {
+                const wasLive = document.body.hasAttribute("data-live") && !document.body.classList.contains("is-stale");
+                if (wasLive) document.body.removeAttribute("data-live");
+                const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
+                if (wasLive) document.body.setAttribute("data-live", "");
+                return violations.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html} ${node.failureSummary}`));
+            }""")
+            found += [f"{width} {scheme}: {violation}" for violation in violations[:5]]
+            if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
+                found.append(f"{width} {scheme}: the page scrolls sideways")
+            if pictures:
+                self.photograph(f"{pictures}-{width}-{scheme}.png")
+        page.set_viewport_size({"width": 1440, "height": 900})
+        page.emulate_media(color_scheme="light")
+        assert not found + self.faults, f"{page.url}:\n" + "\n".join(found + self.faults)
+
+    def photograph(self, path):
+        expect(self.page.locator("body.is-stale")).to_have_count(0)
+        self.page.screenshot(path=path, full_page=True, caret="initial")
+
+    def reach(self, target):
+        """Presses Tab until `target` has the focus."""
+        expect(target).to_be_visible()
+        for _ in range(300):
+            if target.evaluate("element => element === document.activeElement"):
+                return
+            self.page.keyboard.press("Tab")
+        raise AssertionError(f"the keyboard does not reach {target} on {self.page.url}")
+
+    def press(self, target):
+        """Follows a link or sends a form, by keyboard."""
+        self.reach(target)
+        with self.page.expect_navigation():
+            self.page.keyboard.press("Enter")
