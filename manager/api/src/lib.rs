@@ -12,6 +12,7 @@ pub mod caller;
 pub mod certificates;
 pub mod client;
 pub mod console;
+pub mod events;
 pub mod history;
 pub mod lock_outs;
 pub mod network;

@@ -22,4 +22,6 @@ pub trait AuditService: Send + Sync {
     /// The next events in this node's journal, starting at the sequence number `from`. It is empty at the journal's end.
     /// With `since`, older events may be skipped, but the last one of them is not.
     async fn journal(&self, from: u64, since: Option<WallTime>) -> Result<Vec<EventRecord>, Rejected>;
+    /// The last events in this node's journal before the sequence number `before`, oldest first. It is empty at the journal's start.
+    async fn journal_before(&self, before: u64) -> Result<Vec<EventRecord>, Rejected>;
 }

@@ -29,4 +29,9 @@ impl AuditService for Fake {
     async fn journal(&self, from: u64, _: Option<WallTime>) -> Result<Vec<EventRecord>, Rejected> {
         Ok(self.state().journal.iter().filter(|event| event.sequence >= from).take(100).cloned().collect())
     }
+
+    async fn journal_before(&self, before: u64) -> Result<Vec<EventRecord>, Rejected> {
+        let mut older: Vec<_> = self.state().journal.iter().filter(|event| event.sequence < before).cloned().collect();
+        Ok(older.split_off(older.len().saturating_sub(100)))
+    }
 }

@@ -3,23 +3,25 @@
 
 use crate::app::App;
 use crate::caller::Caller;
+use crate::events::{EventFilter, oldest_in, parse_kinds, read_forward, read_last};
 use crate::extract::{Params, parse_since};
-use crate::page::check_limit;
+use crate::page::{LIMIT_MAX, check_limit};
 use crate::problem::{Code, Problem};
 use crate::view::{EventPage, EventsView};
 use crate::wait::check_wait;
 use axum::Json;
 use axum::extract::State;
-use pgstead_types::access::audit::Requester;
-use pgstead_types::record::{EventRecord, Record};
-use pgstead_types::{AccessTokenId, ClusterId, WallTime};
+use pgstead_types::WallTime;
+use pgstead_types::record::Record;
 use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
 use utoipa::IntoParams;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
-/// One request reads at most about this many events of the journal, so that a search with few matches still answers within a second.
-const SCANNED_MAX: usize = 50_000;
+/// How often a long poll looks whether its node has lost the quorum. No change of the record announces that.
+const QUORUM_CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(list))
@@ -29,8 +31,10 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct EventParams {
-    /// Only events after this sequence number. Without `after`, `since` and `by`, only the last 1000 events are read.
-    after: Option<u64>,
+    /// Only events after this sequence number; `now` stands for the newest one. Without `after`, `since` and `by`, only the last 1000
+    /// events are read.
+    #[param(value_type = Option<u64>)]
+    after: Option<String>,
     /// Maximum number of items, 1 to 1000; 100 if absent.
     limit: Option<usize>,
     /// Only events of this cluster, by name or id. A name also matches the clusters that had it earlier.
@@ -39,6 +43,14 @@ struct EventParams {
     by: Option<String>,
     /// Only events from this time on: an age such as `7d`, or a time in RFC 3339.
     since: Option<String>,
+    /// Only events of these kinds, separated by commas.
+    #[param(pattern = "^[a-z0-9_]{1,64}(,[a-z0-9_]{1,64}){0,99}$")]
+    kinds: Option<String>,
+    /// Only the newest events, 1 to 1000 of them. Not together with `after`, `limit` or `wait`.
+    #[param(minimum = 1, maximum = 1000)]
+    last: Option<usize>,
+    /// With `last`: only events before this sequence number.
+    before: Option<u64>,
     /// How long to wait if there is no event yet, such as `30s`; up to 60s.
     wait: Option<String>,
 }
@@ -55,98 +67,89 @@ async fn list(
 ) -> Result<Json<EventsView>, Problem> {
     let wait = check_wait(params.wait.as_deref())?;
     let since = params.since.as_deref().map(|text| parse_since(text, WallTime::now())).transpose();
-    let since = since.map_err(|why| Problem::new(Code::Malformed, format!("since: {why}")))?;
-    let mut page = EventPage::new(params.after, since, check_limit(params.limit)?);
+    let since = since.map_err(|why| malformed(format!("since: {why}")))?;
     // Subscribe before the record is read, so that no change falls between the two.
     let mut revision = app.watch_revision();
     revision.mark_unchanged();
     let record = app.record();
-    let filter = Filter::new(&record, &caller, &params);
-    page.view.unknown_token = params.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
-    let is_search = since.is_some() || params.by.is_some();
-    let reads_journal = is_search || params.after.is_some() && page.next() < oldest_in(&record);
-    if let Some(asked) = params.cluster.as_deref().filter(|_| !reads_journal && !filter.knows_cluster(&record)) {
-        return Err(Problem::not_found("cluster", asked));
+    let mut filter = filter_of(&record, &caller, params.cluster.clone(), params.by.clone(), params.kinds.as_deref())?;
+    let after = params.after.as_deref().map(|text| parse_cursor("after", text, &record)).transpose()?.flatten();
+    let mut page = EventPage::new(after, since, check_limit(params.limit)?);
+    let last = check_last(&params)?;
+    let is_search = since.is_some() || params.by.is_some() || params.before.is_some();
+    if !is_search && (after.is_none() || page.next() >= oldest_in(&record)) {
+        check_cluster(&record, &filter)?;
     }
-    let mut scanned = 0;
-    while reads_journal && page.next() < oldest_in(&record) && !page.view.more {
-        if scanned >= SCANNED_MAX {
-            page.view.more = true;
-            break;
-        }
-        let from = page.next();
-        let events = app.audit().journal(from, since.filter(|_| page.view.next_after.is_none())).await?;
-        scanned += events.len();
-        let older = events.iter().take_while(|event| event.sequence < oldest_in(&record));
-        page.read(&record, older, &|event| filter.wants(event));
-        if page.next() == from {
-            break;
-        }
-    }
-    page.read_record(&record, &|event| filter.wants(event));
+    let unknown_token = params.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
+    // A held copy would make Raft clone the record for its next entry.
     drop(record);
-    if !wait.is_zero() {
-        let news = async {
+    let has_quorum = || app.raft().no_quorum.is_none();
+    if let Some(count) = last {
+        let view = read_last(&*app, &filter, count, params.before, since).await?;
+        return Ok(Json(EventsView { unknown_token, quorum: Some(has_quorum()), ..view }));
+    }
+    read_forward(&*app, &filter, &mut page).await?;
+    let had_quorum = has_quorum();
+    let mut over = std::pin::pin!(tokio::time::sleep(wait));
+    // A node that had no quorum from the start waits as usual, or else a client without another node would ask in a tight loop.
+    while !wait.is_zero() && page.is_empty() && (has_quorum() || !had_quorum) {
+        tokio::select! {
+            () = &mut over => break,
+            () = tokio::time::sleep(QUORUM_CHECK_EVERY) => continue,
             // An error means that the node is stopping, so the page is answered as it is.
-            while page.view.events.is_empty()
-                && page.view.missed == 0
-                && !page.view.more
-                && revision.changed().await.is_ok()
-            {
-                // A rollback may have given the name and the scope another cluster meanwhile.
-                let record = app.record();
-                let filter = Filter::new(&record, &caller, &params);
-                page.read_record(&record, &|event| filter.wants(event));
-            }
-        };
-        // A wait that runs out is an ordinary end.
-        let _ended = tokio::time::timeout(wait, news).await;
+            changed = revision.changed() => if changed.is_err() { break },
+        }
+        // A rollback may have given the scope another cluster meanwhile.
+        filter.scope = caller.at(&app.record()).scope;
+        read_forward(&*app, &filter, &mut page).await?;
     }
-    Ok(Json(page.view))
+    Ok(Json(EventsView { unknown_token, quorum: Some(has_quorum()), ..page.view }))
 }
 
-fn oldest_in(record: &Record) -> u64 {
-    record.events.front().map_or(record.next_event, |event| event.sequence)
+fn malformed(why: String) -> Problem {
+    Problem::new(Code::Malformed, why)
 }
 
-/// The events that a request asks for and that its token may see.
-struct Filter<'a> {
-    caller: Caller,
-    /// The cluster as the request names it.
-    cluster: Option<&'a str>,
-    /// The id that the request gives, or the id of the cluster that has the name now.
-    cluster_id: Option<ClusterId>,
-    by: Option<&'a str>,
-    by_id: Option<AccessTokenId>,
+fn check_last(params: &EventParams) -> Result<Option<usize>, Problem> {
+    match params.last {
+        None if params.before.is_some() => Err(malformed("before needs last; add a count, such as last=100".into())),
+        Some(_) if params.after.is_some() || params.limit.is_some() || params.wait.is_some() => {
+            Err(malformed("last reads backwards, so it takes no after, limit or wait; leave those out".into()))
+        }
+        Some(count) if !(1..=LIMIT_MAX).contains(&count) => {
+            Err(malformed(format!("last is {count}; expected 1 to {LIMIT_MAX}")))
+        }
+        last => Ok(last),
+    }
 }
 
-impl<'a> Filter<'a> {
-    fn new(record: &Record, caller: &Caller, params: &'a EventParams) -> Self {
-        let (cluster, by) = (params.cluster.as_deref(), params.by.as_deref());
-        let id_of = |asked: &str| asked.parse().ok().or_else(|| record.cluster_named(asked).map(|held| held.id));
-        let by_id = by.and_then(|by| by.parse().ok());
-        Self { caller: caller.at(record), cluster, cluster_id: cluster.and_then(id_of), by, by_id }
+/// Parses a sequence number, or `now`. Returns `None` for `now` if there has never been an event.
+pub(super) fn parse_cursor(name: &str, text: &str, record: &Record) -> Result<Option<u64>, Problem> {
+    if text == "now" {
+        return Ok(record.next_event.checked_sub(1));
     }
+    text.parse().map(Some).map_err(|_| {
+        let shown: String = text.chars().take(40).collect();
+        malformed(format!("{name} is {shown:?}; expected the sequence number of an event, or now"))
+    })
+}
 
-    fn sees(&self, cluster: Option<ClusterId>) -> bool {
-        cluster.map_or_else(|| self.caller.sees_all(), |cluster| self.caller.sees(cluster))
-    }
+pub(super) fn filter_of(
+    record: &Record,
+    caller: &Caller,
+    cluster: Option<String>,
+    by: Option<String>,
+    kinds: Option<&str>,
+) -> Result<EventFilter, Problem> {
+    let kinds = kinds.map_or_else(|| Ok(BTreeSet::new()), parse_kinds);
+    let kinds = kinds.map_err(|why| malformed(format!("kinds: {why}")))?;
+    Ok(EventFilter { scope: caller.at(record).scope, cluster, by, kinds })
+}
 
-    /// A name also matches the clusters that had it before a rollback or a deletion.
-    fn is_of_cluster(&self, event: &EventRecord) -> bool {
-        let has_id = event.cluster.is_some() && event.cluster == self.cluster_id;
-        self.sees(event.cluster) && (self.cluster.is_none() || has_id || event.cluster_name.as_deref() == self.cluster)
-    }
-
-    fn wants(&self, event: &EventRecord) -> bool {
-        let is_sender =
-            |by: &Requester| Some(by.name.as_str()) == self.by || by.token.is_some() && by.token == self.by_id;
-        self.is_of_cluster(event) && (self.by.is_none() || event.by.as_ref().is_some_and(is_sender))
-    }
-
-    /// A cluster outside the token's scope counts as unknown.
-    fn knows_cluster(&self, record: &Record) -> bool {
-        self.cluster_id.is_some() && self.sees(self.cluster_id)
-            || record.events.iter().any(|event| self.is_of_cluster(event))
+/// Refuses a cluster of which the record has no trace. A reader of the journal may name such a cluster.
+pub(super) fn check_cluster(record: &Record, filter: &EventFilter) -> Result<(), Problem> {
+    match &filter.cluster {
+        Some(asked) if !filter.at(record).knows_cluster(record) => Err(Problem::not_found("cluster", asked)),
+        _ => Ok(()),
     }
 }

@@ -1,5 +1,6 @@
 //! Events as the API shows them, and the reading of one page of them from the journal and the record.
 
+use super::event_data::EventDataView;
 use pgstead_types::access::audit::Requester;
 use pgstead_types::record::{EVENTS_SKIPPED, EventRecord, Record};
 use pgstead_types::{AccessTokenId, ClusterId, NodeId, WallTime};
@@ -25,6 +26,9 @@ pub struct EventView {
     /// The sender of the request that caused the event. Absent if pgstead acted automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<RequesterView>,
+    /// The fields for programs. Absent if the event has none, or if some host still ran an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<EventDataView>,
 }
 
 /// The sender of a request.
@@ -42,7 +46,7 @@ pub struct RequesterView {
 }
 
 impl EventView {
-    fn new(record: &Record, event: &EventRecord) -> Self {
+    pub fn new(record: &Record, event: &EventRecord) -> Self {
         let present_name = || event.cluster.and_then(|id| record.clusters.get(&id)).map(|held| held.spec.name.clone());
         let by = event.by.clone().map(|Requester { name, token, address, request_id }| RequesterView {
             name,
@@ -59,11 +63,15 @@ impl EventView {
             cluster_name: event.cluster_name.clone().or_else(present_name),
             node: event.node,
             by,
+            data: EventDataView::of(event),
         }
     }
 }
 
 /// Events in order.
+///
+/// `GET /v1/events?last=N` gives the newest N events that match `cluster`, `by`, `kinds` and `since`. Alone it reads only the
+/// deployment's last 1000 events; with `since` or `before` it reads the journal too.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct EventsView {
     pub events: Vec<EventView>,
@@ -78,6 +86,38 @@ pub struct EventsView {
     /// `true` if no token has the name or id in `by` now. Otherwise absent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unknown_token: bool,
+    /// `false` if the node that answers has no quorum, so that it may lack newer events. Ask another node. Older nodes leave it out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quorum: Option<bool>,
+    /// `true` if this node has no event with the number in `after` yet. If that lasts, the cursor is from another deployment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cursor_ahead: bool,
+    /// With `last`: pass this as `before` to get the older events. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_before: Option<u64>,
+}
+
+/// A stream sends this at its start and every 5 s.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct BeatView {
+    /// The cursor to resume with. It also passes the events that the filters have left out. `null` if there has never been an event.
+    pub after: Option<u64>,
+    /// `false` if the node has no quorum, so that it may lack newer events. Connect to another node.
+    pub quorum: bool,
+    /// `true` if this node has no event with the cursor's number yet. If that lasts, the cursor is from another deployment.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cursor_ahead: bool,
+}
+
+/// A stream sends this before the events that follow a gap.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MissedView {
+    /// The number of events that no reachable node has any more. It ignores the filters.
+    pub missed: u64,
+    /// The missing events have numbers above this one.
+    pub after: u64,
+    /// The missing events have numbers below this one.
+    pub before: u64,
 }
 
 impl EventsView {
@@ -92,7 +132,7 @@ impl EventsView {
 /// A page that is being read. It gets the events in order, and counts the numbers that are missing between them.
 pub(crate) struct EventPage {
     pub(crate) view: EventsView,
-    since: Option<WallTime>,
+    pub(crate) since: Option<WallTime>,
     limit: usize,
 }
 
@@ -100,13 +140,27 @@ type Wanted<'a> = &'a dyn Fn(&EventRecord) -> bool;
 
 impl EventPage {
     pub(crate) fn new(after: Option<u64>, since: Option<WallTime>, limit: usize) -> Self {
-        let view = EventsView { events: Vec::new(), next_after: after, missed: 0, more: false, unknown_token: false };
+        let view = EventsView {
+            events: Vec::new(),
+            next_after: after,
+            missed: 0,
+            more: false,
+            unknown_token: false,
+            quorum: None,
+            cursor_ahead: false,
+            next_before: None,
+        };
         Self { view, since, limit }
     }
 
     /// The first sequence number that has not been read.
     pub(crate) fn next(&self) -> u64 {
         self.view.next_after.map_or(0, |after| after.saturating_add(1))
+    }
+
+    /// Whether a long poll has nothing to tell yet.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.view.events.is_empty() && self.view.missed == 0 && !self.view.more
     }
 
     pub(crate) fn read_record(&mut self, record: &Record, wanted: Wanted<'_>) {

@@ -13,6 +13,7 @@ mod connection_hosts;
 mod dns;
 mod durability;
 mod edge;
+mod event_data;
 mod events;
 mod finding;
 mod gateway_schema;
@@ -59,8 +60,9 @@ pub use connection::{
 pub(crate) use connection_hosts::Entry;
 pub use dns::{DnsServerView, DnsView};
 pub use edge::EdgeView;
+pub use event_data::{EventDataView, PromiseView};
 pub(crate) use events::EventPage;
-pub use events::{EventView, EventsView, RequesterView};
+pub use events::{BeatView, EventView, EventsView, MissedView, RequesterView};
 pub use finding::{FindingView, RemedyView};
 pub use gateway_schema::GatewaySchema;
 pub use history::{

@@ -313,6 +313,8 @@ fn kind(command: &Command) -> &'static str {
         Command::Audit { .. } => "audit",
         Command::Trust { .. } => "trust",
         Command::BeginConsole { .. } => "begin_console",
+        Command::ChangeLeader { .. } => "change_leader",
+        Command::Notices { .. } => "notices",
         Command::KeepSessions { .. } => "keep_sessions",
         Command::Network { .. } => "network",
         Command::Webhook { .. } => "webhook",

@@ -181,7 +181,21 @@ impl Journal {
         let skipped = segments.iter().take_while(is_older).count().saturating_sub(1);
         let overlaps =
             |segment: &&Segment| segment.sequences.end > wanted.start && segment.sequences.start < wanted.end;
-        for segment in segments[skipped..].iter().filter(overlaps) {
+        self.read_first(segments[skipped..].iter().filter(overlaps), &wanted)
+    }
+
+    /// The events before this sequence number in the last file that has any.
+    pub(super) fn read_before(&self, before: u64) -> io::Result<Vec<EventRecord>> {
+        let segments = self.with_segments(|segments| Ok(segments.clone()))?;
+        self.read_first(segments.iter().rev().filter(|segment| segment.sequences.start < before), &(0..before))
+    }
+
+    fn read_first<'a>(
+        &self,
+        segments: impl Iterator<Item = &'a Segment>,
+        wanted: &Range<u64>,
+    ) -> io::Result<Vec<EventRecord>> {
+        for segment in segments {
             let text = match fs::read(self.path(segment.sequences.start)) {
                 // The file has expired meanwhile.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => continue,

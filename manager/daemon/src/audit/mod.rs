@@ -81,6 +81,12 @@ impl Audit {
         tokio::task::spawn_blocking(move || journal.read(wanted, since)).await?
     }
 
+    /// The last events of the journal before this sequence number. See [`Journal::read_before`].
+    pub async fn read_before(&self, before: u64) -> io::Result<Vec<EventRecord>> {
+        let journal = Arc::clone(&self.journal);
+        tokio::task::spawn_blocking(move || journal.read_before(before)).await?
+    }
+
     /// The last read of each password by each of these tokens, oldest first, from the journal and the record.
     pub async fn password_reads(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         let mut last = BTreeMap::new();

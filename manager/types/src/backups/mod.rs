@@ -66,11 +66,14 @@ pub struct BackupsSeen {
     /// event.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub notes: BTreeMap<ClusterId, BackupNote>,
+    /// The results of base backups that have no event yet.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub backups_ended: Vec<BackupEnd>,
 }
 
 impl BackupsSeen {
     pub fn is_empty(&self) -> bool {
-        self.archives.is_empty() && self.ended.is_empty() && self.notes.is_empty()
+        self.archives.is_empty() && self.ended.is_empty() && self.notes.is_empty() && self.backups_ended.is_empty()
     }
 }
 
@@ -85,6 +88,16 @@ pub struct ArchiveSeen {
     /// The newest restorable range. Its start comes from a listing of the repository that may be an hour old.
     pub restorable: Option<Restorable>,
     pub last_backup: Option<Moment>,
+}
+
+/// The result of one attempt at a base backup. The leader's node reports it until the record has its event.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct BackupEnd {
+    pub cluster: ClusterId,
+    pub repository: String,
+    pub backup: BackupId,
+    pub took_ms: u64,
+    pub failure: Option<String>,
 }
 
 /// The result of a restore drill, or of a restore that has failed permanently.

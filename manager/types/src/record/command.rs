@@ -2,8 +2,10 @@
 //! A voter that meets an unknown kind stops, because skipping the entry would make its record differ from the others.
 
 use super::state::cluster::{ClusterPorts, Forked};
+use super::state::event_data::Evidence;
 use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
 use super::state::member::is_false;
+use super::state::notices::Notice;
 use super::state::pending_requests::{Deleted, ScheduledSwitchover, TakesPlace};
 use super::state::repository::{RepositoryRecord, Restored};
 use super::state::secrets::ClusterSecrets;
@@ -179,6 +181,20 @@ pub enum Command {
     Webhook {
         at: WallTime,
         change: WebhookChange,
+    },
+    /// Like `ChangeCluster`, for the start of an epoch or the choice of its leader, with the reports that the event shows.
+    /// This kind and the next one need the format version [`super::CONSOLE`].
+    ChangeLeader {
+        at: WallTime,
+        cluster: ClusterId,
+        revision: u64,
+        change: ClusterChange,
+        evidence: Evidence,
+    },
+    /// Adds events about findings, nodes and backups. It raises no revision.
+    Notices {
+        at: WallTime,
+        notices: Vec<Notice>,
     },
     /// Another command, with the sender of the request that caused it.
     Requested {

@@ -29,6 +29,7 @@ pub use state::pending_requests::{
 pub use state::repository::{Drilled, Proven, RepositoryRecord, Restored};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
+pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
 pub use transitions::members::DEPARTED_MAX;
 pub use transitions::operator_requests::ASKED_BY_MAX;
@@ -80,7 +81,7 @@ pub const SEVERAL_MOVES: u32 = 1;
 /// The deployment's whole replicated state.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
-    /// The record's revision. It grows by one with every command that changed something.
+    /// The record's revision. It grows by one with every command that changed something, except [`Command::Notices`].
     pub revision: u64,
     pub deployment: Option<Deployment>,
     #[serde(default)]
@@ -106,6 +107,9 @@ pub struct Record {
     /// Sequence number of the next event; never reused.
     #[serde(default)]
     pub next_event: u64,
+    /// The findings and the unreachable nodes that have an event, and whose end has none yet.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub notices: notices::OpenNotices,
     /// The format version of the newest kind of entry that was applied, from [`ACCESS`] on; 0 before that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub form: u32,

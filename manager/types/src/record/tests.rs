@@ -9,6 +9,7 @@ use crate::spec::ClusterSpec;
 pub(super) mod access_tokens;
 mod ca_rotation;
 mod edges;
+mod events;
 mod exposure;
 mod home;
 mod lock_out;

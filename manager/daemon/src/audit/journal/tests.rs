@@ -17,6 +17,7 @@ fn add_at(journal: &Journal, sequences: Range<u64>, at: WallTime) -> io::Result<
         cluster_name: None,
         node: None,
         by: None,
+        data: None,
     };
     journal.add(sequences.map(event).collect::<Vec<_>>().iter(), at)
 }

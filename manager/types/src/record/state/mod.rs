@@ -1,10 +1,12 @@
 //! The data that the record holds about clusters, members, operations and repositories. Only `transitions` changes it.
 
 pub(super) mod cluster;
+pub mod event_data;
 pub(super) mod home;
 pub(super) mod leadership;
 pub(super) mod member;
 mod neighbours;
+pub mod notices;
 pub(super) mod operations;
 pub(super) mod pending_requests;
 pub(super) mod repository;

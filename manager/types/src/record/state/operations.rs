@@ -1,5 +1,6 @@
 //! Operations that people can wait for, and events that they can read later.
 
+use super::event_data::EventData;
 use crate::access::audit::Requester;
 use crate::ids::{ClusterId, NodeId, OperationId};
 use crate::time::WallTime;
@@ -57,4 +58,7 @@ pub struct EventRecord {
     /// The sender of the request that caused the event. `None` if pgstead acted automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<Requester>,
+    /// The fields for programs. Events from before the format version [`crate::record::CONSOLE`] have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub data: Option<Box<EventData>>,
 }

@@ -4,18 +4,18 @@
 //! The texts of events are part of that result. Do not reword them: a stored log must replay to the same record in every build.
 
 use super::create::Origin;
+use super::event_data::Changed;
 use super::outcome::Outcome;
-use crate::ids::{ClusterId, NodeId, OperationId};
+use crate::ids::{ClusterId, OperationId};
 use crate::record::command::{ClusterChange, Command};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
+use crate::record::state::event_data::{EventData, Evidence};
 use crate::record::{
-    ACCESS, EVENTS_MAX, EventRecord, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord,
-    OperationState, Record, Standing,
+    ACCESS, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
 
 /// The command took effect, or it was a repetition and changed nothing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -127,6 +127,13 @@ impl Record {
                 self.change_cluster(*at, *cluster, *revision, change)?;
                 self.note_shared_certificate(change);
             }
+            Command::ChangeLeader { at, cluster, revision, change, evidence } => {
+                self.change_cluster_with(*at, *cluster, *revision, change, evidence)?;
+            }
+            Command::Notices { at, notices } => {
+                self.note_notices(*at, notices)?;
+                return Ok(Applied { revision: self.revision });
+            }
             Command::RecoverQuorum { at, recovery, node, by, lost, skips_events } => {
                 if *skips_events {
                     self.skip_event_numbers();
@@ -173,6 +180,17 @@ impl Record {
         revision: u64,
         change: &ClusterChange,
     ) -> Result<(), Refusal> {
+        self.change_cluster_with(at, id, revision, change, &Evidence::default())
+    }
+
+    fn change_cluster_with(
+        &mut self,
+        at: WallTime,
+        id: ClusterId,
+        revision: u64,
+        change: &ClusterChange,
+        evidence: &Evidence,
+    ) -> Result<(), Refusal> {
         let Some(held) = self.clusters.get(&id) else { return Err(not_found("cluster", id)) };
         if held.revision != revision {
             return Err(Refusal::StaleRevision { expected: revision, found: held.revision });
@@ -216,14 +234,22 @@ impl Record {
         } else {
             self.clusters.insert(id, cluster);
         }
+        let common = match (outcome.start, &outcome.end) {
+            (Some((operation, _)), _) => EventData { operation: Some(operation), ..EventData::default() },
+            (None, Some((operation, failure))) => {
+                EventData { operation: Some(*operation), succeeded: Some(failure.is_none()), ..EventData::default() }
+            }
+            (None, None) => EventData::default(),
+        };
         if let Some((operation, kind)) = outcome.start {
             self.start_operation(at, operation, kind, id, &name);
         }
         for (operation, failure) in outcome.end.into_iter().chain(outcome.also_end) {
             self.end_operation(at, operation, failure);
         }
-        for (kind, message) in outcome.events {
-            self.note(at, kind, message, Some(id), None);
+        let changed = Changed { before: &before, change, evidence, common };
+        for (kind, message, member) in outcome.events {
+            self.note_change(at, kind, message, member, &changed);
         }
         self.reopen_replaced_clusters(at, change, &before);
         Ok(())
@@ -275,23 +301,5 @@ impl Record {
             }
             _ => false,
         }
-    }
-
-    pub(crate) fn note(
-        &mut self,
-        at: WallTime,
-        kind: &str,
-        message: String,
-        cluster: Option<ClusterId>,
-        node: Option<NodeId>,
-    ) {
-        while self.events.len() >= EVENTS_MAX {
-            self.events.pop_front();
-        }
-        let sequence = self.next_event;
-        self.next_event += 1;
-        let (kind, cluster_name) = (kind.to_string(), cluster.and_then(|id| self.name_for_event(id)));
-        let event = EventRecord { sequence, at, kind, message, cluster, cluster_name, node, by: None };
-        self.events.push_back(Arc::new(event));
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::record::refusal::{conflict, not_found};
+use crate::record::state::event_data::EventData;
 use crate::record::state::repository::{Drilled, Proven, RepositoryRecord, Restored};
 use crate::record::{ClusterChange, ClusterRecord, Record, Refusal};
 use crate::spec::{ClusterSpec, check_name};
@@ -139,13 +140,15 @@ impl Record {
         let outcome =
             end.failure.as_ref().map_or_else(|| format!("took {} ms", end.took_ms), |why| format!("failed: {why}"));
         let message = format!("the restore of {} to {} {outcome}", restored.name, restored.moment);
-        self.note(
-            at,
-            if restored.drill { "drill_ended" } else { "restore_failed" },
-            message,
-            Some(restored.cluster),
-            None,
-        );
+        let data = EventData {
+            backup: Some(restored.backup),
+            repository: Some(restored.repository.clone()),
+            succeeded: Some(end.failure.is_none()),
+            took_ms: Some(end.took_ms),
+            ..EventData::default()
+        };
+        let kind = if restored.drill { "drill_ended" } else { "restore_failed" };
+        self.note_with(at, kind, message, Some(restored.cluster), None, data);
         Ok(())
     }
 }

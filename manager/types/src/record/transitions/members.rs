@@ -78,11 +78,11 @@ impl ClusterRecord {
         for id in marked.into_iter().skip(surplus) {
             if let Some(member) = self.members.get_mut(&id) {
                 member.standing = Standing::Settled;
-                outcome.event("member_stays", format!("{} stays after all", member.name));
+                outcome.event_of(id, "member_stays", format!("{} stays after all", member.name));
             }
         }
         for member in added {
-            outcome.event("member_added", format!("{} is a member from now on", member.name));
+            outcome.event_of(member.id, "member_added", format!("{} is a member from now on", member.name));
             self.members.insert(member.id, MemberRecord { standing: Standing::Joining, ..member.clone() });
         }
         Ok(())
@@ -125,7 +125,7 @@ impl ClusterRecord {
             let held = self.members.get_mut(&stays).filter(|held| held.standing == Standing::Leaving);
             let held = held.ok_or_else(|| conflict("only a member that is leaving can stay instead"))?;
             held.standing = Standing::Settled;
-            outcome.event("member_stays", format!("{} stays after all", held.name));
+            outcome.event_of(stays, "member_stays", format!("{} stays after all", held.name));
         }
         let marked = self.members.keys().filter(|id| self.is_leaving(**id)).count();
         if marked >= self.members_surplus() {
