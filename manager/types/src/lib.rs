@@ -12,6 +12,7 @@ pub mod network;
 pub mod placement;
 pub mod position;
 pub mod queries;
+pub mod projects;
 pub mod record;
 pub mod report;
 pub mod routes;

@@ -2,6 +2,7 @@
 
 use super::tokens::{AccessToken, Scope, Tokens};
 use crate::finding::Finding;
+use crate::ids::ClusterId;
 use crate::time::WallTime;
 use std::time::Duration;
 
@@ -19,6 +20,15 @@ pub fn findings(tokens: &Tokens, now: WallTime) -> Vec<Finding> {
         all.push(finding);
     }
     all
+}
+
+/// One more finding for each token of a project, on the project's oldest cluster, where the project's own tokens can see it.
+pub fn findings_in_projects(tokens: &Tokens, now: WallTime, exists: impl Fn(ClusterId) -> bool) -> Vec<Finding> {
+    let of_token = |token: &AccessToken| {
+        let Scope::Project { clusters, .. } = &token.scope else { return None };
+        Some(expiring(token, now)?.on_cluster(clusters.iter().copied().find(|id| exists(*id))?))
+    };
+    tokens.by_id.values().filter_map(of_token).collect()
 }
 
 fn expiring(token: &AccessToken, now: WallTime) -> Option<Finding> {

@@ -3,5 +3,6 @@
 pub mod audit;
 pub mod expiry;
 pub mod privileged;
+pub mod project_clusters;
 pub mod retries;
 pub mod tokens;

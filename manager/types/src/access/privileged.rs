@@ -78,7 +78,9 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
     // All clusters share a gateway's connections.
     let allowed = GatewaySpec::default().clients_max.max(before.map_or(0, |spec| spec.gateway.clients_max));
     let clients = (after.gateway.clients_max > allowed).then(|| format!("a gateway.clients_max above {allowed}"));
-    settings.chain(roles).chain(extensions).chain(ldap).chain(clients).next()
+    let is_moved = before.is_some_and(|spec| spec.project != after.project);
+    let moved = is_moved.then(|| "a move to another project".to_string());
+    moved.into_iter().chain(settings).chain(roles).chain(extensions).chain(ldap).chain(clients).next()
 }
 
 fn in_setting(name: &str, before: Option<&str>, value: &str) -> Option<String> {

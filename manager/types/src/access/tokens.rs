@@ -1,13 +1,15 @@
 //! Access tokens as the record holds them: a role, a scope, an expiry, and the hash of the secret.
 
+use super::project_clusters::ProjectClusters;
 use crate::ids::{AccessTokenId, ClusterId, NodeId, TokenId};
 use crate::secret::Secret;
 use crate::time::WallTime;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use sha2::{Digest, Sha256};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
 use std::str::FromStr;
+use std::sync::Arc;
 
 /// The id of the token `admin`, which `pgstead init` writes. Its text has no id until it is rotated.
 pub const FOUNDING: AccessTokenId = AccessTokenId::from_u128(0);
@@ -60,6 +62,14 @@ impl FromStr for Role {
 #[serde(rename_all = "snake_case", tag = "kind")]
 pub enum Scope {
     Deployment,
+    /// All clusters of a project, also those that it gains later. It needs the format version [`crate::record::CONSOLE`].
+    Project {
+        name: String,
+        /// The project's clusters as of the record that holds the token. They are stored once, in [`Tokens::projects`], so a scope that
+        /// is stored or sent elsewhere arrives without them. Keep the token's id instead of a copy of its scope.
+        #[serde(skip)]
+        clusters: Arc<BTreeSet<ClusterId>>,
+    },
     /// One cluster. A rollback gives the cluster's name a new id, so the scope holds every id that the name has had.
     /// It also holds the forks and restores that the token has made.
     Cluster {
@@ -68,9 +78,23 @@ pub enum Scope {
 }
 
 impl Scope {
+    /// The scope for a new token of a project. The record fills in the clusters.
+    pub fn of_project(name: &str) -> Self {
+        Self::Project { name: name.to_string(), clusters: Arc::default() }
+    }
+
+    /// The project's name, if the scope is a whole project.
+    pub fn project(&self) -> Option<&str> {
+        match self {
+            Self::Project { name, .. } => Some(name),
+            Self::Deployment | Self::Cluster { .. } => None,
+        }
+    }
+
     pub fn contains(&self, cluster: ClusterId) -> bool {
         match self {
             Self::Deployment => true,
+            Self::Project { clusters, .. } => clusters.contains(&cluster),
             Self::Cluster { ids } => ids.contains(&cluster),
         }
     }
@@ -78,6 +102,7 @@ impl Scope {
     pub fn covers(&self, other: &Self) -> bool {
         match other {
             Self::Deployment => *self == Self::Deployment,
+            Self::Project { name, .. } => *self == Self::Deployment || self.project() == Some(name.as_str()),
             Self::Cluster { ids } => ids.iter().all(|id| self.contains(*id)),
         }
     }
@@ -118,6 +143,9 @@ impl AccessToken {
                 "token {name} has the role {}, and cannot issue a token with the role {role}",
                 self.role
             ));
+        }
+        if let Some(own) = self.scope.project().filter(|_| !self.scope.covers(scope)) {
+            return Err(format!("token {name} issues tokens only within project {own}; name that project, or one of its clusters"));
         }
         if !self.scope.covers(scope) {
             return Err(format!("token {name} cannot issue a token with a wider scope than its own; name its cluster"));
@@ -171,9 +199,29 @@ pub struct Tokens {
     /// The join tokens that admit an edge. All others admit a full node.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub for_edges: BTreeSet<TokenId>,
+    /// The clusters of each project. `default` is listed from its first token on.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub projects: BTreeMap<String, ProjectClusters>,
 }
 
 impl Tokens {
+    /// Reads stored tokens, and gives the scopes of projects their clusters.
+    pub(crate) fn read_linked<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut tokens = Self::deserialize(deserializer)?;
+        tokens.link_projects();
+        Ok(tokens)
+    }
+
+    /// Gives the scopes of projects their clusters. The tokens of one project share one set.
+    pub(crate) fn link_projects(&mut self) {
+        let mut shared: BTreeMap<String, Arc<BTreeSet<ClusterId>>> = BTreeMap::new();
+        for token in self.by_id.values_mut().chain(&mut self.revoked) {
+            let Scope::Project { name, clusters } = &mut token.scope else { continue };
+            let listed = || Arc::new(self.projects.get(name.as_str()).map(ProjectClusters::all).unwrap_or_default());
+            *clusters = Arc::clone(shared.entry(name.clone()).or_insert_with(listed));
+        }
+    }
+
     /// The token with this id or name.
     pub fn find(&self, asked: &str) -> Option<&AccessToken> {
         let by_id = asked.parse().ok().and_then(|id: AccessTokenId| self.by_id.get(&id));
@@ -187,7 +235,12 @@ impl Tokens {
 
     /// The token and all its descendants.
     pub fn family(&self, root: AccessTokenId) -> BTreeSet<AccessTokenId> {
-        let (mut family, mut open) = (BTreeSet::from([root]), vec![root]);
+        self.families(BTreeSet::from([root]))
+    }
+
+    /// These tokens and all their descendants.
+    pub fn families(&self, roots: BTreeSet<AccessTokenId>) -> BTreeSet<AccessTokenId> {
+        let (mut open, mut family) = (Vec::from_iter(roots.iter().copied()), roots);
         while let Some(parent) = open.pop() {
             for child in self.by_id.values().filter(|token| token.parents.contains(&parent)) {
                 if family.insert(child.id) {

@@ -16,6 +16,7 @@ use crate::backups::{BackupNote, RestoreEnd};
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, RecoveryId, SnapshotId, TokenId};
 use crate::network::settings::NetworkChange;
 use crate::position::{Epoch, Lsn, Position, Timeline};
+use crate::projects::ProjectChange;
 use crate::secret::Secret;
 use crate::settings::RestartWhen;
 use crate::spec::ClusterSpec;
@@ -195,6 +196,11 @@ pub enum Command {
     Notices {
         at: WallTime,
         notices: Vec<Notice>,
+    },
+    /// Changes the projects. It needs the format version [`super::CONSOLE`].
+    Project {
+        at: WallTime,
+        change: ProjectChange,
     },
     /// Another command, with the sender of the request that caused it.
     Requested {

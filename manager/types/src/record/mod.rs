@@ -41,6 +41,7 @@ use crate::access::retries::Retries;
 use crate::access::tokens::Tokens;
 use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId, WebhookId};
 use crate::network::settings::NetworkSettings;
+use crate::projects::Quotas;
 use crate::secret::Secret;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
@@ -113,8 +114,11 @@ pub struct Record {
     /// The format version of the newest kind of entry that was applied, from [`ACCESS`] on; 0 before that.
     #[serde(default, skip_serializing_if = "is_default")]
     pub form: u32,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, deserialize_with = "Tokens::read_linked", skip_serializing_if = "is_default")]
     pub tokens: Tokens,
+    /// The projects with their quotas, by name. `default` exists without an entry; see [`Record::quotas_of`].
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub projects: BTreeMap<String, Quotas>,
     /// The recent requests that had an `Idempotency-Key`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: Retries,

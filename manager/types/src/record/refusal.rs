@@ -22,6 +22,9 @@ pub enum Refusal {
     BadToken { why: String },
     #[error("{why}")]
     Conflict { why: String },
+    /// A project's quota does not allow the request.
+    #[error("{why}")]
+    OverQuota { why: String },
 }
 
 pub(super) fn conflict(why: impl Into<String>) -> Refusal {

@@ -14,6 +14,7 @@ mod exposure;
 mod home;
 mod lock_out;
 mod node_keys;
+mod projects;
 mod readers;
 mod recovered;
 mod sessions;

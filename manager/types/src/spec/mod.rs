@@ -12,6 +12,7 @@ pub mod locale;
 mod names;
 pub mod objects;
 mod owned_settings;
+mod project;
 mod regions;
 mod spread;
 pub mod tls;
@@ -42,6 +43,7 @@ pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
 pub use names::check_name;
+pub use project::DEFAULT_PROJECT;
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.
@@ -59,6 +61,9 @@ const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
 pub struct ClusterSpec {
     /// The cluster's name, which is unique in the deployment.
     pub name: String,
+    /// The project whose quotas and tokens apply to the cluster. `None` is the project `default`; see [`Self::set_project`].
+    #[serde(default, deserialize_with = "project::read", skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// The number of members, including the leader: 1 to 7.
     #[serde(default = "three")]
     pub members: u8,
@@ -199,6 +204,7 @@ impl ClusterSpec {
     pub fn named(name: &str) -> Self {
         Self {
             name: name.to_string(),
+            project: None,
             members: three(),
             tls: TlsSpec::default(),
             clients: ClientRules::default(),
@@ -346,6 +352,7 @@ impl ClusterSpec {
     /// Runs every validation that needs no knowledge of the nodes.
     pub fn check(&self) -> Result<(), SpecError> {
         check_name("cluster name", &self.name)?;
+        check_name("project name", self.project_name())?;
         if self.members == 0 || self.members > MEMBERS_MAX {
             return Err(SpecError::BadMembers { asked: self.members });
         }

@@ -65,7 +65,10 @@ impl Record {
         // Change a copy, so that a refusal leaves the record unchanged.
         let mut tokens = self.access_tokens().into_owned();
         let (kind, message) = match change {
-            AccessChange::Create { token, by } => create(&mut tokens, at, token, *by)?,
+            AccessChange::Create { token, by } => {
+                tokens.projects.extend(self.list_for_scope(&token.scope)?);
+                create(&mut tokens, at, token, *by)?
+            }
             AccessChange::Rotate { id, secret_sha256, expires_at, by } => {
                 rotate(&mut tokens, at, *id, secret_sha256, *expires_at, *by)?
             }
@@ -90,6 +93,7 @@ impl Record {
             }
         };
         tokens.join_makers.retain(|id, _| self.join_tokens.contains_key(id));
+        tokens.link_projects();
         self.tokens = tokens;
         if let Some(deployment) = &mut self.deployment {
             deployment.admin_token_sha256.clear();

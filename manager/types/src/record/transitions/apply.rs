@@ -151,6 +151,7 @@ impl Record {
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
             Command::BeginConsole { at } => self.begin_console(*at)?,
+            Command::Project { at, change } => self.change_project(*at, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
             Command::Webhook { at, change } => self.change_webhooks(*at, change)?,
             Command::Requested { by, retry, command } => {
@@ -221,6 +222,7 @@ impl Record {
         let mut outcome = Outcome::default();
         cluster.change(change, &mut outcome)?;
         self.check_repositories(&cluster.spec)?;
+        self.check_change_in_project(&before, change)?;
         self.check_members_in(&cluster.spec, added)?;
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.drop_invalid_upstreams();
@@ -252,6 +254,7 @@ impl Record {
             self.note_change(at, kind, message, member, &changed);
         }
         self.reopen_replaced_clusters(at, change, &before);
+        self.follow_move(at, &before);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Records a new cluster: an empty one, a fork, or one that is restored from a backup.
 
+use super::quotas::Admission;
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::position::{Epoch, Position, Timeline};
 use crate::record::command::NewCluster;
@@ -24,11 +25,23 @@ impl Record {
         new: &NewCluster,
         origin: Option<Origin<'_>>,
     ) -> Result<(), Refusal> {
+        let is_drill = matches!(origin, Some(Origin::Backup(restored)) if restored.drill);
+        self.add_cluster(at, new, origin, if is_drill { Admission::Drill } else { Admission::Addition })
+    }
+
+    pub(super) fn add_cluster(
+        &mut self,
+        at: WallTime,
+        new: &NewCluster,
+        origin: Option<Origin<'_>>,
+        admission: Admission,
+    ) -> Result<(), Refusal> {
         self.check_repositories(&new.spec)?;
         if self.clusters.contains_key(&new.id) || self.has_name(&new.spec.name) {
             return Err(Refusal::Exists { what: "cluster".into(), name: new.spec.name.clone() });
         }
         new.spec.check().map_err(|error| conflict(error.to_string()))?;
+        self.admit_to_project(&new.spec, admission)?;
         let nodes: BTreeSet<NodeId> = new.members.iter().map(|member| member.node).collect();
         if nodes.len() != new.members.len() || new.members.len() != usize::from(new.spec.members) {
             return Err(conflict("every member needs a node of its own"));
@@ -142,6 +155,7 @@ impl Record {
         };
         self.start_operation(at, new.operation, OperationKind::CreateCluster, new.id, &new.spec.name);
         self.clusters.insert(new.id, record);
+        self.enter_project(new.id);
         if let Some(origin) = origin {
             self.inherit_exposure(new.id, origin);
         }

@@ -6,6 +6,7 @@
 
 use super::create::Origin;
 use super::outcome::Outcome;
+use super::quotas::Admission;
 use crate::ids::{ClusterId, OperationId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
@@ -76,7 +77,7 @@ impl Record {
             return Err(conflict("both clusters would share one name"));
         }
         let name = of.spec.name.clone();
-        self.create_cluster(at, new, Some(origin))?;
+        self.add_cluster(at, new, Some(origin), Admission::Replacement)?;
         if let Some(made) = self.clusters.get_mut(&new.id) {
             made.takes_place = Some(takes_place.clone());
         }

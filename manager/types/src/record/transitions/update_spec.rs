@@ -54,6 +54,7 @@ impl ClusterRecord {
         kept.clients.clone_from(&self.spec.clients);
         kept.tls.clone_from(&self.spec.tls);
         kept.gateway.clone_from(&self.spec.gateway);
+        kept.project.clone_from(&self.spec.project);
         if kept != self.spec {
             return Err(conflict(
                 "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
@@ -115,7 +116,12 @@ impl ClusterRecord {
         };
         let held = &self.spec;
         let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway);
-        if same_tables || text(spec) != text(&self.spec) {
+        let is_moved = spec.project != held.project;
+        if is_moved {
+            let (from, to) = (held.project_name(), spec.project_name());
+            outcome.event("project_changed", format!("cluster {} moved from project {from} to {to}", spec.name));
+        }
+        if (same_tables && !is_moved) || text(spec) != text(&self.spec) {
             outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         }
         note_access(&self.spec, spec, outcome);
