@@ -1,8 +1,10 @@
-//! Requests about access tokens, and what the node must provide to answer them.
+//! Requests about access tokens and projects, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::rate_limits::RateLimits;
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, Role};
+use pgstead_types::projects::ProjectChange;
 use pgstead_types::record::EventRecord;
 use pgstead_types::{AccessTokenId, NodeId, Secret};
 use serde::{Deserialize, Serialize};
@@ -20,6 +22,10 @@ pub trait AccessService: Send + Sync {
     async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected>;
     /// The audit's `password_read` events of these tokens, oldest first.
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord>;
+    /// Records a change of the projects.
+    async fn change_project(&self, change: ProjectChange) -> Result<(), Rejected>;
+    /// The limits for each token below the role admin. With `None`, no request is counted.
+    fn rate_limits(&self) -> Option<RateLimits>;
 }
 
 /// An access token to create.
@@ -31,9 +37,12 @@ pub struct NewAccessToken {
     /// `viewer`, `operator`, `owner` or `admin`.
     #[schema(value_type = String)]
     pub role: Role,
-    /// Limits the token to this cluster, by name or id. If absent, the scope is the deployment.
+    /// Limits the token to this cluster, by name or id. Without `cluster` and `project`, the scope is the deployment.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<String>,
+    /// Limits the token to the present and future clusters of this project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// How long the token is valid, such as `30d`, or `never`. If absent, 90 days, or until the caller's token expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ttl: Option<String>,

@@ -119,8 +119,15 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
         return Err(hidden.map_or_else(|| forbidden(why), Box::new));
     }
     if reach == Reach::Deployment && !caller.sees_all() {
+        let own = if caller.scope.project().is_some() { "project" } else { "cluster" };
         return Err(forbidden(format!(
-            "{route} needs a token for the whole deployment, and token {} is for one cluster; use another token",
+            "{route} needs a token for the whole deployment, and token {} is for one {own}; use another token",
+            caller.name
+        )));
+    }
+    if reach == Reach::Project && !caller.sees_all() && caller.scope.project().is_none() {
+        return Err(forbidden(format!(
+            "{route} needs a token for a project or the whole deployment, and token {} is for one cluster; use another token",
             caller.name
         )));
     }
@@ -131,7 +138,7 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     Ok((shown, token))
 }
 
-fn bearer(parts: &Parts) -> Option<&str> {
+pub(crate) fn bearer(parts: &Parts) -> Option<&str> {
     let value = parts.headers.get(header::AUTHORIZATION)?.to_str().ok()?;
     let (scheme, token) = value.split_once(' ')?;
     (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token.trim())

@@ -6,6 +6,7 @@ use http::request::Parts;
 use pgstead_types::access::retries::request_sha256;
 use pgstead_types::access::tokens::{AccessToken, Role, Scope};
 use pgstead_types::record::Record;
+use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{AccessTokenId, ClusterId};
 use uuid::{Builder, Variant, Version};
 
@@ -31,6 +32,21 @@ impl Caller {
     /// Whether the scope is the deployment. Only such a token sees events and findings that belong to no cluster.
     pub fn sees_all(&self) -> bool {
         self.scope == Scope::Deployment
+    }
+
+    /// Whether the whole project is in the token's scope.
+    pub fn sees_project(&self, project: &str) -> bool {
+        self.sees_all() || self.scope.project() == Some(project)
+    }
+
+    /// Puts a spec that names no project into the token's own. A project outside the scope counts as unknown.
+    pub fn fill_project(&self, spec: &mut ClusterSpec) -> Result<(), Problem> {
+        let Some(own) = self.scope.project() else { return Ok(()) };
+        if let Some(other) = spec.project.as_deref().filter(|asked| *asked != own) {
+            return Err(Problem::not_found("project", other));
+        }
+        spec.set_project(own);
+        Ok(())
     }
 
     /// The caller with the scope that it has in `record`. A fork or a rollback may have extended it since the request began.

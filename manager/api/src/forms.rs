@@ -70,7 +70,9 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         (_, "locale") => Form::Text("[a-zA-Z][a-zA-Z0-9_.@-]{0,62}".into()),
         (_, "encoding") => Form::Text(format!("({ENCODINGS})")),
-        (_, "name" | "keep_as" | "storage_class") => Form::Text(NAME.into()),
+        (_, "name" | "keep_as" | "storage_class" | "project") => Form::Text(NAME.into()),
+        ("Quotas", "clusters") => Form::Number(0, usize::from(u16::MAX)),
+        ("Quotas", "memory" | "storage") => Form::Text(size("[0-9]{1,9}", "[0-9]{1,9}", "[0-9]{1,6}")),
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
         (_, "recovery_window") => Form::Text("([1-9][0-9]{0,3}([mhdw]|min|mo)|[1-9][0-9]{0,2}y)".into()),
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),

@@ -7,6 +7,8 @@ use pgstead_types::access::tokens::Role::{self, Admin, Operator, Owner, Viewer};
 pub enum Reach {
     /// The token's scope must be the deployment.
     Deployment,
+    /// The token's scope must be the deployment or a project. The route keeps a project's token within that project.
+    Project,
     /// The `{cluster}` in the path must be in the scope.
     Cluster,
     /// Like `Cluster`, but the route also finds a cluster that only a repository remembers. That needs an admin.
@@ -14,7 +16,7 @@ pub enum Reach {
     /// Any scope. The route leaves out everything for which `Caller::sees` is false.
     Filtered,
 }
-use Reach::{Archive, Cluster, Deployment, Filtered};
+use Reach::{Archive, Cluster, Deployment, Filtered, Project};
 
 /// The method, the path as the API's description has it, the lowest role, and the reach.
 #[rustfmt::skip]
@@ -28,6 +30,12 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/tokens", Admin, Deployment),
     ("POST", "/v1/tokens", Admin, Deployment),
     ("DELETE", "/v1/tokens/{token}", Admin, Deployment),
+    // Projects.
+    ("GET", "/v1/projects", Viewer, Filtered),
+    ("POST", "/v1/projects", Admin, Deployment),
+    ("GET", "/v1/projects/{project}", Viewer, Filtered),
+    ("PUT", "/v1/projects/{project}", Admin, Deployment),
+    ("DELETE", "/v1/projects/{project}", Admin, Deployment),
     // Nodes.
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),
@@ -52,7 +60,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/mesh", Admin, Deployment),
     // Clusters.
     ("GET", "/v1/clusters", Viewer, Filtered),
-    ("POST", "/v1/clusters", Owner, Deployment),
+    ("POST", "/v1/clusters", Owner, Project),
     ("GET", "/v1/clusters/{cluster}", Viewer, Cluster),
     ("PATCH", "/v1/clusters/{cluster}", Owner, Cluster),
     ("DELETE", "/v1/clusters/{cluster}", Owner, Cluster),

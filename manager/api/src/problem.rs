@@ -43,6 +43,8 @@ codes! {
     Unauthorized = "unauthorized", UNAUTHORIZED, "No valid token";
     /// The token is valid, but its role or scope does not allow the request.
     Forbidden = "forbidden", FORBIDDEN, "The token may not do this";
+    /// The cluster's project has no room for the request, or its quotas need a key that the spec lacks.
+    QuotaExceeded = "quota_exceeded", FORBIDDEN, "The project's quota does not allow this";
     BadJoinToken = "bad_join_token", FORBIDDEN, "The join token is not valid";
     NotFound = "not_found", NOT_FOUND, "The resource does not exist";
     NoSuchRoute = "no_such_route", NOT_FOUND, "There is no such path";
@@ -60,6 +62,8 @@ codes! {
     NotJson = "not_json", UNSUPPORTED_MEDIA_TYPE, "The request is not JSON";
     /// Readable, and it cannot be: an unknown key, a wrong type, a spec against the rules.
     Invalid = "invalid", UNPROCESSABLE_ENTITY, "The request asks for something invalid";
+    /// Nothing was done. Repeat the request after the seconds in `Retry-After`.
+    RateLimited = "rate_limited", TOO_MANY_REQUESTS, "Too many requests";
     Internal = "internal", INTERNAL_SERVER_ERROR, "The node failed to answer";
     /// The controller could not be reached and nothing was done.
     ControllerUnreachable = "controller_unreachable", BAD_GATEWAY, "The controller cannot be reached";
@@ -101,6 +105,7 @@ impl Problem {
             "access token" => "GET /v1/access-tokens",
             "join token" => "GET /v1/tokens",
             "node" => "GET /v1/nodes",
+            "project" => "GET /v1/projects",
             "shared address" => "GET /v1/addresses",
             "snapshot" => "GET /v1/snapshots",
             "volume" | "orphaned volume" => "GET /v1/volumes",
@@ -149,6 +154,9 @@ impl IntoResponse for Problem {
         if self.code == Code::Forbidden {
             answer.extensions_mut().insert(ForbiddenBecause(self.detail.clone()));
         }
+        if self.code == Code::RateLimited {
+            answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
         if self.code == Code::NoController {
             // An election takes a few seconds at most. Only a lost majority needs an operator.
             answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("2"));
@@ -176,6 +184,7 @@ impl From<Rejected> for Problem {
                     Self::new(Code::Conflict, format!("{text}; check the current state and try again"))
                 }
                 Refusal::Conflict { .. } => Self::new(Code::Conflict, text),
+                Refusal::OverQuota { .. } => Self::new(Code::QuotaExceeded, text),
             },
             Rejected::BadSpec(_) | Rejected::Invalid { .. } => Self::new(Code::Invalid, text),
             Rejected::NotFound { what, id } => Self::not_found(what, &id),

@@ -26,6 +26,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::rollback::routes())
         .merge(routes::objects::routes())
         .merge(routes::placement::routes())
+        .merge(routes::projects::routes())
         .merge(routes::queries::routes())
         .merge(routes::volumes::routes())
         .merge(routes::snapshots::routes())

@@ -6,6 +6,7 @@ use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
 use crate::problem::{Code, Problem};
 use crate::route_table::{controller_routes, local_routes};
+use crate::throttle::{self, Throttle};
 use crate::{authorize, forward, guard, openapi, routes, servers, unknown_input, whole_body};
 use axum::extract::DefaultBodyLimit;
 use axum::middleware::{from_fn, from_fn_with_state, map_response};
@@ -31,6 +32,7 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))
         .layer(from_fn_with_state(backend.clone(), authorize::require_token))
+        .layer(from_fn_with_state(Throttle::new(backend.clone()), throttle::wait_for_turn))
         .layer(from_fn_with_state(backend.clone(), crate::compromised::refuse_denied));
     // A new node has a join token and no access token yet.
     let without_token = routes::join::routes()

@@ -25,6 +25,9 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SpecChange {
+    /// Moves the cluster to this project, or back to `default`. Only an admin may. The cluster's passwords do not change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// Number of members, including the leader. Each new member is placed on a separate node. If the number is reduced,
     /// the least useful members leave (never the leader), and their data is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -170,6 +173,9 @@ impl SpecChange {
     }
 
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
+        if let Some(project) = &self.project {
+            spec.set_project(project);
+        }
         spec.members = self.members_asked().unwrap_or(spec.members);
         spec.members_in = self.members_in.clone().unwrap_or(spec.members_in);
         spec.leader_regions = self.leader_regions.clone().unwrap_or(spec.leader_regions);

@@ -18,6 +18,7 @@ mod lock_out;
 mod mesh;
 mod objects;
 mod placement;
+mod project;
 mod replay;
 mod sessions;
 mod shared_port;
@@ -44,6 +45,7 @@ pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
+pub use project::ProjectCommands;
 pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
@@ -69,6 +71,9 @@ pub enum Commands {
     /// Create, list and drop extensions of a cluster's databases
     #[command(subcommand)]
     Extension(ExtensionCommands),
+    /// Create, show, change and delete projects: sets of clusters with quotas and tokens of their own
+    #[command(subcommand)]
+    Project(ProjectCommands),
     /// Create, list and revoke join tokens for new hosts
     #[command(subcommand)]
     Token(TokenCommands),

@@ -83,6 +83,8 @@ impl From<ClientError> for Failure {
                 | Code::RevisionChanged
                 | Code::Unauthorized
                 | Code::Forbidden
+                | Code::QuotaExceeded
+                | Code::RateLimited
                 | Code::BadJoinToken => Exit::Refused,
                 Code::Malformed | Code::Invalid | Code::TooLarge | Code::NotJson => Exit::Usage,
                 Code::NoController | Code::ControllerUnreachable => Exit::Unreachable,
@@ -103,6 +105,7 @@ fn with_commands(text: &str) -> String {
         ("members", "member"),
         ("nodes", "node"),
         ("operations", "operation"),
+        ("projects", "project"),
         ("repositories", "repository"),
         ("snapshots", "snapshot"),
         ("tokens", "token"),

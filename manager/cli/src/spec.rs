@@ -12,6 +12,9 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
         Some(path) => spec_file::read(path, input, &args.name)?,
         None => ClusterSpec::named(&args.name),
     };
+    if let Some(project) = &args.project {
+        spec.set_project(project);
+    }
     if let Some(members) = args.members {
         spec.members = members;
     }

@@ -119,6 +119,8 @@ impl Backend for NodeBackend {
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
+        let exists = |cluster: ClusterId| record.clusters.contains_key(&cluster);
+        observations.findings.extend(expiry::findings_in_projects(&record.tokens, observations.at, exists));
         observations.findings.extend(self.drills.findings(&record));
         observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
         observations.archives = status::reported(&record, &view.observed, now);
@@ -195,6 +197,7 @@ impl Backend for NodeBackend {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.try_begin_format().await;
         self.check_supported(&spec)?;
+        self.check_quotas(&self.cluster(cluster)?, &spec)?;
         client_rules::check_spec(&spec, self.cluster(cluster)?.secrets.trust.stage)?;
         self.check_spread(&self.cluster(cluster)?, &spec)?;
         let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
@@ -241,6 +244,7 @@ impl Backend for NodeBackend {
         self.check_extensions(&held, spec)?;
         self.try_begin_format().await;
         self.check_supported(spec)?;
+        self.check_quotas(&held, spec)?;
         client_rules::check_spec(spec, held.secrets.trust.stage)?;
         self.check_spread(&held, spec)?;
         self.settings_at_start(&held, spec).await

@@ -32,7 +32,9 @@ pub enum ClientError {
 impl ClientError {
     /// No controller has seen the request.
     pub(super) fn was_not_sent(&self) -> bool {
-        let by_code = self.code().is_some_and(|code| [Code::NoController, Code::ControllerUnreachable].contains(&code));
+        let by_code = self
+            .code()
+            .is_some_and(|code| [Code::NoController, Code::ControllerUnreachable, Code::RateLimited].contains(&code));
         by_code || matches!(self, ClientError::Unreachable { .. })
     }
     /// The request may or may not have taken effect.

@@ -22,6 +22,7 @@ mod lock_outs;
 mod maintenance;
 mod mesh;
 mod profile;
+mod projects;
 mod repeating;
 mod replays;
 mod sessions;
@@ -61,6 +62,10 @@ const COPY_TIMEOUT: Duration = Duration::from_secs(90);
 /// While every node says that there is no controller, and so that nothing was done: an election of Raft is over in a second,
 /// on a busy host in a few.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(8);
+/// A request that a rate limit refuses is repeated for this long. Programs that share a token then all get their turn.
+const RATE_PATIENCE: Duration = Duration::from_secs(120);
+/// The `Retry-After` of a rate limit.
+const RATE_PAUSE: Duration = Duration::from_secs(1);
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 /// A daemon that is restarted answers again by then, and so does another controller.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -279,6 +284,9 @@ impl Client {
                     if matches!(problem.code, Code::NoController | Code::ControllerUnreachable) && !last =>
                 {
                     tokio::time::sleep(ASK_AGAIN).await;
+                }
+                Err(error) if error.code() == Some(Code::RateLimited) && Tick::now().since(begun) < RATE_PATIENCE => {
+                    tokio::time::sleep(RATE_PAUSE).await;
                 }
                 other => return other,
             }

@@ -3,8 +3,10 @@
 use super::Fake;
 use crate::access::AccessService;
 use crate::backend::{Backend, Rejected};
+use crate::rate_limits::RateLimits;
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, token_text};
+use pgstead_types::projects::ProjectChange;
 use pgstead_types::record::{Command, EventRecord, Record};
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
 use std::collections::BTreeSet;
@@ -17,8 +19,17 @@ impl Fake {
         *self.record.lock().expect("no test panics while it holds the record") = Arc::clone(earlier);
     }
 
+    fn begin_projects_format(&self) {
+        if !self.record().knows_console() {
+            self.apply(&Command::BeginConsole { at: WallTime(0) }).expect("a format can always begin");
+        }
+    }
+
     /// Records a child of the token `admin`, and returns its text.
     pub fn add_token(&self, name: &str, role: Role, scope: Scope, expires_at: Option<WallTime>) -> String {
+        if scope.project().is_some() {
+            self.begin_projects_format();
+        }
         let id = AccessTokenId::from_uuid(Uuid::now_v7());
         let text = token_text(id, &self.random_secret());
         let token = AccessToken {
@@ -45,10 +56,21 @@ impl AccessService for Fake {
     }
     /// The nodes that the observations call unreachable do not confirm.
     async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected> {
+        if matches!(&change, AccessChange::Create { token, .. } if token.scope.project().is_some()) {
+            self.begin_projects_format();
+        }
         self.apply(&Command::Access { at: WallTime::now(), change })?;
         let state = self.state();
         let nodes = state.observed.iter().flat_map(|observed| &observed.nodes);
         Ok(nodes.filter(|(_, seen)| !seen.reachable).map(|(node, _)| *node).collect())
+    }
+    async fn change_project(&self, change: ProjectChange) -> Result<(), Rejected> {
+        self.begin_projects_format();
+        self.apply(&Command::Project { at: WallTime::now(), change })?;
+        Ok(())
+    }
+    fn rate_limits(&self) -> Option<RateLimits> {
+        self.state().rate_limits
     }
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         let record = self.record();

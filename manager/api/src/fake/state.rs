@@ -43,6 +43,7 @@ pub struct State {
     /// Whether the members have not loaded `pg_stat_statements`.
     pub lacks_statements: bool,
     pub edges: BTreeMap<NodeId, pgstead_types::network::edges::EdgeSeen>,
+    pub rate_limits: Option<crate::rate_limits::RateLimits>,
     pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.
     pub panic: Option<String>,

@@ -163,11 +163,23 @@ fn find_token<'a>(tokens: &'a Tokens, caller: &Caller, asked: &str) -> Result<&'
 }
 
 fn scope_of(record: &Record, caller: &Caller, asked: &NewAccessToken) -> Result<Scope, Problem> {
-    let Some(name) = &asked.cluster else { return Ok(Scope::Deployment) };
-    if asked.role == Role::Admin {
-        let why = "the scope of an admin is always the deployment; leave out the cluster, or choose the role owner";
+    if asked.role == Role::Admin && (asked.cluster.is_some() || asked.project.is_some()) {
+        let what = if asked.cluster.is_some() { "cluster" } else { "project" };
+        let why =
+            format!("the scope of an admin is always the deployment; leave out the {what}, or choose the role owner");
         return Err(Problem::new(Code::Invalid, why));
     }
+    let name = match (&asked.cluster, &asked.project) {
+        (None, None) => return Ok(Scope::Deployment),
+        (Some(_), Some(_)) => {
+            return Err(Problem::new(Code::Invalid, "cluster and project both name the token's scope; give only one"));
+        }
+        (None, Some(project)) if caller.sees_project(project) && record.quotas_of(project).is_some() => {
+            return Ok(Scope::of_project(project));
+        }
+        (None, Some(project)) => return Err(Problem::not_found("project", project)),
+        (Some(cluster), None) => cluster,
+    };
     let cluster = find_cluster(record, name)?.id;
     if !caller.sees(cluster) {
         return Err(Problem::not_found("cluster", name));

@@ -57,12 +57,19 @@ async fn list(
 }
 
 /// Creates a cluster. The returned operation ends when the cluster accepts connections.
+///
+/// With a project's token, the cluster is in that project.
 #[utoipa::path(post, path = "/v1/clusters", tag = "clusters", operation_id = "createCluster", request_body = SpecSchema, responses(
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn create(State(app): State<App>, caller: Caller, Body(spec): Body<ClusterSpec>) -> Result<Response, Problem> {
+async fn create(
+    State(app): State<App>,
+    caller: Caller,
+    Body(mut spec): Body<ClusterSpec>,
+) -> Result<Response, Problem> {
+    caller.fill_project(&mut spec)?;
     check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;

@@ -27,6 +27,7 @@ pub mod nodes;
 pub mod objects;
 pub mod operations;
 pub mod placement;
+pub mod projects;
 pub mod queries;
 pub mod removals;
 pub mod replays;

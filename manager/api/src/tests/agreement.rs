@@ -62,7 +62,7 @@ pub(super) fn right_body(operation: &str) -> Value {
             json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
         }
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
-        "createRestorePoint" | "forkCluster" => json!({ "name": "new" }),
+        "createRestorePoint" | "createProject" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
@@ -171,7 +171,7 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
-    let path = path.replace("{address}", "db").replace("{replay}", "web");
+    let path = path.replace("{address}", "db").replace("{replay}", "web").replace("{project}", "default");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 

@@ -46,6 +46,7 @@ fn changing_body(operation: &str) -> Value {
         "updateCluster" => json!({ "settings": { "work_mem": "8MB" } }),
         "setNodeService" => json!({ "service": "cordoned" }),
         "createAccessToken" => json!({ "name": "other", "role": "viewer" }),
+        "putProject" => json!({ "clusters": 5 }),
         "createRole" => json!({ "name": "etl", "password": "hunter2" }),
         "changePassword" => json!({ "new": "hunter2" }),
         other => right_body(other),

@@ -55,6 +55,7 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
     let cascade = Cascade::Zone;
     let full = ClusterSpec {
         maintenance_window: window,
+        project: Some("shop".into()),
         on_leader_crash,
         slot_wal_budget,
         cascade,

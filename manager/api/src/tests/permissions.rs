@@ -85,7 +85,7 @@ async fn walk(role: Role) {
             let is_hidden = answer.status == StatusCode::NOT_FOUND && answer.detail().starts_with("no cluster \"app\"");
             if names_cluster && *place == "outside" {
                 assert!(is_hidden, "{context}");
-            } else if role < needs || reach == Reach::Deployment && *place != "deployment" {
+            } else if role < needs || matches!(reach, Reach::Deployment | Reach::Project) && *place != "deployment" {
                 assert_eq!(answer.status, StatusCode::FORBIDDEN, "{context}");
             } else {
                 assert!(!is_hidden && ![401, 403, 500].contains(&answer.status.as_u16()), "{context}");

@@ -20,6 +20,9 @@ pub struct AccessTokenView {
     pub role: Role,
     /// The clusters in its scope; `null` if the scope is the deployment.
     pub clusters: Option<Vec<ClusterRef>>,
+    /// The project, if the scope is a whole project. `clusters` then lists its present clusters.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     /// When its current secret was made.
     pub created_at: String,
     /// `null` if it never expires.
@@ -33,19 +36,22 @@ pub struct AccessTokenView {
 
 impl AccessTokenView {
     pub(crate) fn new(record: &Record, tokens: &Tokens, token: &AccessToken, now: WallTime) -> Self {
-        let clusters = match &token.scope {
+        let ids = match &token.scope {
             Scope::Deployment => None,
-            Scope::Cluster { ids } => {
-                let present = ids.iter().filter(|id| record.clusters.contains_key(id));
-                Some(present.map(|id| cluster_named(record, *id)).collect())
-            }
+            Scope::Project { clusters, .. } => Some(&**clusters),
+            Scope::Cluster { ids } => Some(ids),
         };
+        let clusters = ids.map(|ids| {
+            let present = ids.iter().filter(|id| record.clusters.contains_key(id));
+            present.map(|id| cluster_named(record, *id)).collect()
+        });
         let parents = token.parents.iter().filter_map(|id| tokens.by_id.get(id));
         Self {
             id: token.id,
             name: token.name.clone(),
             role: token.role,
             clusters,
+            project: token.scope.project().map(str::to_string),
             created_at: token.created_at.to_string(),
             expires_at: token.expires_at.map(|end| end.to_string()),
             expired: token.has_expired(now),

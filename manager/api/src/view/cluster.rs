@@ -105,6 +105,9 @@ pub struct ClusterSummary {
     #[schema(value_type = String, format = "uuid")]
     pub id: ClusterId,
     pub name: String,
+    /// Absent for the project `default`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
     pub revision: u64,
     pub health: Health,
     pub why: String,
@@ -300,6 +303,7 @@ impl ClusterSummary {
             epoch: cluster.epoch,
             phase: Phase::of(cluster),
             leader: cluster.leader().map(member_ref),
+            project: cluster.spec.project.clone(),
             members_well: world.observed.map(|_| count(members.iter().filter(|member| member.is_well()))),
             members: count(members.iter()),
             errors: finding::error_codes(world, cluster),

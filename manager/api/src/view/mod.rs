@@ -30,6 +30,7 @@ mod mesh;
 mod node;
 mod objects;
 mod placement;
+mod project;
 mod queries;
 mod replay;
 mod sessions;
@@ -83,6 +84,7 @@ pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
 };
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
+pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasSchema, QuotasView, UsageView};
 pub(crate) use queries::explain_obstacle;
 pub use queries::{CancelCheckView, QueriesView, QueryView, StatementView, StatementsView};
 pub use replay::{ReplayBody, ReplayView};

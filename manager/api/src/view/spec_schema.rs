@@ -21,6 +21,9 @@ use utoipa::ToSchema;
 pub struct SpecSchema {
     /// 1 to 40 lower-case letters, digits and hyphens, beginning with a letter. Unique in the deployment.
     name: String,
+    /// The project whose quotas and tokens apply to the cluster. If absent, the project of the token, or else `default`.
+    #[schema(required = false)]
+    project: Option<String>,
     /// Number of members, including the leader: 1 to 7. Default 3.
     #[schema(required = false, default = 3)]
     members: u8,

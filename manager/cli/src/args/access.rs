@@ -11,7 +11,8 @@ use std::path::PathBuf;
 pub enum AccessCommands {
     /// Create a token for the API; its secret is shown only once
     #[command(after_help = "Examples:\n  pgstead access create grafana --role viewer\n  \
-        pgstead access create ci --role owner --cluster app --ttl 30d --save ci.json")]
+        pgstead access create ci --role owner --cluster app --ttl 30d --save ci.json\n  \
+        pgstead access create shop-ci --role owner --project shop")]
     Create {
         /// The name under which the audit shows the token
         name: String,
@@ -21,6 +22,9 @@ pub enum AccessCommands {
         /// Limit the token to this cluster [default: the whole deployment]
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
+        /// Limit the token to the present and future clusters of this project
+        #[arg(long, value_name = "PROJECT", conflicts_with = "cluster")]
+        project: Option<String>,
         /// How long the token is valid, such as 30d, or never [default: 90d, or until your own token expires]
         #[arg(long, value_name = "TIME", value_parser = ttl)]
         ttl: Option<String>,

@@ -54,7 +54,11 @@ pub enum ClusterCommands {
     )]
     Rollback(RollbackArgs),
     /// List clusters
-    List,
+    List {
+        /// List only the clusters of this project
+        #[arg(long, value_name = "PROJECT")]
+        project: Option<String>,
+    },
     /// Show one cluster and explain its state
     Show {
         /// Name or id
@@ -206,6 +210,9 @@ pub struct FailoverArgs {
 pub struct CreateArgs {
     /// 1 to 40 lower-case letters, digits and hyphens, beginning with a letter
     pub name: String,
+    /// Create the cluster in this project [default: the project of your token, or default]
+    #[arg(long, value_name = "PROJECT")]
+    pub project: Option<String>,
     /// Number of members, including the leader: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
@@ -369,6 +376,9 @@ pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
+    /// Move the cluster to this project. Only an admin may
+    #[arg(long, value_name = "PROJECT")]
+    pub project: Option<String>,
     /// Number of members, including the leader: 1 to 7. The data and the snapshots of removed members are deleted
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,

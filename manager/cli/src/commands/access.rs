@@ -22,10 +22,16 @@ pub async fn run(
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
     match command {
-        AccessCommands::Create { name, role, cluster, ttl, save } => {
+        AccessCommands::Create { name, role, cluster, project, ttl, save } => {
             save.as_deref().map(check_new_profile).transpose()?;
             let profile = Profile::load(own)?;
-            let asked = NewAccessToken { name: name.clone(), role: *role, cluster: cluster.clone(), ttl: ttl.clone() };
+            let asked = NewAccessToken {
+                name: name.clone(),
+                role: *role,
+                cluster: cluster.clone(),
+                project: project.clone(),
+                ttl: ttl.clone(),
+            };
             let issued = client.create_access_token(&asked).await?;
             hand_over(&issued, Profile { named: client.named(), ..profile }, save.as_slice(), screen)
         }

@@ -45,7 +45,10 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         }
         ClusterCommands::Rollback(args) => rollback::run(args, client, screen).await,
         ClusterCommands::Restore(args) => restore::to_new_cluster(args, client, screen).await,
-        ClusterCommands::List => screen.show(&client.clusters().await?, |all, width| render::clusters(all, width)),
+        ClusterCommands::List { project } => {
+            let all = super::project::clusters(project.as_deref(), client).await?;
+            screen.show(&all, |all, width| render::clusters(all, width))
+        }
         ClusterCommands::Show { name } => screen.show(&client.cluster(name).await?, render::cluster),
         ClusterCommands::Delete { name, keep, now, yes, wait } => {
             deletion::delete(name, (!now).then_some(*keep), *yes, *wait, client, screen).await

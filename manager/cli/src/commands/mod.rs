@@ -22,6 +22,7 @@ pub mod node;
 mod objects;
 mod operation;
 mod placement;
+mod project;
 mod psql;
 mod removal;
 mod replay;
@@ -80,6 +81,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
+        Commands::Project(command) => project::run(command, client, screen).await,
         Commands::Replay(command) => replay::run(command, client, screen).await,
         Commands::Network(args) => {
             screen.show(&client.network().await?, if args.nodes { render::host_lines } else { render::region_lines })

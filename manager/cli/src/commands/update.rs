@@ -53,6 +53,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             args.snapshots.map_or_else(String::new, |_| format!(", snapshots {}", spec.snapshots)),
             args.replace_after.map_or_else(String::new, |_| format!(", replace_after {}", spec.replace_after)),
             change.regions.as_ref().map_or_else(String::new, |_| format!(", regions {}", regions(spec))),
+            list("project", change.project.is_some().then(|| spec.project_name().to_string())),
             list("leader_regions", change.leader_regions.is_some().then(|| spec.leader_regions.join(","))),
             list("members_in", change.members_in.is_some().then(|| spec.members_in_as_text())),
             change.survive.map_or_else(String::new, |_| format!(", survive {}", spec.survive)),
@@ -110,6 +111,13 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
     };
+    if wanted.project != cluster.spec.project {
+        screen.warn(&format!(
+            "project {} may still know passwords of {1}; change each with `pgstead cluster password {1} --role ROLE --rotate`",
+            cluster.spec.project_name(),
+            cluster.name
+        ))?;
+    }
     let done = match changes_settings {
         true => format!("{} runs with these settings{}", cluster.name, until_restart(&cluster.name, &waits)),
         false => format!("{} is updated: {}", cluster.name, says(&wanted)),
@@ -194,6 +202,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
     settings.extend(args.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     settings.extend(args.unset.iter().map(|name| (name.clone(), None)));
     Ok(SpecChange {
+        project: args.project.clone().or(file.project),
         members: args.members.or(args.home.members_in.as_ref().and_then(members_of)).or(file.members),
         leader_regions: args.home.leader_regions().or(file.leader_regions),
         members_in: args.home.members_in.clone().or(file.members_in),

@@ -25,6 +25,9 @@ pub fn about_issued(view: &AccessTokenView) -> String {
 }
 
 fn scope(view: &AccessTokenView) -> String {
+    if let Some(project) = &view.project {
+        return format!("project {project}");
+    }
     match view.clusters.as_deref() {
         None => "deployment".to_string(),
         Some([]) => "a deleted cluster".to_string(),

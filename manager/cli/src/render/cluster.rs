@@ -7,12 +7,13 @@ use pgstead_api::view::{
     MemberView, Phase, RpoState, WorkingView,
 };
 use pgstead_types::record::Standing;
-use pgstead_types::spec::{Cascade, ClusterSpec};
+use pgstead_types::spec::{Cascade, ClusterSpec, DEFAULT_PROJECT};
 
 pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
     if all.is_empty() {
         return "no clusters; make one with `pgstead cluster create NAME`".to_string();
     }
+    let has_projects = all.iter().any(|one| one.project.is_some());
     let row = |one: &ClusterSummary| {
         let well = one.members_well.map_or_else(|| "?".to_string(), |well| well.to_string());
         let (errors, codes) = match one.errors.len() {
@@ -20,7 +21,7 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
             1 => (", 1 error".to_string(), format!("; error: {}", one.errors.join(", "))),
             count => (format!(", {count} errors"), format!("; errors: {}", one.errors.join(", "))),
         };
-        vec![
+        let mut cells = vec![
             one.name.clone(),
             format!("{}{errors}", words(&one.health)),
             or_dash(one.leader.as_ref().map(|leader| leader.name.clone())),
@@ -29,9 +30,16 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
             one.epoch.to_string(),
             one.postgres_major.to_string(),
             format!("{}{codes}", one.why),
-        ]
+        ];
+        if has_projects {
+            cells.insert(1, one.project.as_deref().unwrap_or(DEFAULT_PROJECT).to_string());
+        }
+        cells
     };
-    let head = ["name", "health", "leader", "members ok", "at risk", "epoch", "pg", "why"];
+    let mut head = vec!["name", "health", "leader", "members ok", "at risk", "epoch", "pg", "why"];
+    if has_projects {
+        head.insert(1, "project");
+    }
     table(&head, all.iter().map(row).collect(), width)
 }
 
@@ -85,6 +93,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         ),
         ("created", format!("{}, revision {}", view.created_at, view.revision)),
     ];
+    facts.extend(view.spec.project.clone().map(|project| ("project", project)));
     if let Some(by) = &view.kept_aside_by {
         facts.push(("kept aside", format!("takes no clients; replaced by {}", by.name)));
     }

@@ -16,6 +16,7 @@ mod log;
 mod mesh;
 mod objects;
 mod placement;
+mod projects;
 mod removals;
 mod sessions;
 mod slots;
@@ -38,6 +39,7 @@ pub use log::{event, events, operation, operations};
 pub use mesh::mesh;
 pub use objects::{databases, extensions, roles};
 pub use placement::placement;
+pub use projects::{project, projects};
 pub use removals::removals;
 pub use sessions::{ending_sessions, gateway_sessions};
 

@@ -315,6 +315,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginConsole { .. } => "begin_console",
         Command::ChangeLeader { .. } => "change_leader",
         Command::Notices { .. } => "notices",
+        Command::Project { .. } => "project",
         Command::KeepSessions { .. } => "keep_sessions",
         Command::Network { .. } => "network",
         Command::Webhook { .. } => "webhook",

@@ -8,9 +8,11 @@ use futures::future::join_all;
 use pgstead_api::access::AccessService;
 use pgstead_api::audit::context::on_behalf_of;
 use pgstead_api::backend::Rejected;
+use pgstead_api::rate_limits::RateLimits;
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::audit::Requester;
 use pgstead_types::access::tokens::{AccessChange, Presented};
+use pgstead_types::projects::ProjectChange;
 use pgstead_types::record::{ACCESS, Command, EventRecord, NodeRecord, Refusal};
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
@@ -46,6 +48,9 @@ impl AccessService for NodeBackend {
             self.await_first_reports().await;
             self.check_known(ACCESS, "a change of tokens")?;
         }
+        if matches!(&change, AccessChange::Create { token, .. } if token.scope.project().is_some()) {
+            self.await_projects_format().await?;
+        }
         let revision = self.propose(Command::Access { at: WallTime::now(), change }).await?;
         let record = self.consensus.record();
         let nodes: Vec<_> = record.accepted_nodes().collect();
@@ -55,6 +60,15 @@ impl AccessService for NodeBackend {
 
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         self.audit.password_reads(tokens).await
+    }
+
+    async fn change_project(&self, change: ProjectChange) -> Result<(), Rejected> {
+        self.await_projects_format().await?;
+        self.propose(Command::Project { at: WallTime::now(), change }).await.map(drop)
+    }
+
+    fn rate_limits(&self) -> Option<RateLimits> {
+        Some(RateLimits::DEFAULT)
     }
 }
 

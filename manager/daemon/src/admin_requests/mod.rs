@@ -21,6 +21,7 @@ pub mod new_cluster;
 pub mod node_backend;
 pub mod objects;
 pub mod place_members;
+mod projects;
 pub mod queries;
 pub mod rollback;
 mod server_names;

@@ -189,6 +189,9 @@ impl NodeBackend {
             self.check_known(pgstead_types::record::SESSIONS, what)?;
             self.check_gateways_know(pgstead_types::record::SESSIONS, what)?;
         }
+        if spec.project.is_some() {
+            self.check_knows_console("a spec with project")?;
+        }
         if spec.names_region_keys() {
             self.check_knows_regions(
                 "a spec with leader_regions, members_in, or with reads, shared_port or edges in [gateway]",
@@ -260,6 +263,7 @@ impl NodeBackend {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
         if matches!(placement, PlacementRequest::New) {
+            record.check_project(None, &spec)?;
             check_regions(&record, None, &spec).map_err(|why| Rejected::Conflict { why })?;
         }
         let placed = place(&record, &self.facts()?, &spec, placement);

@@ -145,7 +145,9 @@ impl AccessToken {
             ));
         }
         if let Some(own) = self.scope.project().filter(|_| !self.scope.covers(scope)) {
-            return Err(format!("token {name} issues tokens only within project {own}; name that project, or one of its clusters"));
+            return Err(format!(
+                "token {name} issues tokens only within project {own}; name that project, or one of its clusters"
+            ));
         }
         if !self.scope.covers(scope) {
             return Err(format!("token {name} cannot issue a token with a wider scope than its own; name its cluster"));

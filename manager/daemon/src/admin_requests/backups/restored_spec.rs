@@ -50,6 +50,8 @@ pub fn for_restore(
             zones_min: None,
             survive: Default::default(),
             storage_class: None,
+            // The source's project may be gone, or belong to another deployment.
+            project: source.project.clone().filter(|name| record.quotas_of(name).is_some()),
             ..source.clone()
         },
     };

@@ -81,6 +81,9 @@ impl NodeBackend {
         };
         // Run all checks before any data is copied.
         let mut new = self.new_cluster(spec, fork(&beside))?;
+        if secrets.is_none() {
+            self.consensus.record().check_project(None, &new.spec)?;
+        }
         if asked.keeps_passwords && secrets.is_none() {
             new.secrets.roles.known.clone_from(&held.secrets.roles.known);
         }

@@ -207,7 +207,8 @@ fn a_projects_token_sees_its_present_and_removed_clusters_and_issues_only_for_th
     create(&mut record, 2, json!({})).unwrap();
     let seen = |token| [id(1), id(2), APP].map(|cluster| sees(&record, token, cluster));
     assert_eq!([seen(1), seen(2)], [[true, true, false], [false, false, true]]);
-    let warned = expiry::findings_in_projects(&record.tokens, WallTime(80 * 86_400_000), |id| record.clusters.contains_key(&id));
+    let warned =
+        expiry::findings_in_projects(&record.tokens, WallTime(80 * 86_400_000), |id| record.clusters.contains_key(&id));
     assert_eq!(Vec::from_iter(warned.iter().map(|finding| finding.cluster)), [Some(id(2)), Some(APP)]);
     for wider in [Scope::Deployment, Scope::of_project("default"), Scope::Cluster { ids: [id(2), APP].into() }] {
         assert!(issue(&mut record, 3, wider, 1).is_err());
@@ -223,7 +224,8 @@ fn a_moved_cluster_is_lost_to_every_token_that_its_former_project_has_issued() {
     (1..=2).for_each(|n| create(&mut record, n, json!({})).unwrap());
     let only = |ids: &[u16]| Scope::Cluster { ids: ids.iter().map(|n| id(*n)).collect() };
     let (shop, default) = (Scope::of_project("shop"), Scope::of_project("default"));
-    for (n, scope, by) in [(1, shop, 0), (2, default, 0), (3, only(&[1, 2]), 1), (4, only(&[1]), 3), (5, only(&[1]), 0)] {
+    for (n, scope, by) in [(1, shop, 0), (2, default, 0), (3, only(&[1, 2]), 1), (4, only(&[1]), 3), (5, only(&[1]), 0)]
+    {
         issue(&mut record, n, scope, by).unwrap();
     }
     update(&mut record, id(1), |spec| spec.set_project("default")).unwrap();

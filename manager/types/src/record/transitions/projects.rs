@@ -40,7 +40,9 @@ impl Record {
                     return Err(Refusal::Exists { what: "project".into(), name: name.clone() });
                 }
                 if self.project_names().len() >= PROJECTS_MAX {
-                    return Err(conflict(format!("a deployment has at most {PROJECTS_MAX} projects; delete one first")));
+                    return Err(conflict(format!(
+                        "a deployment has at most {PROJECTS_MAX} projects; delete one first"
+                    )));
                 }
                 self.projects.insert(name.clone(), *quotas);
                 self.tokens.projects.insert(name.clone(), ProjectClusters::default());

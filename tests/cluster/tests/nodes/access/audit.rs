@@ -10,7 +10,7 @@ use pgstead_types::access::tokens::Role;
 use pgstead_types::record::OperationKind;
 
 async fn new_token(bed: &Bed, name: &str, role: Role) -> anyhow::Result<String> {
-    let asked = NewAccessToken { name: name.into(), role, cluster: None, ttl: None };
+    let asked = NewAccessToken { name: name.into(), role, cluster: None, project: None, ttl: None };
     Ok(bed.client()?.create_access_token(&asked).await?.secret)
 }
 
