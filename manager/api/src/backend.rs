@@ -42,6 +42,10 @@ pub trait Backend: Send + Sync + 'static {
     fn access(&self) -> &dyn AccessService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
+    /// Whether requests for the status may share a survey that is a fraction of a second old.
+    fn shares_surveys(&self) -> bool {
+        true
+    }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected>;
     /// Makes a cluster that begins with the data of another one.

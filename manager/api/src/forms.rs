@@ -1,7 +1,7 @@
 //! The patterns and ranges of request values in the OpenAPI description, so that generated requests are never refused for their form.
 //! Rules that depend on other values or on the current state are described in prose.
 
-use crate::page::LIMIT_MAX;
+use crate::page::{LIMIT_MAX, OFFSET_MAX};
 use pgstead_types::backups::REPOSITORIES_MAX;
 use pgstead_types::locale::ENCODINGS;
 use pgstead_types::placement::REGIONS_MAX;
@@ -119,6 +119,8 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
 fn of_parameter(parameter: &str) -> Option<Form> {
     let form = match parameter {
         "limit" => Form::Number(1, LIMIT_MAX),
+        "offset" => Form::Number(0, OFFSET_MAX),
+        "severity" => Form::Text("(error|warning|info)".into()),
         "wait" => Form::Text("([0-9]|[1-5][0-9]|60)s".into()),
         "if-match" => Form::Text(r#"(\*|"[0-9]{1,18}")"#.into()),
         "regions" => Form::Text(format!("{NAME}(,{NAME}){{0,{}}}", REGIONS_MAX - 1)),

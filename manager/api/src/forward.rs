@@ -16,11 +16,17 @@ use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pgstead_types::NodeId;
 use std::sync::Arc;
+use std::time::Duration;
 
 pub use crate::origin::FORWARDED;
 
 /// Lets the receiver of a forwarded request forward it once more, to its controller.
 const RELAY: HeaderName = HeaderName::from_static("pgstead-relay");
+
+/// Reads that status pages repeat. A prompt answer without observations serves them better than a late one.
+const POLLED: [&str; 2] = ["/v1/status", "/v1/findings"];
+/// Enough for a new connection over a slow line, and for a new controller to collect its first reports.
+const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The node to which a request goes next.
 #[derive(Clone, Copy, Debug)]
@@ -77,7 +83,9 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
         }
     };
     let sent = http::Request::from_parts(parts.clone(), bytes.clone());
-    match ask(&*backend, hop, sent).await {
+    let asking = ask(&*backend, hop, sent);
+    let answer = if reads && POLLED.contains(&uri.path()) { ask_briefly(asking).await } else { asking.await };
+    match answer {
         Ok(answer) if reads && answer.status().is_server_error() => {
             next.run(Request::from_parts(parts, Body::from(bytes))).await
         }
@@ -88,6 +96,17 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
         }
         Err(rejected) => Problem::from(rejected).into_response(),
     }
+}
+
+/// Gives up on a controller that is silent, or whose older build lacks the route. The asked node then answers itself.
+async fn ask_briefly(
+    asking: impl Future<Output = Result<http::Response<Bytes>, Rejected>>,
+) -> Result<http::Response<Bytes>, Rejected> {
+    let given_up = |why: &str| Rejected::Unknown { why: why.into() };
+    let answer = tokio::time::timeout(POLL_TIMEOUT, asking).await.map_err(|_| given_up("the controller is silent"))??;
+    let lacks_route = answer.status() == StatusCode::NOT_FOUND
+        && serde_json::from_slice::<serde_json::Value>(answer.body()).is_ok_and(|problem| problem["code"] == "no_such_route");
+    if lacks_route { Err(given_up("the controller runs an older build")) } else { Ok(answer) }
 }
 
 /// One request to another node's API.

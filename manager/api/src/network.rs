@@ -28,6 +28,9 @@ pub trait NetworkService: Send + Sync {
     /// The lines as this node's gateway knows them. It sends no ping.
     fn steady_lines(&self) -> std::sync::Arc<pgstead_types::network::lines::Lines>;
 
+    /// The lines as far as they are measured anyway. It sends no ping, and makes no findings.
+    fn known_lines(&self) -> MeasuredLines;
+
     /// Starts the pings if they do not run, and waits up to 3 s for their first results.
     async fn measure_lines(&self) -> MeasuredLines;
 

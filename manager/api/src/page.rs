@@ -8,6 +8,8 @@ use utoipa::{IntoParams, ToSchema};
 pub const LIMIT_DEFAULT: usize = 100;
 /// Keeps one answer within a few megabytes.
 pub const LIMIT_MAX: usize = 1000;
+/// No list is longer.
+pub const OFFSET_MAX: usize = 1_000_000;
 
 /// Which piece of a list.
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
@@ -32,6 +34,14 @@ pub fn check_limit(limit: Option<usize>) -> Result<usize, Problem> {
     match limit.unwrap_or(LIMIT_DEFAULT) {
         limit if (1..=LIMIT_MAX).contains(&limit) => Ok(limit),
         limit => Err(Problem::new(Code::Malformed, format!("limit is {limit}; expected 1 to {LIMIT_MAX}"))),
+    }
+}
+
+/// For lists that are not ordered by id.
+pub fn check_offset(offset: Option<usize>) -> Result<usize, Problem> {
+    match offset.unwrap_or(0) {
+        offset @ ..=OFFSET_MAX => Ok(offset),
+        offset => Err(Problem::new(Code::Malformed, format!("offset is {offset}; expected 0 to {OFFSET_MAX}"))),
     }
 }
 

@@ -36,6 +36,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/projects/{project}", Viewer, Filtered),
     ("PUT", "/v1/projects/{project}", Admin, Deployment),
     ("DELETE", "/v1/projects/{project}", Admin, Deployment),
+    // The whole deployment.
+    ("GET", "/v1/status", Viewer, Filtered),
+    ("GET", "/v1/findings", Viewer, Filtered),
     // Nodes.
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),

@@ -7,6 +7,7 @@ use utoipa_axum::router::OpenApiRouter;
 /// Routes that the controller answers: writes, and reads with observations in them.
 pub(crate) fn controller_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
+        .merge(routes::status::routes())
         .merge(routes::nodes::routes())
         .merge(routes::edges::routes())
         .merge(routes::lock_outs::routes())

@@ -19,6 +19,8 @@ pub struct RaftSeen {
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observations {
     pub at: WallTime,
+    /// Time since this node became the controller.
+    pub controller_age_ms: u64,
     pub nodes: BTreeMap<NodeId, NodeSeen>,
     pub members: BTreeMap<MemberId, MemberSeen>,
     /// The findings of the controller and of the nodes. The members' findings are in their reports.

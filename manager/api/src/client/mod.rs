@@ -27,6 +27,7 @@ mod repeating;
 mod replays;
 mod sessions;
 mod shared_port;
+mod status;
 mod webhooks;
 
 pub use calls::Updated;

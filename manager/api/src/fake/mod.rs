@@ -85,6 +85,9 @@ impl Backend for Fake {
     async fn observed(&self) -> Option<Observations> {
         self.state().observed.clone()
     }
+    fn shares_surveys(&self) -> bool {
+        self.state().shares_surveys
+    }
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         let id = ClusterId::from_u128(200 + self.record().clusters.len() as u128);
         let operation = OperationId::from_u128(1000 + self.record().operations.len() as u128);

@@ -30,6 +30,10 @@ impl NetworkService for Fake {
     }
 
     async fn measure_lines(&self) -> crate::network::MeasuredLines {
+        self.known_lines()
+    }
+
+    fn known_lines(&self) -> crate::network::MeasuredLines {
         let directory = self.record().directory();
         crate::network::MeasuredLines { directory, ..self.state().lines.clone() }
     }

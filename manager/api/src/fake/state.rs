@@ -15,6 +15,8 @@ pub struct State {
     pub lines: crate::network::MeasuredLines,
     pub raft: RaftSeen,
     pub observed: Option<Observations>,
+    /// Off by default, so that a test sees its own changes at once.
+    pub shares_surveys: bool,
     pub peers: BTreeMap<NodeId, Router>,
     /// The forwarded requests, as `METHOD path`.
     pub forwarded: Vec<String>,

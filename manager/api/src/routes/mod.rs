@@ -38,6 +38,7 @@ pub mod sessions;
 pub mod settings;
 pub mod shared_port;
 pub mod snapshots;
+pub mod status;
 pub mod tokens;
 pub mod volumes;
 

@@ -68,6 +68,9 @@ pub struct ClusterView {
     /// What the loss of each zone and region would mean now. Empty while no leader is observed.
     #[serde(default)]
     pub losses: Vec<LossView>,
+    /// The same for each host that has a member or a vote.
+    #[serde(default)]
+    pub host_losses: Vec<LossView>,
     pub members: Vec<MemberView>,
     /// The leader's replication slots; `null` while they are not observed.
     pub slots: Option<SlotsView>,
@@ -230,6 +233,7 @@ impl ClusterView {
         let members: Vec<MemberView> =
             cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
         let (health, why) = judge(world, cluster, &members);
+        let (losses, host_losses): (Vec<_>, Vec<_>) = losses(world, cluster, &members).into_iter().partition(|loss| loss.node.is_none());
         let mut findings = finding::of_cluster(world, cluster);
         if matches!(health, Health::Degraded | Health::WritesWait | Health::NoLeader) {
             finding::ensure_explained(world, cluster, &why, &mut findings);
@@ -270,7 +274,8 @@ impl ClusterView {
             timeline: cluster.config().map(|config| config.timeline),
             sync_set: SyncSetView::new(world, cluster),
             rpo: RpoView::new(world, cluster),
-            losses: losses(world, cluster, &members),
+            losses,
+            host_losses,
             members,
             slots: SlotsView::of(world, cluster),
             history: cluster.history.iter().map(|entry| HistoryView::new(cluster, entry)).collect(),
@@ -371,7 +376,7 @@ impl SyncSetView {
 }
 
 impl RpoView {
-    fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
+    pub(super) fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
         let of = |state, text: String| Self { state, text };
         if let Some(why) = durability::at_risk(world, cluster) {
             return of(RpoState::Unbounded, format!("not 0: {why}"));
@@ -456,7 +461,7 @@ impl HistoryView {
     }
 }
 
-fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
+pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
     }

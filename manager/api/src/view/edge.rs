@@ -41,13 +41,6 @@ impl EdgeView {
         let served =
             world.record.clusters.values().filter(|cluster| cluster.is_in_service() && cluster.spec.gateway.edges);
         let heard = seen.filter(|seen| seen.silent_ms < SILENT_MS);
-        let findings = match heard {
-            // An edge is not trusted, so it speaks only of itself, and not at any length.
-            Some(seen) => seen.status.findings.iter().take(FINDINGS_MAX).map(own_finding).collect(),
-            None => vec![silent(world, edge)],
-        };
-        let view =
-            |finding: &Finding| FindingView { node: Some(edge.name.clone()), ..FindingView::new(world, finding) };
         Self {
             id,
             name: edge.name.clone(),
@@ -60,8 +53,16 @@ impl EdgeView {
             silent_ms: seen.map(|seen| seen.silent_ms),
             version: seen.map(|seen| bounded(&seen.status.version)),
             revision: seen.map(|seen| seen.status.revision),
-            findings: findings.iter().map(view).collect(),
+            findings: findings(world, id, edge, seen).iter().map(|finding| FindingView::new(world, finding)).collect(),
         }
+    }
+}
+
+pub(super) fn findings(world: &World<'_>, id: NodeId, edge: &EdgeRecord, seen: Option<&EdgeSeen>) -> Vec<Finding> {
+    match seen.filter(|seen| seen.silent_ms < SILENT_MS) {
+        // An edge is not trusted, so it speaks only of itself, and not at any length.
+        Some(seen) => seen.status.findings.iter().take(FINDINGS_MAX).map(|found| own_finding(found).on_node(id)).collect(),
+        None => vec![silent(world, edge).on_node(id)],
     }
 }
 

@@ -1,6 +1,7 @@
 //! Findings with names instead of ids.
 
 use super::World;
+use super::remedies::{self, RemedyView, Subjects};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Finding, Severity};
 use serde::{Deserialize, Serialize};
@@ -31,41 +32,39 @@ pub struct FindingView {
     pub since: Option<String>,
 }
 
-/// What an operator can do about a finding.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct RemedyView {
-    /// Plain text, with commands and names of settings in backticks.
-    pub text: String,
-    /// A command for a POSIX shell that begins the remedy or shows more; `null` if there is none.
-    pub command: Option<String>,
-}
-
 impl FindingView {
     pub(crate) fn new(world: &World<'_>, finding: &Finding) -> Self {
-        let cluster = finding.cluster.map(|id| match world.record.clusters.get(&id) {
-            Some(cluster) => cluster.spec.name.clone(),
-            None => id.to_string(),
+        let clusters = &world.record.clusters;
+        let named = finding.cluster.and_then(|id| clusters.get(&id));
+        let held = finding.member.and_then(|id| {
+            named.into_iter().chain(clusters.values()).find_map(|cluster| Some((cluster, cluster.held(id)?)))
         });
-        let member = finding.member.map(|id| {
-            let held = world.record.clusters.values().find_map(|cluster| cluster.held(id));
-            held.map_or_else(|| id.to_string(), |member| member.name.clone())
-        });
+        let cluster = finding.cluster.map(|id| named.map_or_else(|| id.to_string(), |cluster| cluster.spec.name.clone()));
+        let member = finding.member.map(|id| held.map_or_else(|| id.to_string(), |(_, member)| member.name.clone()));
+        let node = finding.node.map(|id| world.node_ref(id).name);
+        // A finding about a member is also about its cluster and its node.
+        let host = held.and_then(|(_, member)| world.record.nodes.get(&member.node));
+        let subjects = Subjects {
+            cluster: cluster.as_deref().or(held.map(|(cluster, _)| cluster.spec.name.as_str())),
+            member: member.as_deref(),
+            node: node.as_deref().or(host.map(|host| host.name.as_str())),
+        };
         Self {
             severity: finding.severity,
             code: finding.code.clone(),
             message: finding.message.clone(),
+            title: remedies::title(&finding.code, subjects),
+            remedy: remedies::remedy(&finding.code, subjects),
+            since: None,
             cluster,
             member,
-            node: finding.node.map(|id| world.node_ref(id).name),
-            title: finding.code.replace('_', " "),
-            remedy: None,
-            since: None,
+            node,
         }
     }
 }
 
 /// The finding that replaces the observations when the controller supplied none.
-pub(super) fn not_observed(world: &World<'_>) -> FindingView {
+pub(super) fn not_observed(world: &World<'_>) -> Finding {
     let node = world.node_ref(world.answering).name;
     let why = match world.controller {
         None => "the Raft group has no leader",
@@ -75,11 +74,11 @@ pub(super) fn not_observed(world: &World<'_>) -> FindingView {
         "{why}, so this is node {node}'s copy of the record alone: what members do now is unknown and newer changes may \
          be missing; check the voters' daemons and the network between them"
     );
-    FindingView::new(world, &Finding::warning("not_observed", message))
+    Finding::warning("not_observed", message)
 }
 
 /// The finding for a lost Raft quorum. It affects every cluster, because no decision can be recorded.
-fn no_quorum(world: &World<'_>) -> Option<FindingView> {
+pub(super) fn no_quorum(world: &World<'_>) -> Option<Finding> {
     let why = world.raft.no_quorum.as_ref()?;
     let message = format!(
         "the Raft group has no quorum: {why}. Until a majority of the voters is reachable again, no change is \
@@ -87,12 +86,12 @@ fn no_quorum(world: &World<'_>) -> Option<FindingView> {
          agree not to elect another one. Start the voters' daemons, or repair the network between them. If they are \
          permanently lost, see docs/operating/recovery.md"
     );
-    Some(FindingView::new(world, &Finding::error("no_quorum", message)))
+    Some(Finding::error("no_quorum", message))
 }
 
 /// Everything known about one cluster, most severe first.
 pub(super) fn of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
-    no_quorum(world).into_iter().chain(seen_of_cluster(world, cluster)).collect()
+    no_quorum(world).map(|finding| FindingView::new(world, &finding)).into_iter().chain(seen_of_cluster(world, cluster)).collect()
 }
 
 /// The codes of a cluster's errors, each once. A lost quorum concerns all clusters, and is shown with the nodes.
@@ -116,7 +115,7 @@ pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: 
 }
 
 fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
-    let Some(observed) = world.observed else { return vec![not_observed(world)] };
+    let Some(observed) = world.observed else { return vec![FindingView::new(world, &not_observed(world))] };
     let about = |finding: &&Finding| {
         finding.cluster == Some(cluster.id)
             || finding.member.is_some_and(|member| cluster.members.contains_key(&member))
@@ -135,7 +134,7 @@ fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingVie
 /// Everything known about one node.
 pub(super) fn of_node(world: &World<'_>, node: pgstead_types::NodeId) -> Vec<FindingView> {
     let seen = match world.observed {
-        None => vec![not_observed(world)],
+        None => vec![FindingView::new(world, &not_observed(world))],
         Some(observed) => {
             // A finding about the whole deployment is shown with every node.
             let about = |finding: &&Finding| match finding.node {
@@ -145,7 +144,7 @@ pub(super) fn of_node(world: &World<'_>, node: pgstead_types::NodeId) -> Vec<Fin
             sorted(world, observed.findings.iter().filter(about).collect())
         }
     };
-    no_quorum(world).into_iter().chain(seen).collect()
+    no_quorum(world).map(|finding| FindingView::new(world, &finding)).into_iter().chain(seen).collect()
 }
 
 fn sorted(world: &World<'_>, mut all: Vec<&Finding>) -> Vec<FindingView> {
@@ -155,7 +154,7 @@ fn sorted(world: &World<'_>, mut all: Vec<&Finding>) -> Vec<FindingView> {
 }
 
 /// The finding for a zone or region that holds most voters: commits would survive its loss, but no failover could happen.
-fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Option<Finding> {
+pub(super) fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Option<Finding> {
     let survive = Some(cluster.spec.survive).filter(|survive| !survive.is_host())?;
     let places: Vec<_> = world.raft.voters.iter().filter_map(|node| world.record.place_of(*node)).collect();
     let most = *survive.sizes(&places).first().filter(|most| 2 * **most >= places.len())?;

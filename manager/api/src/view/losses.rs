@@ -1,15 +1,16 @@
-//! What the loss of each zone and region would do to a cluster now.
+//! What the loss of each host, zone and region would do to a cluster now.
 
+use super::{durability, mesh};
 use super::member::{MemberView, Role};
 use super::world::World;
-use pgstead_types::record::{ClusterRecord, NodeRecord};
+use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::spec::Durability;
 use pgstead_types::survival::{Host, LossEffect, Part, Spread};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use utoipa::ToSchema;
 
-/// The forecast for one zone or region that has a member or a voter.
+/// The forecast for one host, zone or region that has a member or a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LossView {
     pub region: String,
@@ -36,38 +37,120 @@ impl MemberView {
     }
 }
 
-pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> Vec<LossView> {
-    let (Some(observed), Some(config), Some(_)) = (world.observed, cluster.config(), world.leading(cluster)) else {
-        return Vec::new();
-    };
-    let host = |node: &NodeRecord| {
-        let member = members.iter().find(|member| member.node.id == node.id);
-        Host {
-            name: node.name.clone(),
-            place: node.place(),
-            votes: world.raft.voters.contains(&node.id),
-            part: member.map_or(Part::NoMember, MemberView::part),
-            reachable: observed.nodes.get(&node.id).is_some_and(|seen| seen.reachable),
-            serves: member.is_some_and(MemberView::is_well),
+/// Hosts that fail together: a region, one of its zones, or one node of that zone.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Area {
+    pub region: String,
+    pub zone: Option<String>,
+    pub node: Option<String>,
+}
+
+impl Area {
+    /// The node alone, its zone, and its region.
+    pub(super) fn around(node: &NodeRecord) -> [Self; 3] {
+        let area = |zone: Option<&String>, name: Option<&String>| Self { region: node.region.clone(), zone: zone.cloned(), node: name.cloned() };
+        [area(Some(&node.zone), Some(&node.name)), area(Some(&node.zone), None), area(None, None)]
+    }
+
+    pub(super) fn takes(&self, node: &str, region: &str, zone: &str) -> bool {
+        match &self.node {
+            Some(name) => name == node,
+            None => self.region == region && self.zone.as_ref().is_none_or(|own| own == zone),
         }
-    };
+    }
+
+    pub(super) fn has(&self, node: &NodeRecord) -> bool {
+        self.takes(&node.name, &node.region, &node.zone)
+    }
+
+    fn has_host(&self, host: &Host) -> bool {
+        self.takes(&host.name, &host.place.region, &host.place.zone)
+    }
+
+    pub(super) fn takes_every_relay(&self, record: &Record) -> bool {
+        mesh::loses_every_relay(record, |node| self.has(node))
+    }
+}
+
+/// Forecasts losses for one cluster as it is now.
+pub(super) struct Forecaster<'a> {
+    record: &'a Record,
+    members: &'a [MemberView],
+    spread: Spread,
+    /// The promises of the sync set that an election without the leader needs. `None` if no number is enough, because commits may be on
+    /// the leader only.
+    promises_needed: Option<usize>,
+}
+
+impl<'a> Forecaster<'a> {
+    /// `None` while no leader is observed.
+    pub(super) fn of(world: &World<'a>, cluster: &ClusterRecord, members: &'a [MemberView]) -> Option<Self> {
+        let config = cluster.config().filter(|_| world.leading(cluster).is_some())?;
+        // An election avoids a member with corrupt pages.
+        let is_corrupt = |member: &MemberView| world.seen(member.id).is_some_and(|seen| seen.report.is_corrupted());
+        let host = |node: &NodeRecord| {
+            let member = members.iter().find(|member| member.node.id == node.id);
+            Host {
+                name: node.name.clone(),
+                place: node.place(),
+                votes: world.raft.voters.contains(&node.id),
+                part: member.map_or(Part::NoMember, MemberView::part),
+                reachable: world.is_reachable(node.id) == Some(true),
+                serves: member.is_some_and(|member| member.is_well() && (member.role == Role::Leader || !is_corrupt(member))),
+            }
+        };
+        let spread = Spread {
+            home: cluster.spec.leader_regions.first().cloned(),
+            hosts: involved(world, members).into_iter().map(host).collect(),
+            needed: usize::from(config.sync_set.needed),
+            survive: cluster.spec.survive,
+            asynchronous: config.asynchronous,
+            may_degrade: cluster.spec.durability == Durability::Available,
+        };
+        let has_copies = !config.commits_without_standby() && durability::at_risk(world, cluster).is_none();
+        let promises_needed = has_copies.then(|| config.sync_set.promises_needed());
+        Some(Self { record: world.record, members, spread, promises_needed })
+    }
+
+    pub(super) fn effect(&self, area: &Area) -> LossEffect {
+        let hosts = &self.spread.hosts;
+        let left = area.takes_every_relay(self.record).then(|| mesh::region_left(hosts, |host| area.has_host(host))).flatten();
+        let is_lost = |host: &Host| area.has_host(host) || left.as_ref().is_some_and(|left| host.place.region != *left);
+        let effect = self.spread.effect(is_lost);
+        // The recorded sync set can name an incarnation that no host has any more, so count the promises as an election does.
+        let promises = hosts.iter().filter(|host| host.part == Part::Counts && host.serves && !is_lost(host)).count();
+        let needs_election = !self.spread.asynchronous && hosts.iter().any(|host| host.part == Part::Leader && is_lost(host));
+        if needs_election && self.promises_needed.is_none_or(|needed| promises < needed) { effect.max(LossEffect::NoElection) } else { effect }
+    }
+
+    /// Whether the area may hold every copy of an acknowledged commit, or every member that is still reachable.
+    pub(super) fn may_lose_commits(&self, area: &Area) -> bool {
+        let members = || self.spread.hosts.iter().filter(|host| host.part != Part::NoMember);
+        let lost = |part: Part| members().filter(|host| host.part == part && area.has_host(host)).count();
+        let has_all_copies = self.promises_needed.is_none() || lost(Part::Counts) >= self.spread.needed;
+        lost(Part::Leader) > 0 && (has_all_copies || members().all(|host| !host.reachable || area.has_host(host)))
+    }
+
+    /// The lag of the best streaming standby that the loss would leave.
+    pub(super) fn least_lag_outside(&self, area: &Area) -> Option<u64> {
+        let is_left = |member: &&MemberView| self.record.nodes.get(&member.node.id).is_some_and(|node| !area.has(node));
+        self.members.iter().filter(is_left).filter_map(|member| member.observed.as_ref()?.lag_bytes).min()
+    }
+}
+
+/// The nodes that have a member of the cluster, or a vote.
+fn involved<'a>(world: &World<'a>, members: &[MemberView]) -> Vec<&'a NodeRecord> {
     let nodes: BTreeSet<_> = members.iter().map(|member| &member.node.id).chain(&world.raft.voters).collect();
-    let spread = Spread {
-        home: cluster.spec.leader_regions.first().cloned(),
-        hosts: nodes.into_iter().filter_map(|node| world.record.nodes.get(node)).map(host).collect(),
-        needed: usize::from(config.sync_set.needed),
-        survive: cluster.spec.survive,
-        asynchronous: config.asynchronous,
-        may_degrade: cluster.spec.durability == Durability::Available,
-    };
-    let places = spread.hosts.iter().map(|host| &host.place);
-    let areas: BTreeSet<_> = places.flat_map(|at| [(&at.region, None), (&at.region, Some(&at.zone))]).collect();
-    let view = |(region, zone): (&String, Option<&String>)| {
-        let is_lost = |of: &str, within: &str| of == region && zone.is_none_or(|zone| within == zone);
-        let left = super::mesh::region_left(world.record, &spread.hosts, is_lost);
-        let is_cut_off = |host: &Host| left.as_ref().is_some_and(|left| host.place.region != *left);
-        let effect = spread.effect(|host| is_lost(&host.place.region, &host.place.zone) || is_cut_off(host));
-        LossView { region: region.clone(), zone: zone.cloned(), node: None, effect, text: effect.to_string() }
+    nodes.into_iter().filter_map(|node| world.record.nodes.get(node)).collect()
+}
+
+/// The forecasts for the involved nodes, their zones and their regions.
+pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> Vec<LossView> {
+    let Some(forecaster) = Forecaster::of(world, cluster, members) else { return Vec::new() };
+    let areas: BTreeSet<Area> = involved(world, members).into_iter().flat_map(Area::around).collect();
+    let view = |area: Area| {
+        let effect = forecaster.effect(&area);
+        LossView { region: area.region, zone: area.zone, node: area.node, effect, text: effect.to_string() }
     };
     areas.into_iter().map(view).collect()
 }

@@ -121,15 +121,16 @@ fn tunnel(world: &World<'_>, states: &BTreeMap<NodeId, MeshState>, one: &NodeRec
     }
 }
 
-/// The region that is left to a cluster if a loss takes every relay of the nodes behind NAT. Their regions then cannot reach each other.
-/// It is the leader's region, or else the one with most voters. `None` if the loss leaves a relay, or there is no mesh.
-pub(super) fn region_left(record: &Record, hosts: &[Host], is_lost: impl Fn(&str, &str) -> bool) -> Option<String> {
-    let mesh = record.mesh().filter(|mesh| mesh.is_on)?;
+/// Whether a loss takes every relay of the nodes behind NAT. Their regions then cannot reach each other.
+pub(super) fn loses_every_relay(record: &Record, is_lost: impl Fn(&NodeRecord) -> bool) -> bool {
+    let Some(mesh) = record.mesh().filter(|mesh| mesh.is_on) else { return false };
     let relays = mesh.nodes.iter().filter(|(_, node)| node.offer.endpoint.is_some());
-    if relays.filter_map(|(id, _)| record.nodes.get(id)).any(|node| !is_lost(&node.region, &node.zone)) {
-        return None;
-    }
-    let left = || hosts.iter().filter(|host| !is_lost(&host.place.region, &host.place.zone));
+    relays.filter_map(|(id, _)| record.nodes.get(id)).all(is_lost)
+}
+
+/// The region that is left to a cluster without relays: the leader's region, or else the one with most voters.
+pub(super) fn region_left(hosts: &[Host], is_lost: impl Fn(&Host) -> bool) -> Option<String> {
+    let left = || hosts.iter().filter(|host| !is_lost(host));
     let votes = |of: &Host| left().filter(|host| host.votes && host.place.region == of.place.region).count();
     left().max_by_key(|host| (host.part == Part::Leader, votes(host))).map(|host| host.place.region.clone())
 }

@@ -32,6 +32,7 @@ mod objects;
 mod placement;
 mod project;
 mod queries;
+mod remedies;
 mod replay;
 mod sessions;
 mod shared_port;
@@ -64,7 +65,7 @@ pub use edge::EdgeView;
 pub use event_data::{EventDataView, PromiseView};
 pub(crate) use events::EventPage;
 pub use events::{BeatView, EventView, EventsView, MissedView, RequesterView};
-pub use finding::{FindingView, RemedyView};
+pub use finding::FindingView;
 pub use gateway_schema::GatewaySchema;
 pub use history::{
     ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,
@@ -87,6 +88,7 @@ pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, 
 pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasSchema, QuotasView, UsageView};
 pub(crate) use queries::explain_obstacle;
 pub use queries::{CancelCheckView, QueriesView, QueryView, StatementView, StatementsView};
+pub use remedies::RemedyView;
 pub use replay::{ReplayBody, ReplayView};
 pub use sessions::{GatewaySessionView, GatewaySessionsView, SessionReasonView};
 pub use shared_port::{SharedClusterView, SharedPortView};
@@ -97,6 +99,7 @@ pub use status::{
     AffectedClusterView, AreaView, Condition, FindingsView, ForecastView, Impact, LeaderChangeView, Level,
     StatusClusterView, StatusCounts, StatusMemberView, StatusNodeView, StatusView, VerdictView,
 };
+pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
 pub use volume::{VolumeState, VolumeView};
 pub use webhooks::{IssuedWebhookView, WebhookView};

@@ -132,7 +132,7 @@ pub enum PoolStateView {
 }
 
 impl PoolView {
-    fn new(seen: &PoolSeen) -> Self {
+    pub(super) fn new(seen: &PoolSeen) -> Self {
         let (state, why) = match &seen.state {
             PoolState::Fine => (PoolStateView::Fine, None),
             PoolState::NearlyFull { why } => (PoolStateView::NearlyFull, Some(why)),

@@ -38,6 +38,14 @@ impl<'a> World<'a> {
         self.fresh(leader)?.report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch))
     }
 
+    /// Whether the controller reaches the node. Without observations, this is known only of the answering node.
+    pub(super) fn is_reachable(&self, node: NodeId) -> Option<bool> {
+        match self.observed {
+            Some(observed) => Some(observed.nodes.get(&node).is_some_and(|seen| seen.reachable)),
+            None => (node == self.answering).then_some(true),
+        }
+    }
+
     pub(super) fn node_ref(&self, id: NodeId) -> NodeRef {
         let of_edge = || self.record.network.edges.get(&id).map(|edge| &edge.name);
         let name = self.record.nodes.get(&id).map(|node| &node.name).or_else(of_edge);

@@ -30,11 +30,11 @@ pub struct StatusView {
     pub nodes: Vec<StatusNodeView>,
     /// Each region, followed by its zones.
     pub areas: Vec<AreaView>,
-    /// Worst first, then by name.
+    /// Worst first. Clusters that are alike are sorted by name.
     pub clusters: Vec<StatusClusterView>,
     /// How many clusters match the filters, before `offset` and `limit`.
     pub clusters_matching: u32,
-    /// The lines between different regions. Empty if no pings run, or if the token's scope is not the deployment.
+    /// The lines between different regions, without their relays. Empty if no pings run, or if the token's scope is not the deployment.
     pub lines: Vec<RegionLineView>,
     /// The first 10 errors and warnings. `GET /v1/findings` has all.
     pub findings: Vec<FindingView>,
@@ -77,6 +77,7 @@ pub struct StatusCounts {
     pub voters_reachable: Option<u32>,
     /// The members of the clusters that are meant to serve clients.
     pub members: u32,
+    /// The members that lead or stream.
     pub members_healthy: Option<u32>,
     /// Findings of the severity `error`.
     pub errors: u32,
@@ -100,10 +101,10 @@ pub struct StatusNodeView {
     pub controller: bool,
     /// `null` if unknown.
     pub reachable: Option<bool>,
-    /// Since when the node is unreachable; `null` if it is reachable, or if the time is unknown.
+    /// Since when the node is unreachable; `null` unless it is silent.
     #[schema(format = "date-time")]
     pub unreachable_since: Option<String>,
-    /// When pgstead begins to replace the first of its members. `null` if the node is reachable, or if no member will be replaced.
+    /// When pgstead begins to replace the first of its members. `null` unless the node is silent, open, and has such members.
     pub members_replaced_at: Option<String>,
     /// The last report, also of an unreachable node. Empty if there is none.
     pub pools: Vec<PoolView>,
@@ -226,7 +227,7 @@ pub struct StatusMemberView {
 pub enum Condition {
     /// The member leads, or streams with a small lag.
     Healthy,
-    /// The standby streams, and is more than 16 MiB behind.
+    /// The standby streams, and its WAL or its replay is more than 16 MiB behind.
     Behind,
     /// The node reports, but the member neither leads nor streams. It is stopped, starts, or is being copied.
     Down,

@@ -31,6 +31,15 @@ impl NetworkService for NodeBackend {
         self.lines.lines().borrow().clone()
     }
 
+    fn known_lines(&self) -> pgstead_api::network::MeasuredLines {
+        let matrix = self.lines.matrix();
+        if matrix.is_empty() {
+            return Default::default();
+        }
+        let directory = self.lines.directory().borrow().directory.clone();
+        pgstead_api::network::MeasuredLines { directory, matrix, findings: Vec::new() }
+    }
+
     async fn measure_lines(&self) -> pgstead_api::network::MeasuredLines {
         let matrix = self.lines.measure().await;
         let directory = self.lines.directory().borrow().directory.clone();

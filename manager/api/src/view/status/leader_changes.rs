@@ -1,0 +1,61 @@
+//! Finds each cluster's last change of leader in the record's events.
+
+use super::answer::LeaderChangeView;
+use crate::view::world::member_name;
+use pgstead_types::record::{ClusterRecord, EpochReason, Record};
+use pgstead_types::{ClusterId, WallTime};
+use std::collections::BTreeMap;
+
+/// One or more elections, up to a confirmation.
+#[derive(Clone, Copy)]
+pub(super) struct LeaderChange {
+    began: WallTime,
+    pub confirmed: WallTime,
+    reason: Option<EpochReason>,
+    pub failover: bool,
+    may_have_lost: bool,
+}
+
+pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange> {
+    let (mut open, mut last) = (BTreeMap::new(), BTreeMap::new());
+    for event in &record.events {
+        let Some(cluster) = event.cluster else { continue };
+        match event.kind.as_str() {
+            "epoch_began" => {
+                let reason = REASON;
+                let first = LeaderChange { began: event.at, confirmed: event.at, reason, failover: false, may_have_lost: false };
+                // A switchover can end as a failover, in a later epoch.
+                open.entry(cluster).or_insert(first).failover |= reason.is_some_and(is_failover);
+            }
+            "may_have_lost" | "data_retired" => {
+                open.entry(cluster).and_modify(|change: &mut LeaderChange| change.may_have_lost = true);
+            }
+            "leader_confirmed" => {
+                last.extend(open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })));
+            }
+            _ => {}
+        }
+    }
+    last
+}
+
+fn is_failover(reason: EpochReason) -> bool {
+    use EpochReason::{Created, RecordBehind, Restart, Switchover, SyncSetChange, Undeleted};
+    !matches!(reason, Created | RecordBehind | Restart | Switchover | SyncSetChange | Undeleted)
+}
+
+impl LeaderChange {
+    pub(super) fn view(&self, cluster: &ClusterRecord) -> Option<LeaderChangeView> {
+        // The first configuration is that of the last confirmed epoch.
+        let confirmed = cluster.configs.first()?;
+        Some(LeaderChangeView {
+            epoch: confirmed.epoch,
+            at: self.confirmed.to_string(),
+            leader: member_name(cluster, confirmed.leader.member),
+            reason: self.reason,
+            failover: self.failover,
+            took_ms: u64::try_from(self.confirmed.0.saturating_sub(self.began.0)).unwrap_or(0),
+            may_have_lost: self.may_have_lost,
+        })
+    }
+}
