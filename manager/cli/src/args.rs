@@ -10,6 +10,7 @@ mod common;
 mod connection;
 mod console;
 mod dns;
+mod findings;
 mod gateway;
 mod home;
 mod io_limits;
@@ -38,6 +39,7 @@ pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, Rollb
 pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;
 pub use dns::DnsCommands;
+pub use findings::FindingsArgs;
 pub use gateway::GatewayKeyArgs;
 pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
@@ -59,6 +61,8 @@ use std::time::Duration;
 pub enum Commands {
     /// Show the status of the whole deployment
     Status,
+    /// List the findings of the whole deployment, each with its remedy
+    Findings(FindingsArgs),
     /// Create, show, change and delete clusters
     #[command(subcommand)]
     Cluster(ClusterCommands),

@@ -18,6 +18,7 @@ use std::time::Duration;
 mod addresses;
 mod advice;
 mod edges;
+mod findings;
 mod gateway_keys;
 mod lines;
 mod sessions;

@@ -38,6 +38,7 @@ pub use https::{BadCa, BadServer, ConnectError, Server, pinned_tls};
 pub use known_nodes::KnownNodes;
 pub use profile::{Profile, ProfileError};
 pub use sessions::SessionsAsked;
+pub use status::FindingQuery;
 
 use crate::page::{LIMIT_MAX, Page};
 use crate::problem::{Code, Problem};

@@ -16,6 +16,7 @@ mod repeating;
 mod requests;
 mod retries;
 mod sessions;
+mod status;
 mod unknown_input;
 mod waiting;
 

@@ -55,7 +55,7 @@ impl FindingView {
             message: finding.message.clone(),
             title: remedies::title(&finding.code, subjects),
             remedy: remedies::remedy(&finding.code, subjects),
-            since: None,
+            since: world.record.notices.since(finding).map(|since| since.to_string()),
             cluster,
             member,
             node,

@@ -34,6 +34,7 @@ mod sessions;
 mod shared_port;
 mod snapshot;
 mod snapshot_loss;
+mod status;
 mod superuser;
 mod update;
 mod volume;
@@ -46,11 +47,8 @@ use pgstead_api::client::Client;
 
 pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        Commands::Status => {
-            let (nodes, clusters) = (client.nodes().await?, client.clusters().await?);
-            let status = render::Status { nodes, edges: client.edges().await?, clusters };
-            screen.show(&status, render::status)
-        }
+        Commands::Status => status::overview(client, screen).await,
+        Commands::Findings(args) => status::findings(args, client, screen).await,
         Commands::Cluster(command) => cluster::run(command, client, screen).await,
         Commands::Database(command) => objects::databases(command, client, screen).await,
         Commands::Role(command) => objects::roles(command, client, screen).await,

@@ -72,6 +72,17 @@ pub(super) fn words(value: &impl serde::Serialize) -> String {
 }
 
 pub(super) fn findings(all: &[FindingView], width: u16) -> String {
+    by_severity(all, |one| vec![finding_line(one)], width)
+}
+
+pub(super) fn finding_line(one: &FindingView) -> String {
+    let about = one.member.as_ref().or(one.node.as_ref()).or(one.cluster.as_ref());
+    let about = about.map_or_else(String::new, |about| format!("{about}: "));
+    format!("{about}{} [{}]", one.message, one.code)
+}
+
+/// Each finding's lines, with its severity beside the first.
+pub(super) fn by_severity(all: &[FindingView], lines: impl Fn(&FindingView) -> Vec<String>, width: u16) -> String {
     let mut table = bare(width);
     for one in all {
         let severity = match one.severity {
@@ -79,9 +90,9 @@ pub(super) fn findings(all: &[FindingView], width: u16) -> String {
             Severity::Warning => "warning",
             Severity::Error => "error",
         };
-        let about = one.member.as_ref().or(one.node.as_ref()).or(one.cluster.as_ref());
-        let about = about.map_or_else(String::new, |about| format!("{about}: "));
-        table.add_row(vec![severity.to_string(), one_line(&format!("{about}{} [{}]", one.message, one.code))]);
+        for (index, line) in lines(one).iter().enumerate() {
+            table.add_row(vec![if index == 0 { severity } else { "" }.to_string(), one_line(line)]);
+        }
     }
     trim(&table)
 }

@@ -1,6 +1,7 @@
 //! Nodes, volumes, tokens, and the overview.
 
 use super::clusters;
+use super::findings::findings_with_commands;
 use super::layout::{age, findings, or_dash, pairs, size, table, words};
 use pgstead_api::servers::authority;
 use pgstead_api::view::{
@@ -10,6 +11,9 @@ use pgstead_api::view::{
 use pgstead_types::storage::CLASS_DEFAULT;
 use serde::Serialize;
 
+/// Besides the nodes' findings, the overview shows this many. A lost host can cause one for each of its members.
+const OTHER_FINDINGS_MAX: usize = 10;
+
 /// The overview: all nodes and all clusters.
 #[derive(Serialize)]
 pub struct Status {
@@ -17,6 +21,8 @@ pub struct Status {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub edges: Vec<EdgeView>,
     pub clusters: Vec<ClusterSummary>,
+    /// The errors and warnings of the whole deployment.
+    pub findings: Vec<FindingView>,
 }
 
 pub fn status(status: &Status, width: u16) -> String {
@@ -27,13 +33,25 @@ pub fn status(status: &Status, width: u16) -> String {
             all.push(finding.clone());
         }
     }
+    let mut others: Vec<&FindingView> = status.findings.iter().filter(|finding| !is_among(finding, &all)).collect();
+    let left_out = others.split_off(others.len().min(OTHER_FINDINGS_MAX)).len();
+    all.extend(others.into_iter().cloned());
     all.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     let mut parts =
         vec![head(status), nodes_and_edges(&status.nodes, &status.edges, width), clusters(&status.clusters, width)];
     if !all.is_empty() {
-        parts.push(format!("FINDINGS\n{}", findings(&all, width)));
+        parts.push(format!("FINDINGS\n{}", findings_with_commands(&all, width)));
+    }
+    if left_out > 0 {
+        parts.push(format!("{left_out} more findings are not shown; `pgstead findings` lists them"));
     }
     parts.join("\n\n")
+}
+
+/// Two answers may differ in a message's figures, so the messages are not compared.
+fn is_among(finding: &FindingView, all: &[FindingView]) -> bool {
+    let FindingView { code, cluster, member, node, .. } = finding;
+    all.iter().any(|other| (&other.code, &other.cluster, &other.member, &other.node) == (code, cluster, member, node))
 }
 
 fn head(status: &Status) -> String {

@@ -14,12 +14,14 @@ use std::sync::Arc;
 impl Fleet {
     /// The node that is the controller while there is a quorum: `db2`, or `db1` among fewer than three hosts.
     pub fn build(&self) -> Arc<Fake> {
-        let (fake, record) = (Fake::new(self.controller() as u128), record::of(self));
+        let (fake, mut record) = (Fake::new(self.controller() as u128), record::of(self));
+        let observed = reports::of(self, &record);
+        record::note_trouble(self, &mut record, &observed.findings);
         let has_quorum = self.state != FleetState::NoQuorum;
         {
             let mut state = fake.state();
             state.controller = has_quorum.then(|| node(self.controller() as u128));
-            state.observed = has_quorum.then(|| reports::of(self, &record));
+            state.observed = has_quorum.then_some(observed);
             state.lines.matrix = reports::lines(self);
             state.raft = RaftSeen {
                 voters: self.voters().into_iter().map(|host| node(host as u128)).collect(),

@@ -2,11 +2,13 @@
 
 use super::layout::{Fleet, SILENT_MS};
 use crate::fake::sample::{self, new_cluster, node};
+use pgstead_types::record::event_data::Evidence;
+use pgstead_types::record::notices::Notice;
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, Command, EpochReason, JoinToken, MemberRecord, NodeRecord, Record, SyncSet,
 };
 use pgstead_types::spec::{ClusterSpec, Durability};
-use pgstead_types::{ClusterId, Epoch, Lsn, OperationId, Position, Timeline, TokenId, WallTime};
+use pgstead_types::{ClusterId, Epoch, Finding, Lsn, OperationId, Position, Timeline, TokenId, WallTime};
 
 const DAY_MS: i64 = 86_400_000;
 
@@ -34,6 +36,25 @@ fn apply(record: &mut Record, command: &Command) {
 fn change(record: &mut Record, cluster: ClusterId, at: WallTime, change: ClusterChange) {
     let revision = record.clusters[&cluster].revision;
     apply(record, &Command::ChangeCluster { at, cluster, revision, change });
+}
+
+fn change_leader(record: &mut Record, cluster: ClusterId, at: WallTime, change: ClusterChange, evidence: Evidence) {
+    let revision = record.clusters[&cluster].revision;
+    apply(record, &Command::ChangeLeader { at, cluster, revision, change, evidence });
+}
+
+/// Records the lost host and the findings, as the controller did soon after the loss.
+pub(super) fn note_trouble(fleet: &Fleet, record: &mut Record, findings: &[Finding]) {
+    let silent_since = WallTime(fleet.now.0 - SILENT_MS);
+    let lost = fleet.lost_host().map(|host| node(host as u128));
+    let lost = lost.map(|node| Notice::NodeUnreachable { node, since: silent_since, last_report_at: Some(silent_since) });
+    let raised = findings.iter().map(|finding| {
+        let since = if finding.member.is_some() { silent_since } else { WallTime(fleet.now.0 - 21 * 60_000) };
+        Notice::FindingRaised { finding: finding.clone(), since }
+    });
+    for notice in lost.into_iter().chain(raised) {
+        apply(record, &Command::Notices { at: WallTime(silent_since.0 + 12_000), notices: vec![notice] });
+    }
 }
 
 fn add_hosts(fleet: &Fleet, record: &mut Record, at: WallTime) {
@@ -118,20 +139,25 @@ fn lose(record: &mut Record, id: ClusterId, lost: &MemberRecord, silent_since: W
         preferred: None,
         shutdown_checkpoint: None,
     };
-    change(record, id, after(1_200), begin);
+    let evidence = Evidence { last_report_at: Some(silent_since), promises: Vec::new() };
+    change_leader(record, id, after(1_200), begin, evidence);
     set.members.remove(&leader);
     if set.members.is_empty() && set.needed > 0 {
         set = SyncSet { members: [lost.current()].into(), ..set };
     }
+    let start = Position { timeline: Timeline(2), lsn: Lsn(0x02a0_0000) };
+    let others = cluster.members.keys().filter(|member| **member != lost.id).zip(0_u64..);
+    let promises = others.map(|(member, rank)| (*member, Position { lsn: Lsn(start.lsn.0 - rank * 0x2000), ..start }));
+    let evidence = Evidence { last_report_at: None, promises: promises.collect() };
     let choice = ClusterChange::Choose {
         epoch,
         leader,
         timeline: Timeline(3),
-        start: Position { timeline: Timeline(2), lsn: Lsn(0x02a0_0000) },
+        start,
         sync_set: set,
         rebuild: Vec::new(),
         possible_loss: None,
     };
-    change(record, id, after(1_400), choice);
+    change_leader(record, id, after(1_400), choice, evidence);
     promote(record, id, epoch, after(1_700));
 }

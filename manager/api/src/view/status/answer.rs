@@ -1,6 +1,6 @@
 //! The answer of `GET /v1/status`: everything that a status page needs, in one piece of bounded size.
 
-use crate::view::{FindingView, Health, NodeRef, NodeServiceView, PoolView, RegionLineView, Role, RpoState};
+use crate::view::{FindingView, Health, NodeRef, NodeServiceView, PoolView, ProtectionView, RegionLineView, Role, RpoState};
 use pgstead_types::record::EpochReason;
 use pgstead_types::survival::LossEffect;
 use pgstead_types::{ClusterId, Epoch, MemberId, NodeId};
@@ -197,6 +197,9 @@ pub struct StatusClusterView {
     pub members: Vec<StatusMemberView>,
     /// The newest completed change of leader among the record's events. The creation is none.
     pub last_change: Option<LeaderChangeView>,
+    /// One entry for each of its repositories.
+    #[serde(default)]
+    pub backups: Vec<ProtectionView>,
     /// Its findings of the severity `error`.
     pub errors: u32,
     /// Its findings of the severity `warning`.
@@ -248,9 +251,9 @@ pub struct LeaderChangeView {
     /// Why the election began, in snake case; `null` if its event does not say.
     #[schema(value_type = Option<String>)]
     pub reason: Option<EpochReason>,
-    /// Whether a fault or a forced failover caused the change. It is false for a switchover or a restart.
+    /// Whether a fault or a forced failover caused the change. It is false for a switchover, a restart, or an unknown reason.
     pub failover: bool,
-    /// The time from the start of the election to the confirmation. It excludes the time to detect the fault.
+    /// The time up to the confirmation: from the last report of the old leader's node if that was lost, else from the election's start.
     pub took_ms: u64,
     /// Whether acknowledged commits may have been lost.
     pub may_have_lost: bool,

@@ -36,7 +36,7 @@ pub(super) fn row(
     let mut row = StatusClusterView {
         id: cluster.id,
         name: cluster.spec.name.clone(),
-        project: PROJECT,
+        project: cluster.spec.project_name().to_string(),
         postgres_major: cluster.postgres_major,
         level: Level::Inactive,
         health,
@@ -46,6 +46,8 @@ pub(super) fn row(
         rpo: RpoView::new(world, cluster).state,
         members,
         last_change: last_change.and_then(|change| change.view(cluster)),
+        // Only the rows of an answer get them.
+        backups: Vec::new(),
         errors: with(Severity::Error),
         warnings: with(Severity::Warning),
     };

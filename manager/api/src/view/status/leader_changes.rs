@@ -17,18 +17,22 @@ pub(super) struct LeaderChange {
 }
 
 pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange> {
-    let (mut open, mut last) = (BTreeMap::new(), BTreeMap::new());
+    let mut open: BTreeMap<ClusterId, LeaderChange> = BTreeMap::new();
+    let mut last = BTreeMap::new();
     for event in &record.events {
         let Some(cluster) = event.cluster else { continue };
         match event.kind.as_str() {
             "epoch_began" => {
-                let reason = REASON;
-                let first = LeaderChange { began: event.at, confirmed: event.at, reason, failover: false, may_have_lost: false };
+                let (reason, last_report_at) = event.data.as_ref().map_or((None, None), |data| (data.reason, data.last_report_at));
+                // A lost node's last report tells when the fault began.
+                let is_lost = matches!(reason, Some(EpochReason::NodeLost | EpochReason::NodeSilent));
+                let began = last_report_at.filter(|_| is_lost).unwrap_or(event.at);
+                let first = LeaderChange { began, confirmed: event.at, reason, failover: false, may_have_lost: false };
                 // A switchover can end as a failover, in a later epoch.
                 open.entry(cluster).or_insert(first).failover |= reason.is_some_and(is_failover);
             }
             "may_have_lost" | "data_retired" => {
-                open.entry(cluster).and_modify(|change: &mut LeaderChange| change.may_have_lost = true);
+                open.entry(cluster).and_modify(|change| change.may_have_lost = true);
             }
             "leader_confirmed" => {
                 last.extend(open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })));

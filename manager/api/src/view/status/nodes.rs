@@ -81,8 +81,12 @@ fn silent_since(world: &World<'_>, node: NodeId) -> Option<WallTime> {
     Some(WallTime(since - since.rem_euclid(1000)))
 }
 
+/// An earlier controller may have missed the node first.
 pub(super) fn unreachable_since(world: &World<'_>, node: NodeId) -> Option<WallTime> {
-    silent_since(world, node)
+    let since = silent_since(world, node)?;
+    let has_reported = world.observed?.nodes.get(&node).is_some_and(|seen| seen.silent_ms.is_some());
+    let recorded = world.record.notices.unreachable.get(&node).filter(|_| !has_reported);
+    Some(recorded.map_or(since, |recorded| since.min(*recorded)))
 }
 
 /// A lost leader is replaced by an election, and a cluster's only member is never replaced.

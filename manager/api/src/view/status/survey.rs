@@ -7,6 +7,7 @@ use super::words::count;
 use super::{clusters, leader_changes, nodes, verdict};
 use crate::caller::Caller;
 use crate::network::MeasuredLines;
+use crate::view::backups::protection;
 use crate::view::{Health, RegionLineView, World};
 use pgstead_types::network::edges::EdgeSeen;
 use pgstead_types::record::ClusterRecord;
@@ -101,6 +102,10 @@ impl Survey {
         let counts = verdict::counts(world, &nodes, &clusters, &findings);
         let quorum = verdict::quorum(world, &counts);
         let matching = || clusters.iter().copied().filter(|row| filter.matches(row));
+        let with_backups = |row: &StatusClusterView| StatusClusterView {
+            backups: world.record.clusters.get(&row.id).map(|cluster| protection(world, cluster)).unwrap_or_default(),
+            ..row.clone()
+        };
         let urgent = findings.iter().filter(|listed| listed.finding.severity > Severity::Info);
         let reporting = world.observed.into_iter().flat_map(|observed| observed.nodes.values());
         StatusView {
@@ -114,7 +119,7 @@ impl Survey {
             counts,
             nodes,
             areas,
-            clusters: matching().skip(offset).take(limit).cloned().collect(),
+            clusters: matching().skip(offset).take(limit).map(with_backups).collect(),
             clusters_matching: count(matching()),
             lines: if caller.sees_all() { self.lines.clone() } else { Vec::new() },
             findings: urgent.take(FINDINGS_SHOWN).map(|listed| listed.view(world)).collect(),
