@@ -42,9 +42,10 @@ pub trait Backend: Send + Sync + 'static {
     fn access(&self) -> &dyn AccessService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
-    /// Whether requests for the status may share a survey that is a fraction of a second old.
-    fn shares_surveys(&self) -> bool {
-        true
+    /// For how long requests for the status share a survey that `took` this long. Surveys then take about 5 % of a core, however
+    /// many clients poll. The time stays under the second after which a page asks again.
+    fn survey_reuse(&self, took: Duration) -> Duration {
+        (took * 20).min(Duration::from_millis(750))
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected>;

@@ -103,9 +103,11 @@ async fn ask_briefly(
     asking: impl Future<Output = Result<http::Response<Bytes>, Rejected>>,
 ) -> Result<http::Response<Bytes>, Rejected> {
     let given_up = |why: &str| Rejected::Unknown { why: why.into() };
-    let answer = tokio::time::timeout(POLL_TIMEOUT, asking).await.map_err(|_| given_up("the controller is silent"))??;
+    let answer =
+        tokio::time::timeout(POLL_TIMEOUT, asking).await.map_err(|_| given_up("the controller is silent"))??;
     let lacks_route = answer.status() == StatusCode::NOT_FOUND
-        && serde_json::from_slice::<serde_json::Value>(answer.body()).is_ok_and(|problem| problem["code"] == "no_such_route");
+        && serde_json::from_slice::<serde_json::Value>(answer.body())
+            .is_ok_and(|problem| problem["code"] == "no_such_route");
     if lacks_route { Err(given_up("the controller runs an older build")) } else { Ok(answer) }
 }
 

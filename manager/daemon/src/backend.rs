@@ -68,7 +68,8 @@ impl Backend for NodeBackend {
         let view = self.controller.view()?;
         let now = Tick::now();
         let mut observations = Observations { at: WallTime::now(), ..Observations::default() };
-        observations.controller_age_ms = u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
+        observations.controller_age_ms =
+            u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
         let record = self.consensus.record();
         let mut unreached = self.reachability.unreached();
         for (node, seen) in &view.observed.nodes {

@@ -30,7 +30,8 @@ impl Client {
             Severity::Error => "error",
         });
         let given = [("severity", severity), ("code", query.code), ("cluster", query.cluster), ("node", query.node)];
-        let given: String = given.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", encode(value?)))).collect();
+        let given: String =
+            given.into_iter().filter_map(|(name, value)| Some(format!("&{name}={}", encode(value?)))).collect();
         self.get(&format!("/v1/findings?limit={LIMIT_MAX}{given}")).await
     }
 }

@@ -85,8 +85,8 @@ impl Backend for Fake {
     async fn observed(&self) -> Option<Observations> {
         self.state().observed.clone()
     }
-    fn shares_surveys(&self) -> bool {
-        self.state().shares_surveys
+    fn survey_reuse(&self, _: Duration) -> Duration {
+        self.state().survey_reuse
     }
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         let id = ClusterId::from_u128(200 + self.record().clusters.len() as u128);

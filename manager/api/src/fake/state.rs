@@ -15,8 +15,8 @@ pub struct State {
     pub lines: crate::network::MeasuredLines,
     pub raft: RaftSeen,
     pub observed: Option<Observations>,
-    /// Off by default, so that a test sees its own changes at once.
-    pub shares_surveys: bool,
+    /// Zero by default, so that a test sees its own changes in the status at once.
+    pub survey_reuse: Duration,
     pub peers: BTreeMap<NodeId, Router>,
     /// The forwarded requests, as `METHOD path`.
     pub forwarded: Vec<String>,

@@ -27,10 +27,6 @@ use utoipa_axum::routes;
 
 /// A page shows this many clusters without paging.
 const CLUSTERS_DEFAULT: usize = 50;
-/// A survey is reused for this many times its own duration. Surveys then take at most 5 % of a core, however many clients poll.
-const REUSE_FACTOR: u32 = 20;
-/// Pages refresh each second, and must not show the same survey twice.
-const REUSE_MAX: Duration = Duration::from_millis(750);
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(status)).routes(routes!(findings)).layer(Extension(Surveys::default()))
@@ -58,8 +54,8 @@ impl Surveys {
         let making = tokio::spawn(async move {
             let began = Tick::now();
             let taken = Arc::new(take(&app).await?);
-            if app.shares_surveys() {
-                let reuse = (Tick::now().since(began) * REUSE_FACTOR).min(REUSE_MAX);
+            let reuse = app.survey_reuse(Tick::now().since(began));
+            if !reuse.is_zero() {
                 *newest = Some(taken.clone());
                 tokio::spawn(async move {
                     tokio::time::sleep(reuse).await;
@@ -145,7 +141,10 @@ async fn status(
 /// The weak comparison of RFC 9110, section 13.1.2.
 fn has_tag(headers: &HeaderMap, tag: &str) -> bool {
     let lists = headers.get_all(header::IF_NONE_MATCH).into_iter().filter_map(|value| value.to_str().ok());
-    lists.flat_map(|list| list.split(',')).map(str::trim).any(|given| given == "*" || given.trim_start_matches("W/") == tag)
+    lists
+        .flat_map(|list| list.split(','))
+        .map(str::trim)
+        .any(|given| given == "*" || given.trim_start_matches("W/") == tag)
 }
 
 #[derive(Debug, Deserialize, IntoParams)]

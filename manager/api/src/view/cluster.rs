@@ -233,7 +233,8 @@ impl ClusterView {
         let members: Vec<MemberView> =
             cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
         let (health, why) = judge(world, cluster, &members);
-        let (losses, host_losses): (Vec<_>, Vec<_>) = losses(world, cluster, &members).into_iter().partition(|loss| loss.node.is_none());
+        let (losses, host_losses): (Vec<_>, Vec<_>) =
+            losses(world, cluster, &members).into_iter().partition(|loss| loss.node.is_none());
         let mut findings = finding::of_cluster(world, cluster);
         if matches!(health, Health::Degraded | Health::WritesWait | Health::NoLeader) {
             finding::ensure_explained(world, cluster, &why, &mut findings);

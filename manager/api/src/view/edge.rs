@@ -61,7 +61,9 @@ impl EdgeView {
 pub(super) fn findings(world: &World<'_>, id: NodeId, edge: &EdgeRecord, seen: Option<&EdgeSeen>) -> Vec<Finding> {
     match seen.filter(|seen| seen.silent_ms < SILENT_MS) {
         // An edge is not trusted, so it speaks only of itself, and not at any length.
-        Some(seen) => seen.status.findings.iter().take(FINDINGS_MAX).map(|found| own_finding(found).on_node(id)).collect(),
+        Some(seen) => {
+            seen.status.findings.iter().take(FINDINGS_MAX).map(|found| own_finding(found).on_node(id)).collect()
+        }
         None => vec![silent(world, edge).on_node(id)],
     }
 }

@@ -39,7 +39,8 @@ impl FindingView {
         let held = finding.member.and_then(|id| {
             named.into_iter().chain(clusters.values()).find_map(|cluster| Some((cluster, cluster.held(id)?)))
         });
-        let cluster = finding.cluster.map(|id| named.map_or_else(|| id.to_string(), |cluster| cluster.spec.name.clone()));
+        let cluster =
+            finding.cluster.map(|id| named.map_or_else(|| id.to_string(), |cluster| cluster.spec.name.clone()));
         let member = finding.member.map(|id| held.map_or_else(|| id.to_string(), |(_, member)| member.name.clone()));
         let node = finding.node.map(|id| world.node_ref(id).name);
         // A finding about a member is also about its cluster and its node.
@@ -91,7 +92,11 @@ pub(super) fn no_quorum(world: &World<'_>) -> Option<Finding> {
 
 /// Everything known about one cluster, most severe first.
 pub(super) fn of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
-    no_quorum(world).map(|finding| FindingView::new(world, &finding)).into_iter().chain(seen_of_cluster(world, cluster)).collect()
+    no_quorum(world)
+        .map(|finding| FindingView::new(world, &finding))
+        .into_iter()
+        .chain(seen_of_cluster(world, cluster))
+        .collect()
 }
 
 /// The codes of a cluster's errors, each once. A lost quorum concerns all clusters, and is shown with the nodes.

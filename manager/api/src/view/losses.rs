@@ -1,8 +1,8 @@
 //! What the loss of each host, zone and region would do to a cluster now.
 
-use super::{durability, mesh};
 use super::member::{MemberView, Role};
 use super::world::World;
+use super::{durability, mesh};
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::spec::Durability;
 use pgstead_types::survival::{Host, LossEffect, Part, Spread};
@@ -48,7 +48,11 @@ pub(super) struct Area {
 impl Area {
     /// The node alone, its zone, and its region.
     pub(super) fn around(node: &NodeRecord) -> [Self; 3] {
-        let area = |zone: Option<&String>, name: Option<&String>| Self { region: node.region.clone(), zone: zone.cloned(), node: name.cloned() };
+        let area = |zone: Option<&String>, name: Option<&String>| Self {
+            region: node.region.clone(),
+            zone: zone.cloned(),
+            node: name.cloned(),
+        };
         [area(Some(&node.zone), Some(&node.name)), area(Some(&node.zone), None), area(None, None)]
     }
 
@@ -96,7 +100,8 @@ impl<'a> Forecaster<'a> {
                 votes: world.raft.voters.contains(&node.id),
                 part: member.map_or(Part::NoMember, MemberView::part),
                 reachable: world.is_reachable(node.id) == Some(true),
-                serves: member.is_some_and(|member| member.is_well() && (member.role == Role::Leader || !is_corrupt(member))),
+                serves: member
+                    .is_some_and(|member| member.is_well() && (member.role == Role::Leader || !is_corrupt(member))),
             }
         };
         let spread = Spread {
@@ -114,13 +119,19 @@ impl<'a> Forecaster<'a> {
 
     pub(super) fn effect(&self, area: &Area) -> LossEffect {
         let hosts = &self.spread.hosts;
-        let left = area.takes_every_relay(self.record).then(|| mesh::region_left(hosts, |host| area.has_host(host))).flatten();
+        let left =
+            area.takes_every_relay(self.record).then(|| mesh::region_left(hosts, |host| area.has_host(host))).flatten();
         let is_lost = |host: &Host| area.has_host(host) || left.as_ref().is_some_and(|left| host.place.region != *left);
         let effect = self.spread.effect(is_lost);
         // The recorded sync set can name an incarnation that no host has any more, so count the promises as an election does.
         let promises = hosts.iter().filter(|host| host.part == Part::Counts && host.serves && !is_lost(host)).count();
-        let needs_election = !self.spread.asynchronous && hosts.iter().any(|host| host.part == Part::Leader && is_lost(host));
-        if needs_election && self.promises_needed.is_none_or(|needed| promises < needed) { effect.max(LossEffect::NoElection) } else { effect }
+        let needs_election =
+            !self.spread.asynchronous && hosts.iter().any(|host| host.part == Part::Leader && is_lost(host));
+        if needs_election && self.promises_needed.is_none_or(|needed| promises < needed) {
+            effect.max(LossEffect::NoElection)
+        } else {
+            effect
+        }
     }
 
     /// Whether the area may hold every copy of an acknowledged commit, or every member that is still reachable.

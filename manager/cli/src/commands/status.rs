@@ -10,7 +10,8 @@ use pgstead_types::Severity;
 
 pub(super) async fn overview(client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (nodes, clusters, edges) = (client.nodes().await?, client.clusters().await?, client.edges().await?);
-    let findings = match client.findings(FindingQuery { severity: Some(Severity::Warning), ..Default::default() }).await {
+    let findings = match client.findings(FindingQuery { severity: Some(Severity::Warning), ..Default::default() }).await
+    {
         Ok(listed) => listed.items,
         // A node of an older release has only the nodes' findings.
         Err(error) if error.code() == Some(Code::NoSuchRoute) => Vec::new(),

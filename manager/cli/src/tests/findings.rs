@@ -46,8 +46,14 @@ async fn findings_are_listed_with_their_remedy_and_can_be_narrowed() {
     let listed = squeezed(&all.run("findings").await.out);
     assert!(listed.starts_with("error db1 is unreachable [node_unreachable], since 2027-01-15T07:55:48"), "{listed}");
     assert!(listed.contains("A drain replaces them now. $ pgstead node drain db1 warning"), "{listed}");
-    for (options, matching) in [("--severity error", 1), ("--code not_streaming", 2), ("--cluster analytics", 2), ("--node db5", 1)] {
-        assert_eq!(all.run(&format!("findings {options} --output json")).await.json()["matching"], matching, "{options}");
+    for (options, matching) in
+        [("--severity error", 1), ("--code not_streaming", 2), ("--cluster analytics", 2), ("--node db5", 1)]
+    {
+        assert_eq!(
+            all.run(&format!("findings {options} --output json")).await.json()["matching"],
+            matching,
+            "{options}"
+        );
     }
     assert_eq!(all.run("findings --cluster nope").await.exit(), Exit::NotFound);
 }
@@ -69,9 +75,11 @@ async fn the_status_shows_each_finding_once_with_its_command_and_counts_the_rest
 
 #[tokio::test]
 async fn the_command_of_every_remedy_can_be_typed() {
-    let reference = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/findings.md")).unwrap();
+    let reference =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/findings.md")).unwrap();
     let codes = reference.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
-    let findings = codes.map(|code| Finding::warning(code, "text").on_cluster(APP).on_member(member(2)).on_node(node(2)));
+    let findings =
+        codes.map(|code| Finding::warning(code, "text").on_cluster(APP).on_member(member(2)).on_node(node(2)));
     let all = deployment().await;
     all.fake.state().observed.as_mut().unwrap().findings = findings.collect();
     let listed = all.run("findings --output json").await.json();

@@ -47,7 +47,8 @@ fn change_leader(record: &mut Record, cluster: ClusterId, at: WallTime, change: 
 pub(super) fn note_trouble(fleet: &Fleet, record: &mut Record, findings: &[Finding]) {
     let silent_since = WallTime(fleet.now.0 - SILENT_MS);
     let lost = fleet.lost_host().map(|host| node(host as u128));
-    let lost = lost.map(|node| Notice::NodeUnreachable { node, since: silent_since, last_report_at: Some(silent_since) });
+    let lost =
+        lost.map(|node| Notice::NodeUnreachable { node, since: silent_since, last_report_at: Some(silent_since) });
     let raised = findings.iter().map(|finding| {
         let since = if finding.member.is_some() { silent_since } else { WallTime(fleet.now.0 - 21 * 60_000) };
         Notice::FindingRaised { finding: finding.clone(), since }

@@ -55,7 +55,8 @@ async fn the_list_has_every_finding_of_every_cluster_and_node_once() {
     let clusters = record.clusters.keys().map(|id| format!("/v1/clusters/{id}"));
     let mut compared = 0;
     for path in clusters.chain(record.nodes.keys().map(|id| format!("/v1/nodes/{id}"))) {
-        let own: Vec<FindingView> = serde_json::from_value(get(&router(&fake), &path).await.json()["findings"].take()).unwrap();
+        let own: Vec<FindingView> =
+            serde_json::from_value(get(&router(&fake), &path).await.json()["findings"].take()).unwrap();
         for finding in own {
             assert_eq!(all.iter().filter(|other| **other == finding).count(), 1, "{path}: {finding:?}");
             compared += 1;

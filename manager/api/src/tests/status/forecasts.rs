@@ -28,16 +28,25 @@ async fn the_forecast_counts_the_host_that_is_lost_already() {
     assert_eq!(of_host(&seen, "db3"), (Impact::WritesWait, "billing would have too few standbys left."));
     assert_eq!(of_host(&seen, "db5"), (Impact::WritesWait, "billing would have too few standbys left."));
     let (impact, text) = of_host(&seen, "db6");
-    assert!(impact == Impact::DataLoss && text.starts_with("analytics could lose commits: its best standby is 1."), "{text}");
+    assert!(
+        impact == Impact::DataLoss && text.starts_with("analytics could lose commits: its best standby is 1."),
+        "{text}"
+    );
     assert_eq!(host(&seen, "db6").if_lost.as_ref().unwrap().clusters[0].at_risk_bytes, Some(1_400 << 20));
 
     let area = |region: &str, zone: Option<&str>| {
         seen.areas.iter().find(|area| (area.region.as_str(), area.zone.as_deref()) == (region, zone)).unwrap()
     };
-    assert_eq!((&area("eu-central", Some("a")).nodes[..], &area("eu-central", Some("a")).if_lost), (&["db1".to_string()][..], &None));
+    assert_eq!(
+        (&area("eu-central", Some("a")).nodes[..], &area("eu-central", Some("a")).if_lost),
+        (&["db1".to_string()][..], &None)
+    );
     // The region has the leader of `search` and a standby that may have acknowledged alone, and two of the four living voters.
     let west = area("eu-west", None).if_lost.as_ref().unwrap();
-    assert_eq!((west.impact, west.loses_quorum, west.clusters[0].name.as_str()), (Impact::DataLoss, Some(true), "search"));
+    assert_eq!(
+        (west.impact, west.loses_quorum, west.clusters[0].name.as_str()),
+        (Impact::DataLoss, Some(true), "search")
+    );
 }
 
 #[tokio::test]
@@ -56,7 +65,10 @@ async fn a_sync_set_that_names_a_rebuilt_member_promises_no_failover() {
     let standby = cluster.member_on(node(5)).unwrap().id;
     cluster.configs[0].sync_set.members.insert(Incarnation { member: standby, number: 0 });
     fake.reset_to(&Arc::new(record));
-    assert_eq!(of_host(&status(&fake, "").await, "db3"), (Impact::WritesWait, "billing could not elect a leader safely."));
+    assert_eq!(
+        of_host(&status(&fake, "").await, "db3"),
+        (Impact::WritesWait, "billing could not elect a leader safely.")
+    );
 }
 
 /// Stops these standbys' Postgres. Their nodes still report.
@@ -87,8 +99,11 @@ async fn a_failover_is_promised_exactly_when_an_election_would_succeed_and_commi
         let (cluster, needed) = (&record.clusters[&id], usize::from(needed));
         let set = &cluster.configs[0].sync_set;
         let standbys = || set.members.iter().map(|standby| &cluster.members[&standby.member]);
-        let stopped: BTreeSet<MemberId> =
-            standbys().zip(0_u32..).filter(|(_, bit)| stopped_bits & (1_u32 << bit) != 0).map(|(member, _)| member.id).collect();
+        let stopped: BTreeSet<MemberId> = standbys()
+            .zip(0_u32..)
+            .filter(|(_, bit)| stopped_bits & (1_u32 << bit) != 0)
+            .map(|(member, _)| member.id)
+            .collect();
         stop(&fake, cluster, &stopped);
 
         let (seen, voters) = (status(&fake, "").await, fake.raft().voters);
@@ -97,12 +112,14 @@ async fn a_failover_is_promised_exactly_when_an_election_would_succeed_and_commi
             let lost: BTreeSet<NodeId> = names.iter().map(|name| record.node_named(name).unwrap().id).collect();
             let impact = forecast.as_ref().unwrap().impact;
             let context = format!("k = {needed}, stopped {stopped_bits:b}, lost {names:?}: {impact:?}");
-            let left = standbys().filter(|member| !lost.contains(&member.node) && !stopped.contains(&member.id)).count();
+            let left =
+                standbys().filter(|member| !lost.contains(&member.node) && !stopped.contains(&member.id)).count();
             let loses_leader = lost.contains(&cluster.leader().unwrap().node);
             let has_quorum = 2 * voters.difference(&lost).count() > voters.len();
             let fails_over = loses_leader && has_quorum && left >= set.promises_needed() && left > needed;
             assert_eq!(impact == Impact::Failover, fails_over, "{context}");
-            let loses_copies = loses_leader && standbys().filter(|member| lost.contains(&member.node)).count() >= needed;
+            let loses_copies =
+                loses_leader && standbys().filter(|member| lost.contains(&member.node)).count() >= needed;
             assert_eq!(impact == Impact::DataLoss, loses_copies, "{context}");
             if cluster.members.values().any(|member| lost.contains(&member.node)) {
                 assert_eq!(impact == Impact::Nothing, !loses_leader && left >= needed, "{context}");

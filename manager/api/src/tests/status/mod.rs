@@ -70,7 +70,8 @@ async fn a_lost_host_is_told_with_its_times_and_its_effects() {
     assert_eq!(verdict(&status), (Level::Error, "All 5 clusters take writes.", Some("One host is unreachable.")));
     let counts = &status.counts;
     assert_eq!((counts.nodes_reachable, counts.voters_reachable, counts.members_healthy), (Some(5), Some(4), Some(13)));
-    let reasons: Vec<_> = status.clusters.iter().map(|row| (row.name.as_str(), row.level, row.reason.as_str())).collect();
+    let reasons: Vec<_> =
+        status.clusters.iter().map(|row| (row.name.as_str(), row.level, row.reason.as_str())).collect();
     let expected = [
         ("billing", Level::Warning, "No standby to spare"),
         ("orders", Level::Warning, "Failed over 4 min ago"),
@@ -88,7 +89,10 @@ async fn a_lost_host_is_told_with_its_times_and_its_effects() {
 
     let orders = row(&status, "orders");
     let change = orders.last_change.as_ref().unwrap();
-    assert_eq!((change.leader.as_str(), change.failover, change.took_ms, change.may_have_lost), ("orders-2", true, 2000, false));
+    assert_eq!(
+        (change.leader.as_str(), change.failover, change.took_ms, change.may_have_lost),
+        ("orders-2", true, 2000, false)
+    );
     let members: Vec<_> = orders.members.iter().map(|member| (member.condition, member.if_lost)).collect();
     let standby = (Condition::Healthy, Impact::Nothing);
     assert_eq!(members, [(Condition::Lost, Impact::Nothing), (Condition::Healthy, Impact::Failover), standby, standby]);
@@ -118,7 +122,10 @@ async fn a_new_controller_keeps_the_start_of_a_silence_and_restarts_the_wait_for
 async fn without_a_controller_nothing_is_green() {
     let fake = fleet(5, 6, FleetState::NoQuorum);
     let seen = status(&fake, "").await;
-    assert_eq!(verdict(&seen), (Level::Error, "The state of 5 clusters is unknown.", Some("The voters have no quorum.")));
+    assert_eq!(
+        verdict(&seen),
+        (Level::Error, "The state of 5 clusters is unknown.", Some("The voters have no quorum."))
+    );
     assert_eq!((seen.quorum, &seen.observed_at, seen.counts.nodes_reachable), (Some(false), &None, None));
     assert!(seen.clusters.iter().all(|row| row.level == Level::Unknown && row.takes_writes.is_none()));
     let mut members = seen.clusters.iter().flat_map(|row| &row.members);
@@ -147,7 +154,10 @@ async fn a_cluster_without_writes_comes_first_and_a_deleted_one_does_not_count()
     assert_eq!(verdict(&seen), (Level::Error, "search takes no writes.", Some("One error needs attention.")));
     assert_eq!(names(&seen), ["search", "auth", "billing", "orders", "analytics"]);
     assert_eq!((seen.counts.clusters, seen.counts.clusters_inactive), (4, 1));
-    assert_eq!((row(&seen, "auth").level, row(&seen, "auth").reason.as_str()), (Level::Error, "A backup of auth has failed"));
+    assert_eq!(
+        (row(&seen, "auth").level, row(&seen, "auth").reason.as_str()),
+        (Level::Error, "A backup of auth has failed")
+    );
     assert!(seen.findings.iter().any(|finding| finding.title == "search is not healthy"), "{:?}", seen.findings);
     assert_eq!(host(&seen, "db6").if_lost.as_ref().unwrap().text, "search has no running leader now.");
 }
@@ -173,12 +183,15 @@ async fn a_token_for_one_cluster_learns_nothing_of_the_others() {
     let scope = Scope::Cluster { ids: [fake.record().cluster_named("auth").unwrap().id].into() };
     let (api, token) = (router(&fake), fake.add_token("tenant", Role::Viewer, scope, None));
     // The admin's survey is shared with the tenant.
-    fake.state().shares_surveys = true;
+    fake.state().survey_reuse = Duration::from_secs(3600);
     assert!(get(&api, "/v1/status").await.text.contains("billing"));
     let ask = async |path: &str| send_as(&api, &token, "GET", path, &serde_json::Value::Null).await;
     for path in ["/v1/status", "/v1/findings", "/v1/status?node=db5", "/v1/findings?node=db1"] {
         let text = ask(path).await.text;
-        assert!(["billing", "orders", "analytics", "search", "pool_nearly_full"].iter().all(|other| !text.contains(other)), "{text}");
+        assert!(
+            ["billing", "orders", "analytics", "search", "pool_nearly_full"].iter().all(|other| !text.contains(other)),
+            "{text}"
+        );
     }
     assert_eq!(ask("/v1/findings?cluster=billing").await.problem(), "not_found");
     let seen: StatusView = serde_json::from_str(&ask("/v1/status").await.text).unwrap();

@@ -32,22 +32,27 @@ async fn an_unchanged_status_answers_304_although_time_has_passed() {
     assert_eq!(ask("/v1/status", &tag).await.status, StatusCode::OK);
 }
 
-/// The clock is paused, so only the test lets a survey expire.
-#[tokio::test(start_paused = true)]
-async fn requests_share_a_survey_for_less_than_a_second() {
+#[tokio::test]
+async fn requests_share_a_survey_until_it_expires() {
     let fake = fleet(5, 6, FleetState::Healthy);
-    fake.state().shares_surveys = true;
-    let api = router(&fake);
-    assert_eq!(get(&api, "/v1/status").await.json()["counts"]["warnings"], 0);
+    let (lasting, brief) = (router(&fake), router(&fake));
+    for (api, reuse) in [(&lasting, Duration::from_secs(3600)), (&brief, Duration::from_millis(20))] {
+        fake.state().survey_reuse = reuse;
+        assert_eq!(get(api, "/v1/status").await.json()["counts"]["warnings"], 0);
+    }
     observe(&fake, |observed| observed.findings.push(Finding::warning("clock_wrong", "late").on_node(node(3))));
-    for answer in futures::future::join_all((0..20).map(|_| get(&api, "/v1/findings"))).await {
+    for answer in futures::future::join_all((0..20).map(|_| get(&lasting, "/v1/findings"))).await {
         assert_eq!(answer.json()["matching"], 0);
     }
-    tokio::time::sleep(Duration::from_millis(999)).await;
-    assert_eq!(get(&api, "/v1/findings").await.json()["matching"], 1);
+    let renewed = async {
+        while get(&brief, "/v1/findings").await.json()["matching"] != 1 {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), renewed).await.expect("the survey expires");
 }
 
-#[tokio::test(start_paused = true)]
+#[tokio::test]
 async fn a_node_answers_itself_if_the_controller_is_silent_or_too_old() {
     let (follower, controller) = (Fake::new(2), router(&Fake::new(1)));
     let silent = Router::new().fallback(std::future::pending::<()>);
@@ -55,7 +60,10 @@ async fn a_node_answers_itself_if_the_controller_is_silent_or_too_old() {
     for (peer, answering, level) in [(controller, "n1", "ok"), (silent, "n2", "unknown"), (too_old, "n2", "unknown")] {
         follower.state().peers.insert(node(1), peer);
         let seen = get(&router(&follower), "/v1/status").await.json();
-        assert_eq!((seen["answered_by"]["name"].as_str(), seen["verdict"]["level"].as_str()), (Some(answering), Some(level)));
+        assert_eq!(
+            (seen["answered_by"]["name"].as_str(), seen["verdict"]["level"].as_str()),
+            (Some(answering), Some(level))
+        );
     }
 }
 
@@ -69,15 +77,15 @@ async fn the_answer_for_a_thousand_clusters_is_bounded() {
     assert_eq!((&seen["counts"]["clusters_taking_writes"], &seen["clusters_matching"]), (&1000.into(), &1000.into()));
     assert_eq!((seen["clusters"].as_array().unwrap().len(), seen["findings"].as_array().unwrap().len()), (50, 10));
     assert!(answer.text.len() < 150_000, "{} bytes", answer.text.len());
-    for shares_surveys in [false, true] {
-        fake.state().shares_surveys = shares_surveys;
+    for (survey, reuse) in [("its own", Duration::ZERO), ("a shared", Duration::from_secs(3600))] {
+        fake.state().survey_reuse = reuse;
         let mut times = Vec::new();
-        for _ in 0..5 {
+        for _ in 0..3 {
             let began = Tick::now();
             get(&api, "/v1/status").await;
             times.push(Tick::now().since(began));
         }
         times.sort();
-        println!("1,000 clusters on 30 hosts, shared survey {shares_surveys}: {:?}, {} bytes", times[2], answer.text.len());
+        println!("1,000 clusters on 30 hosts, with {survey} survey: {:?}, {} bytes", times[1], answer.text.len());
     }
 }

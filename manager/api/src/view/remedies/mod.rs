@@ -115,7 +115,10 @@ mod tests {
             rows_of_reference.map(|(code, rest)| (code, !rest.ends_with("| |"))).collect();
         let listed: BTreeSet<(&str, bool)> = rows().map(|(code, entry)| (code, entry.remedy.is_some())).collect();
         let different = Vec::from_iter(documented.symmetric_difference(&listed));
-        assert!(different.is_empty(), "findings.md and remedies/table.txt differ in (code, has a remedy): {different:?}");
+        assert!(
+            different.is_empty(),
+            "findings.md and remedies/table.txt differ in (code, has a remedy): {different:?}"
+        );
         assert_eq!(rows().count(), TABLE.len(), "a code has two lines");
     }
 

@@ -1,6 +1,8 @@
 //! The answer of `GET /v1/status`: everything that a status page needs, in one piece of bounded size.
 
-use crate::view::{FindingView, Health, NodeRef, NodeServiceView, PoolView, ProtectionView, RegionLineView, Role, RpoState};
+use crate::view::{
+    FindingView, Health, NodeRef, NodeServiceView, PoolView, ProtectionView, RegionLineView, Role, RpoState,
+};
 use pgstead_types::record::EpochReason;
 use pgstead_types::survival::LossEffect;
 use pgstead_types::{ClusterId, Epoch, MemberId, NodeId};

@@ -22,7 +22,8 @@ pub(super) fn row(
     last_change: Option<&LeaderChange>,
     forecasts: &mut Forecasts,
 ) -> (StatusClusterView, Option<Finding>) {
-    let members: Vec<MemberView> = cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
+    let members: Vec<MemberView> =
+        cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
     let (health, why) = judge(world, cluster, &members);
     let inactive = why_inactive(cluster, health);
     let impacts = match inactive {

@@ -81,7 +81,9 @@ fn unreachable(world: &World<'_>, node: &NodeRecord) -> Option<Finding> {
     let finding = match node.service {
         NodeService::LockedOut => return None,
         NodeService::Open => Finding::error("node_unreachable", text),
-        NodeService::Cordoned => Finding::warning("node_unreachable", format!("{text}; it is cordoned, so its members are not replaced")),
+        NodeService::Cordoned => {
+            Finding::warning("node_unreachable", format!("{text}; it is cordoned, so its members are not replaced"))
+        }
         NodeService::Draining => Finding::warning("node_unreachable", format!("{text}; it is being drained")),
     };
     Some(finding.on_node(node.id))

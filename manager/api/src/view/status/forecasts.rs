@@ -57,7 +57,8 @@ impl Forecasts {
     pub(super) fn add(&mut self, world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> Vec<Impact> {
         let forecaster = Forecaster::of(world, cluster, members);
         let hosts = members.iter().filter(|member| world.is_reachable(member.node.id) != Some(false));
-        let mut touched: Vec<usize> = hosts.filter_map(|member| self.of_node.get(&member.node.id)).flatten().copied().collect();
+        let mut touched: Vec<usize> =
+            hosts.filter_map(|member| self.of_node.get(&member.node.id)).flatten().copied().collect();
         touched.extend(&self.indirect);
         touched.sort_unstable();
         touched.dedup();

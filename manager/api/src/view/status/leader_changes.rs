@@ -23,7 +23,8 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
         let Some(cluster) = event.cluster else { continue };
         match event.kind.as_str() {
             "epoch_began" => {
-                let (reason, last_report_at) = event.data.as_ref().map_or((None, None), |data| (data.reason, data.last_report_at));
+                let (reason, last_report_at) =
+                    event.data.as_ref().map_or((None, None), |data| (data.reason, data.last_report_at));
                 // A lost node's last report tells when the fault began.
                 let is_lost = matches!(reason, Some(EpochReason::NodeLost | EpochReason::NodeSilent));
                 let began = last_report_at.filter(|_| is_lost).unwrap_or(event.at);
@@ -35,7 +36,9 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
                 open.entry(cluster).and_modify(|change| change.may_have_lost = true);
             }
             "leader_confirmed" => {
-                last.extend(open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })));
+                last.extend(
+                    open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })),
+                );
             }
             _ => {}
         }

@@ -35,7 +35,11 @@ pub(super) fn survey(world: &World<'_>) -> Vec<Surveyed> {
 impl Surveyed {
     pub(super) fn for_scope(&self, sees: &impl Fn(ClusterId) -> bool) -> StatusNodeView {
         let seen = || self.members.iter().filter(|(cluster, _)| sees(*cluster));
-        StatusNodeView { members: count(seen()), leaders: count(seen().filter(|(_, leads)| *leads)), ..self.view.clone() }
+        StatusNodeView {
+            members: count(seen()),
+            leaders: count(seen().filter(|(_, leads)| *leads)),
+            ..self.view.clone()
+        }
     }
 }
 
@@ -93,7 +97,9 @@ pub(super) fn unreachable_since(world: &World<'_>, node: NodeId) -> Option<WallT
 fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime> {
     let since = silent_since(world, node.id).filter(|_| node.service == NodeService::Open)?;
     let replaceable = world.record.clusters_on(node.id).filter(|(cluster, member)| {
-        cluster.lifecycle == Lifecycle::Active && cluster.spec.members > 1 && cluster.leadership.leader() != Some(member.id)
+        cluster.lifecycle == Lifecycle::Active
+            && cluster.spec.members > 1
+            && cluster.leadership.leader() != Some(member.id)
     });
     replaceable.filter_map(|(cluster, _)| cluster.spec.replace_after.0).min().map(|after| since.plus(after))
 }

@@ -69,7 +69,13 @@ impl Survey {
         forecasts.sort();
         findings.append(&mut explanations);
         findings::sort(&mut findings);
-        Self { clusters: rows, nodes: nodes::survey(world), forecasts, findings, lines: nodes::region_lines(world, lines) }
+        Self {
+            clusters: rows,
+            nodes: nodes::survey(world),
+            forecasts,
+            findings,
+            lines: nodes::region_lines(world, lines),
+        }
     }
 
     /// `world` must be the one that was surveyed.
@@ -135,7 +141,8 @@ impl Survey {
         offset: usize,
         limit: usize,
     ) -> FindingsView {
-        let matching = || self.findings.iter().filter(|listed| listed.is_seen_by(caller) && listed.matches(world, filter));
+        let matching =
+            || self.findings.iter().filter(|listed| listed.is_seen_by(caller) && listed.matches(world, filter));
         FindingsView {
             items: matching().skip(offset).take(limit).map(|listed| listed.view(world)).collect(),
             matching: count(matching()),

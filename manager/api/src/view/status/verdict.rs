@@ -56,7 +56,9 @@ pub(super) fn verdict(quorum: Option<bool>, counts: &StatusCounts, clusters: &[&
         _ if quorum == Some(false) => Some("The voters have no quorum.".to_string()),
         None => Some("No controller answers.".to_string()),
         Some(lost @ 1..) => Some(counted(lost, "host is unreachable.", "hosts are unreachable.")),
-        Some(0) if counts.errors > 0 => Some(counted(counts.errors, "error needs attention.", "errors need attention.")),
+        Some(0) if counts.errors > 0 => {
+            Some(counted(counts.errors, "error needs attention.", "errors need attention."))
+        }
         Some(0) if at_warning > 0 => Some(counted(at_warning, "cluster needs a look.", "clusters need a look.")),
         Some(0) => (counts.warnings > 0).then(|| counted(counts.warnings, "warning is open.", "warnings are open.")),
     };
