@@ -1,0 +1,41 @@
+//! All findings of the deployment, most severe first, each with its remedy.
+
+use super::shared::listing::{Asked, unread_page};
+use crate::console::Console;
+use crate::frame::{Page, Section};
+use crate::visit::Visit;
+use crate::widgets::{Card, empty, finding, units};
+use axum::Router;
+use axum::response::Response;
+use axum::routing::get;
+use maud::html;
+use pgstead_api::view::FindingsView;
+
+const PAGE_SIZE: u64 = 30;
+
+pub(crate) fn routes() -> Router<Console> {
+    Router::new().route("/ui/findings", get(show))
+}
+
+async fn show(visit: Visit, asked: Asked) -> Response {
+    let paging = asked.paging(PAGE_SIZE);
+    let findings = match visit.get::<FindingsView>(&paging.request("/v1/findings", &[])).await {
+        Ok(findings) => findings,
+        Err(unread) => return visit.show(unread_page("Findings", Section::Overview, &unread)),
+    };
+    let list = html! {
+        @if !findings.observed {
+            p.unread { "No controller answers, so this list is incomplete." }
+        } @else if findings.matching == 0 {
+            (empty("Nothing needs attention.", None))
+        }
+        @for item in &findings.items { (finding(item, visit.now)) }
+        (paging.footer("/ui/findings", &[], findings.matching))
+    };
+    let title = units::plural(findings.matching.into(), "finding");
+    let body = html! {
+        div.heading { h1 { "Findings" } }
+        (Card::new(&title).hint("most severe first").body(list))
+    };
+    visit.show(Page::live("Findings", Section::Overview, body))
+}
