@@ -80,8 +80,8 @@ fn window_table(windows: &[Window<'_>], now: WallTime) -> Markup {
         table.table {
             thead {
                 tr {
-                    th { "Cluster" } th { "Repository" } th { "WAL not yet sent" } th { "Last backup" }
-                    th.number { "Backups" } th.number { "Stored" } th { "Last drill" }
+                    th { "Cluster" } th { "Repository" } th { "Oldest unsent WAL" } th { "Last backup" }
+                    th.number { "Backups" } th.number { "Stored" } th { "Last passed drill" }
                 }
             }
             tbody {
@@ -106,7 +106,7 @@ fn window_table(windows: &[Window<'_>], now: WallTime) -> Markup {
                         }
                         td {
                             @match protection.proven_at.as_ref().zip(protection.restore_took_ms) {
-                                Some((at, took_ms)) => { "passed " (units::ago(at, now)) " in " (units::duration(took_ms)) }
+                                Some((at, took_ms)) => { (units::ago(at, now)) ", restored in " (units::duration(took_ms)) }
                                 None => span.muted { "never" },
                             }
                         }

@@ -11,6 +11,7 @@ use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
 use maud::{Markup, html};
+use pgstead_api::Page as List;
 use pgstead_api::view::{AreaView, EdgeView, StatusNodeView, StatusView};
 use pgstead_types::WallTime;
 
@@ -24,7 +25,7 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn show(visit: Visit, asked: Asked) -> Response {
     let (status, edges) =
-        tokio::join!(visit.get::<StatusView>("/v1/status?limit=1"), visit.get::<Vec<EdgeView>>("/v1/edges"));
+        tokio::join!(visit.get::<StatusView>("/v1/status?limit=1"), visit.get::<List<EdgeView>>("/v1/edges?limit=100"));
     let status = match status {
         Ok(status) => status,
         Err(unread) => return visit.show(unread_page("Hosts", Section::Hosts, &unread)),
@@ -42,7 +43,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         (Card::new(&title).hint("unreachable first, then by region and zone").body(list))
         @if status.nodes.len() < 3 {
             (Card::new("Add a host").body(empty(
-                "A failover needs three hosts. This prints the command that joins another one:",
+                "A failover needs three hosts. Create a join token for another one:",
                 Some("pgstead token create"),
             )))
         }
@@ -137,10 +138,10 @@ fn areas(status: &StatusView) -> Markup {
     })
 }
 
-fn edge_card(edges: &Part<Vec<EdgeView>>) -> Markup {
+fn edge_card(edges: &Part<List<EdgeView>>) -> Markup {
     let card = Card::new("Edges").hint("hosts that run only a gateway").id("edges");
     let edges = match edges {
-        Ok(edges) if edges.is_empty() => return html! {},
+        Ok(edges) if edges.items.is_empty() => return html! {},
         Ok(edges) => edges,
         Err(unread) => return card.body(html! { (unread) }),
     };
@@ -148,7 +149,7 @@ fn edge_card(edges: &Part<Vec<EdgeView>>) -> Markup {
         table.table {
             thead { tr { th { "Edge" } th { "State" } th { "Region" } th { "Address" } th { "Version" } th.number { "Clusters" } } }
             tbody {
-                @for edge in edges {
+                @for edge in &edges.items {
                     tr {
                         th scope="row" { (edge.name) }
                         td { @if edge.reachable { (badge(Tone::Good, "Reachable")) } @else { (badge(Tone::Bad, "Unreachable")) } }
@@ -161,5 +162,8 @@ fn edge_card(edges: &Part<Vec<EdgeView>>) -> Markup {
             }
         }
     };
-    card.body(scrolling("Edges", table))
+    card.body(html! {
+        (scrolling("Edges", table))
+        @if edges.next.is_some() { footer { "There are more edges. " code { "pgstead node list" } " shows all." } }
+    })
 }

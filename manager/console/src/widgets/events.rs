@@ -12,7 +12,7 @@ pub(crate) fn event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, no
     html! {
         ol.events {
             @for event in events {
-                @let (tone, icon) = sign(event);
+                @let (tone, icon) = event_sign(event);
                 li.(tone.class()) id={ "event-" (event.sequence) } {
                     (units::time(&event.at, now))
                     (icon)
@@ -27,7 +27,7 @@ pub(crate) fn event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, no
     }
 }
 
-fn sign(event: &EventView) -> (Tone, Icon) {
+pub(crate) fn event_sign(event: &EventView) -> (Tone, Icon) {
     let toned = |tone: Tone| (tone, tone.icon());
     match event.kind.as_str() {
         "node_unreachable" | "may_have_lost" | "failover_forced" | "quorum_recovered" => toned(Tone::Bad),

@@ -1,0 +1,92 @@
+//! An invented deployment with a week of backups and a few tokens. The console's tests use it too.
+
+use pgstead_api::Backend;
+use pgstead_api::fake::{Fake, Fleet, FleetState};
+use pgstead_api::view::{ArchiveView, BackupView, RangeView};
+use pgstead_types::access::tokens::{Role, Scope};
+use pgstead_types::backups::{ArchiveSeen, Location, Restorable};
+use pgstead_types::record::{Drilled, Proven, Record, RepositoryRecord};
+use pgstead_types::{BackupId, RepositoryId, Secret, WallTime};
+use std::sync::Arc;
+
+const HOUR_MS: i64 = 3_600_000;
+const REPOSITORY: &str = "offsite";
+
+/// Every cluster has backups, except `shop-6`. In trouble, `analytics` has a gap in its WAL and was never drilled.
+pub fn invent(clusters: usize, hosts: usize, state: FleetState) -> Arc<Fake> {
+    let now = WallTime::now();
+    let fake = Fleet { clusters, hosts, regions: if hosts < 6 { 1 } else { 3 }, state, now }.build();
+    if clusters > 0 {
+        add_backups(&fake, state, now);
+        fake.add_token("on-call", Role::Operator, Scope::Deployment, Some(WallTime(now.0 + 60 * 24 * HOUR_MS)));
+        fake.add_token("grafana", Role::Viewer, Scope::Deployment, Some(WallTime(now.0 + 9 * 24 * HOUR_MS)));
+    }
+    fake
+}
+
+fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {
+    let mut record = Record::clone(&fake.record());
+    let repository = RepositoryRecord {
+        id: RepositoryId::from_u128(1),
+        name: REPOSITORY.into(),
+        location: Location { url: "s3://example-backups/postgres".into(), ..Location::default() },
+        key: Secret::new("invented"),
+        encrypted: true,
+        wrapped_key: None,
+    };
+    record.repositories.insert(REPOSITORY.into(), repository);
+    let ago = |hours: i64| WallTime(now.0 - hours * HOUR_MS);
+    let backed_up = record.clusters.values_mut().filter(|cluster| cluster.spec.name != "shop-6");
+    for (index, cluster) in (0..).zip(backed_up) {
+        cluster.spec.repositories.insert(REPOSITORY.into());
+        let has_gap = state == FleetState::Trouble && cluster.spec.name == "analytics";
+        let oldest = if index % 5 == 4 { 94 } else { 168 };
+        let ranges = if has_gap { vec![(oldest, 73), (64, 0)] } else { vec![(oldest, 0)] };
+        let backup = |hours: i64| BackupView {
+            id: BackupId::from_u128((1000 * index + hours) as u128),
+            finished_at: ago(hours).to_string(),
+            took_ms: 41_000,
+            member: format!("{}-1", cluster.spec.name),
+            size_bytes: 48 << 30,
+            read_bytes: 3 << 30,
+            written_bytes: 900 << 20,
+            flaw: None,
+        };
+        let range = |(from, until): &(i64, i64)| RangeView { from: ago(*from).to_string(), until: ago(*until).to_string() };
+        let archive = ArchiveView {
+            repository: REPOSITORY.into(),
+            restorable: ranges.iter().map(range).collect(),
+            backups: (0..7).rev().map(|day| 24 * day + 2 + index % 3).filter(|at| *at < oldest).map(backup).collect(),
+            has_gap,
+            stored_bytes: (21 + 13 * (index as u64 % 7)) << 30,
+            ..ArchiveView::default()
+        };
+        fake.state().archives.insert(cluster.id, vec![archive]);
+        if let Some(observed) = &mut fake.state().observed {
+            observed.archives.push(ArchiveSeen {
+                cluster: cluster.id,
+                epoch: cluster.epoch,
+                repository: REPOSITORY.into(),
+                wal_age_ms: 1200,
+                restorable: ranges.last().map(|(from, _)| Restorable { from: ago(*from).into(), until: now.into() }),
+                last_backup: Some(ago(2 + index % 3).into()),
+            });
+        }
+        if !has_gap {
+            let proven = Proven { at: ago(9 + 29 * index % 80), took_ms: 48_000 + 170_000 * (index as u64 % 4) };
+            let drilled = Drilled { last_at: proven.at, failure: None, proven: Some(proven) };
+            record.drills.entry(REPOSITORY.into()).or_default().insert(cluster.id, drilled);
+        }
+    }
+    fake.reset_to(&Arc::new(record));
+    send_wal(fake, now);
+}
+
+/// Moves the end of every restore window to a second before `now`, as leaders that send WAL would.
+pub fn send_wal(fake: &Fake, now: WallTime) {
+    let mut state = fake.state();
+    let archives = state.observed.iter_mut().flat_map(|observed| &mut observed.archives);
+    for range in archives.filter_map(|archive| archive.restorable.as_mut()) {
+        range.until = WallTime(now.0 - 1200).into();
+    }
+}
