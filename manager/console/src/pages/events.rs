@@ -14,6 +14,8 @@ use pgstead_api::view::{EventView, EventsView};
 use pgstead_types::WallTime;
 
 const PAGE_SIZE: &str = "50";
+/// A sequence number beyond all events. The API reads the journal only if a request has `before`.
+const AFTER_ALL: &str = "9007199254740991";
 
 /// The choices of the filter by kind: its value, its text, and the API's kinds.
 const TOPICS: [(&str, &str, &str); 6] = [
@@ -37,10 +39,11 @@ async fn show(visit: Visit, asked: Asked) -> Response {
     let (cluster, by) = (asked.text("cluster"), asked.text("by"));
     let (topic, _, kinds) = TOPICS.into_iter().find(|(topic, ..)| *topic == asked.text("topic")).unwrap_or(TOPICS[0]);
     let before = asked.text("before").parse::<u64>().map(|before| before.to_string()).unwrap_or_default();
-    let search = [("cluster", cluster), ("by", by), ("kinds", kinds), ("before", before.as_str())];
-    let request = paths::with_query("/v1/events", &[&search[..], &[("last", PAGE_SIZE)][..]].concat());
     // A search may read the journal from the disk, so it gets more time, and is not repeated each second.
-    let is_search = search.iter().any(|(_, value)| !value.is_empty());
+    let is_search = [cluster, by, kinds, before.as_str()].iter().any(|value| !value.is_empty());
+    let start = if is_search && before.is_empty() { AFTER_ALL } else { before.as_str() };
+    let search = [("last", PAGE_SIZE), ("cluster", cluster), ("by", by), ("kinds", kinds), ("before", start)];
+    let request = paths::with_query("/v1/events", &search);
     let events: Part<EventsView> =
         if is_search { visit.check(Method::GET, &request, None).await } else { visit.get(&request).await };
     let link = |before: &str| {
@@ -51,14 +54,14 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         Ok(page) => html! {
             (notes(page))
             @if page.events.is_empty() {
-                (empty(if page.older().is_some() { "No event matches so far." } else { "No event matches." }, None))
+                (empty(if page.next_before.is_some() { "No event matches so far." } else { "No event matches." }, None))
             } @else {
                 (scrolling("Events", table(&page.events, visit.now)))
             }
-            @if !before.is_empty() || page.older().is_some() {
+            @if !before.is_empty() || page.next_before.is_some() {
                 footer {
                     @if !before.is_empty() { a.more href=(link("")) { "Newest" } }
-                    @if let Some(older) = page.older() { a.more href=(link(&older.to_string())) rel="next" { "Older" } }
+                    @if let Some(older) = page.next_before { a.more href=(link(&older.to_string())) rel="next" { "Older" } }
                 }
             }
         },
@@ -82,9 +85,8 @@ async fn show(visit: Visit, asked: Asked) -> Response {
 
 fn notes(page: &EventsView) -> Markup {
     html! {
-        @if page.lacks_quorum() { p.note.warn { "This node has no quorum, so it may lack newer events." } }
+        @if page.quorum == Some(false) { p.note.warn { "This node has no quorum, so it may lack newer events." } }
         @if page.unknown_token { p.note { "No token has this name now. A revoked token's events are still found." } }
-        @if page.missed > 0 { p.note.warn { "Up to " (units::plural(page.missed, "event")) " of this time are no longer kept." } }
     }
 }
 

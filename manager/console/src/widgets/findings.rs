@@ -7,22 +7,8 @@ use maud::{Markup, html};
 use pgstead_api::view::FindingView;
 use pgstead_types::WallTime;
 
-/// The whole finding. Several go into a card, below its heading.
+/// Several go into a card, below its heading.
 pub(crate) fn finding(finding: &FindingView, now: WallTime) -> Markup {
-    let body = html! {
-        p { (prose(&finding.message)) " " code.code { (finding.code) } }
-        @if let Some(remedy) = &finding.remedy { p.advice { (prose(&remedy.text)) } }
-    };
-    around(finding, now, body)
-}
-
-/// A finding for a narrow card. The message and the remedy are cut to a few lines, and the title links to the whole text.
-pub(crate) fn brief_finding(finding: &FindingView, now: WallTime) -> Markup {
-    let text = finding.remedy.as_ref().map_or(&finding.message, |remedy| &remedy.text);
-    around(finding, now, html! { p title=(finding.message) { (prose(text)) } })
-}
-
-fn around(finding: &FindingView, now: WallTime, body: Markup) -> Markup {
     let tone = Tone::from(finding.severity);
     let title = if finding.title.is_empty() { &finding.code } else { &finding.title };
     let subject = finding.cluster.as_deref().map(paths::cluster).or_else(|| finding.node.as_deref().map(paths::host));
@@ -34,7 +20,8 @@ fn around(finding: &FindingView, now: WallTime, body: Markup) -> Markup {
                 h3 { a href=(subject.as_deref().unwrap_or("/ui/findings")) { (title) } }
                 @if let Some(since) = since { small { "for " (units::age(units::ms_between(since, now))) } }
             }
-            (body)
+            p { (prose(&finding.message)) " " code.code { (finding.code) } }
+            @if let Some(remedy) = &finding.remedy { p.advice { (prose(&remedy.text)) } }
             @if let Some(text) = finding.remedy.as_ref().and_then(|remedy| remedy.command.as_deref()) {
                 div.remedy {
                     (command(text))

@@ -16,7 +16,7 @@ pub(crate) mod units;
 pub(crate) use cards::{Card, command, empty, figure, more, scrolling};
 pub(crate) use charts::{Chart, sparkline};
 pub(crate) use events::{event_list, event_sign};
-pub(crate) use findings::{brief_finding, finding, prose};
+pub(crate) use findings::{finding, prose};
 pub(crate) use forecast::{Forecast, impact_badge};
 pub(crate) use hosts::{fullest_pool, host_state, pool_state, region_lines, replacement};
 pub(crate) use icons::Icon;

@@ -10,7 +10,7 @@ use super::shared::windows::{Window, read_windows};
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Visit};
-use crate::widgets::{Card, brief_finding, empty, event_list, more, timeline, timeline_legend, units};
+use crate::widgets::{Card, empty, event_list, finding, more, timeline, timeline_legend, units};
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
@@ -54,8 +54,8 @@ fn findings(status: &StatusView, now: WallTime) -> Markup {
             section.urgent id="findings" {
                 h2.unseen { "Findings" }
                 div.columns {
-                    @for finding in status.findings.iter().take(FINDINGS_MAX) {
-                        div.card { (brief_finding(finding, now)) }
+                    @for item in status.findings.iter().take(FINDINGS_MAX) {
+                        div.card { (finding(item, now)) }
                     }
                 }
                 @if errors + warnings > FINDINGS_MAX as u64 {
