@@ -12,8 +12,9 @@ use pgstead_api::Page as List;
 use pgstead_api::view::{AccessTokenView, ProjectView, WebhookView};
 use pgstead_types::WallTime;
 
-/// The finding `token_expiring` warns as early.
+/// A finding warns of the expiry as early.
 const EXPIRES_SOON_MS: u64 = 14 * units::DAY_MS;
+const PROJECTS_MAX: usize = 50;
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new().route("/ui/access", get(show))
@@ -22,9 +23,14 @@ pub(crate) fn routes() -> Router<Console> {
 async fn show(visit: Visit) -> Response {
     let (tokens, projects, webhooks) = tokio::join!(
         visit.get::<List<AccessTokenView>>("/v1/access-tokens?limit=100"),
-        visit.get::<List<ProjectView>>("/v1/projects?limit=50"),
+        visit.get::<Vec<ProjectView>>("/v1/projects"),
         visit.get::<List<WebhookView>>("/v1/webhooks?limit=50"),
     );
+    let projects = projects.map(|mut items| {
+        let next = items.get(PROJECTS_MAX).map(|project| project.name.clone());
+        items.truncate(PROJECTS_MAX);
+        List { items, next }
+    });
     let who = &visit.who;
     let no_webhook = empty(
         "There is no webhook, so no program is told when a host or a backup fails. Add one:",
@@ -46,7 +52,7 @@ async fn show(visit: Visit) -> Response {
                 }
             }
         })))
-        (Card::new("Projects").hint("use and quotas").body(listed(&projects, "project", |projects| {
+        (Card::new("Projects").hint("what their specs reserve, and their quotas").body(listed(&projects, "project", |projects| {
             html! {
                 @if !projects.is_empty() { (scrolling("Projects", project_table(projects))) }
                 @if projects.iter().all(|project| project.name == "default") {
@@ -136,11 +142,14 @@ fn project_table(projects: &[ProjectView]) -> Markup {
             thead { tr { th { "Project" } th { "Clusters" } th { "Memory" } th { "Storage" } } }
             tbody {
                 @for project in projects {
+                    @let (usage, quotas) = (project.usage, project.quotas);
                     tr {
                         th scope="row" {
                             a href=(paths::with_query("/ui/clusters", &[("project", project.name.as_str())])) { (project.name) }
                         }
-                        QUOTAS
+                        td { (quota(usage.clusters.into(), quotas.clusters.map(u64::from), units::count)) }
+                        td { (quota(usage.memory_bytes, quotas.memory_bytes, units::bytes)) }
+                        td { (quota(usage.storage_bytes, quotas.storage_bytes, units::bytes)) }
                     }
                 }
             }

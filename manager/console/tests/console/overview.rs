@@ -177,7 +177,7 @@ async fn the_search_opens_a_single_match_and_lists_several() {
 #[tokio::test]
 async fn access_shows_quotas_and_no_secret_and_the_audit_names_the_token() {
     let browser = Browser::admin(&invent(5, 6, FleetState::Trouble)).await;
-    PROJECT
+    browser.api("POST", "/v1/projects", Some(json!({"name": "shop", "quotas": {"clusters": 10}}))).await;
     let token = browser.api("POST", "/v1/access-tokens", Some(json!({"name": "ci", "role": "owner", "project": "shop"}))).await;
     let url = "https://hooks.example.com/very-secret-path";
     let webhook = browser.api("POST", "/v1/webhooks", Some(json!({"name": "pager", "url": url}))).await;
