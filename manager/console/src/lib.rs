@@ -13,6 +13,7 @@ mod pages;
 mod session;
 mod slow_reads;
 mod visit;
+mod widgets;
 
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, State};

@@ -52,7 +52,8 @@ fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {
             written_bytes: 900 << 20,
             flaw: None,
         };
-        let range = |(from, until): &(i64, i64)| RangeView { from: ago(*from).to_string(), until: ago(*until).to_string() };
+        let range =
+            |(from, until): &(i64, i64)| RangeView { from: ago(*from).to_string(), until: ago(*until).to_string() };
         let archive = ArchiveView {
             repository: REPOSITORY.into(),
             restorable: ranges.iter().map(range).collect(),

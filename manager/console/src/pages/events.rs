@@ -79,7 +79,11 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         }
         (Card::new(&title).hint("newest first").body(list))
     };
-    let page = if is_search { Page::still("Events", Section::Events, body) } else { Page::live("Events", Section::Events, body) };
+    let page = if is_search {
+        Page::still("Events", Section::Events, body)
+    } else {
+        Page::live("Events", Section::Events, body)
+    };
     visit.show(page.with_status(events.as_ref().map_or_else(|unread| unread.status(), |_| StatusCode::OK)))
 }
 

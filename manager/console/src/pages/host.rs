@@ -56,7 +56,7 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
             h1 { a href="/ui/hosts" { "Hosts" } span { " / " } (node.name) }
             (badge(tone, &state))
             p { (node.region) " · zone " (node.zone) }
-            div.buttons { (crate::buttons::drain(&visit, &node.name)) }
+            div.buttons { a.button href={ (paths::host(&node.name)) "/drain" } { "Drain…" } }
         }
         (outlook(node, visit.now))
         @if !view.findings.is_empty() {

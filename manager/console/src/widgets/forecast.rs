@@ -94,7 +94,13 @@ mod tests {
             at_risk_bytes: Some(2048),
         };
         let clusters = names.iter().map(cluster).collect();
-        Forecast::new(&ForecastView { impact, text: String::new(), loses_quorum, clusters_affected: affected, clusters })
+        Forecast::new(&ForecastView {
+            impact,
+            text: String::new(),
+            loses_quorum,
+            clusters_affected: affected,
+            clusters,
+        })
     }
 
     #[test]

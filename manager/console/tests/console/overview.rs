@@ -49,9 +49,13 @@ fn rows(html: &str) -> Vec<&str> {
 async fn the_overview_tells_of_a_lost_host_its_failover_and_the_next_fault() {
     let browser = Browser::admin(&invent(5, 6, FleetState::Trouble)).await;
     let page = read(&browser, "/ui").await;
-    let verdict = ["All 5 clusters take writes.", "db1 fell silent at", "orders failed over 4 min ago and lost no commit."];
+    let verdict =
+        ["All 5 clusters take writes.", "db1 fell silent at", "orders failed over 4 min ago and lost no commit."];
     assert_says(between(&page, "id=\"verdict\"", "</section>"), &verdict);
-    assert_says(&page, &["A failure of db6 could lose commits.", "Hosts 5 of 6", "pgstead node drain db1", "83 % full"]);
+    assert_says(
+        &page,
+        &["A failure of db6 could lose commits.", "Hosts 5 of 6", "pgstead node drain db1", "83 % full"],
+    );
     assert!(page.contains("href=\"/ui/hosts/db1/drain\"") && !page.contains("No action is needed"));
     assert_eq!(rows(&page)[3..], ["auth", "search"], "the healthy clusters come last");
 
@@ -107,14 +111,19 @@ async fn every_page_of_a_large_deployment_is_under_150_kb_with_its_assets() {
 async fn many_hosts_are_grouped_and_many_clusters_are_paged() {
     let browser = Browser::admin(&invent(120, 30, FleetState::Trouble)).await;
     let page = read(&browser, "/ui").await;
-    assert_says(&page, &["zone a 5 hosts Silent: db1", "If one host fails now", "If this zone fails", "The worst 50 of 120"]);
+    assert_says(
+        &page,
+        &["zone a 5 hosts Silent: db1", "If one host fails now", "If this zone fails", "The worst 50 of 120"],
+    );
     assert_says(&read(&browser, "/ui?by=region").await, &["eu-central 15 hosts", "If this region fails"]);
 
     let (mut seen, mut next) = (Vec::new(), Some("/ui/clusters?q=shop".to_string()));
     while let Some(path) = next {
         let page = read(&browser, &path).await;
         seen.extend(rows(&page).into_iter().map(String::from));
-        next = page.split_once("\" rel=\"next\"").map(|(before, _)| before.rsplit('"').next().unwrap().replace("&amp;", "&"));
+        next = page
+            .split_once("\" rel=\"next\"")
+            .map(|(before, _)| before.rsplit('"').next().unwrap().replace("&amp;", "&"));
     }
     let listed = seen.len();
     seen.sort();
@@ -178,11 +187,15 @@ async fn the_search_opens_a_single_match_and_lists_several() {
 async fn access_shows_quotas_and_no_secret_and_the_audit_names_the_token() {
     let browser = Browser::admin(&invent(5, 6, FleetState::Trouble)).await;
     browser.api("POST", "/v1/projects", Some(json!({"name": "shop", "quotas": {"clusters": 10}}))).await;
-    let token = browser.api("POST", "/v1/access-tokens", Some(json!({"name": "ci", "role": "owner", "project": "shop"}))).await;
+    let token =
+        browser.api("POST", "/v1/access-tokens", Some(json!({"name": "ci", "role": "owner", "project": "shop"}))).await;
     let url = "https://hooks.example.com/very-secret-path";
     let webhook = browser.api("POST", "/v1/webhooks", Some(json!({"name": "pager", "url": url}))).await;
     let page = read(&browser, "/ui/access").await;
-    assert_says(&page, &["ci owner the project shop", "shop 0 of 10", "pager Active https://hooks.example.com all events"]);
+    assert_says(
+        &page,
+        &["ci owner the project shop", "shop 0 of 10", "pager Active https://hooks.example.com all events"],
+    );
     for secret in [token["secret"].as_str().unwrap(), webhook["secret"].as_str().unwrap(), "very-secret-path"] {
         assert!(!page.contains(secret));
     }
@@ -200,7 +213,9 @@ async fn older_events_follow_without_a_gap() {
     let (mut seen, mut next) = (Vec::new(), Some("/ui/events".to_string()));
     while let Some(path) = next {
         let page = read(&browser, &path).await;
-        seen.extend(page.split("id=\"event-").skip(1).map(|rest| rest.split('"').next().unwrap().parse::<u64>().unwrap()));
+        seen.extend(
+            page.split("id=\"event-").skip(1).map(|rest| rest.split('"').next().unwrap().parse::<u64>().unwrap()),
+        );
         next = page.split_once("\" rel=\"next\"").map(|(before, _)| before.rsplit('"').next().unwrap().to_string());
     }
     let recorded: Vec<u64> = fake.record().events.iter().rev().map(|event| event.sequence).collect();
@@ -239,7 +254,9 @@ async fn markup_in_data_and_in_addresses_stays_text() {
         assert!(page.contains("&lt;img src=x&gt;") && !page.contains("<img src=x"), "{path}: {page}");
     }
     let values = [pgstead_api::percent::encode(MARKUP), "%ff%00".into(), "-1".into(), "9".repeat(3000), "..".into()];
-    for (path, value) in PAGES.into_iter().chain(["/ui/go"]).flat_map(|path| values.iter().map(move |value| (path, value))) {
+    for (path, value) in
+        PAGES.into_iter().chain(["/ui/go"]).flat_map(|path| values.iter().map(move |value| (path, value)))
+    {
         let query = ["q", "page", "by", "cluster", "project", "topic", "before"].map(|name| format!("{name}={value}"));
         let answer = browser.get(&format!("{path}?{}", query.join("&"))).await;
         assert!(!answer.status.is_server_error() && answer.text.contains("<main"), "{path} {value}: {}", answer.text);

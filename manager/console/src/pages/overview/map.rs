@@ -4,8 +4,8 @@ use super::columns::{Column, Grouping, wires};
 use crate::pages::shared::cluster_table::cluster_heading;
 use crate::pages::shared::commits::Commits;
 use crate::widgets::{
-    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, member_legend, member_pill, more, paths, region_lines,
-    replacement, units,
+    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, member_legend, member_pill, more, paths,
+    region_lines, replacement, units,
 };
 use maud::{Markup, html};
 use pgstead_api::view::{ForecastView, StatusClusterView, StatusView};
@@ -19,7 +19,9 @@ pub(super) fn map(status: &StatusView, grouping: Grouping, commits: &Commits, no
     let card = Card::new("Clusters and hosts").id("map");
     if status.clusters.is_empty() {
         let first = format!("pgstead cluster create app --members {}", if status.nodes.len() < 3 { 1 } else { 3 });
-        return card.aside(more("/ui/hosts", "Hosts")).body(empty("There is no cluster yet. Create one:", Some(&first)));
+        return card
+            .aside(more("/ui/hosts", "Hosts"))
+            .body(empty("There is no cluster yet. Create one:", Some(&first)));
     }
     let columns = grouping.columns(status);
     let regions = || columns.chunk_by(|_, next| !next.begins_region);

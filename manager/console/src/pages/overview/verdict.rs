@@ -140,6 +140,8 @@ fn next_loss(status: &StatusView) -> String {
         _ if forecasts().any(|(_, forecast)| forecast.loses_quorum != Some(false)) => {
             "The failure of one more voter could end all failovers.".into()
         }
-        Impact::FewerCopies | Impact::Failover | Impact::Nothing => "Any one host can fail without losing a commit.".into(),
+        Impact::FewerCopies | Impact::Failover | Impact::Nothing => {
+            "Any one host can fail without losing a commit.".into()
+        }
     }
 }

@@ -45,7 +45,8 @@ impl Commits {
     pub(crate) fn total(&self, status: &StatusView) -> Option<String> {
         let series = self.series.as_ref()?;
         let rate = units::number(self.current(&series.total.values)?);
-        let lacks_leaders = status.nodes.iter().any(|node| node.leaders > 0 && series.incomplete_nodes.contains(&node.name));
+        let lacks_leaders =
+            status.nodes.iter().any(|node| node.leaders > 0 && series.incomplete_nodes.contains(&node.name));
         Some(if lacks_leaders { format!("≥ {rate}") } else { rate })
     }
 
