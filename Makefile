@@ -22,11 +22,12 @@ build: ## Build target/debug/pgstead
 	@scripts/setup.sh build
 	cargo build $(LOCKED) -p pgstead
 
+KEEP ?=
 .PHONY: demo
-demo: ## Three nodes on this machine, the loss of the leader's, and a dropped table: shown live
+demo: ## Three nodes on this machine, the loss of the leader's, and a dropped table: shown live (KEEP=1 stays until Ctrl-C)
 	@scripts/setup.sh build postgres
 	@cargo build $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin demo
-	@target/debug/demo
+	@KEEP=$(KEEP) target/debug/demo
 
 .PHONY: test
 test: ## Run the unit tests, the simulation, and real Postgres under real faults; the last line is the runner's own
@@ -150,6 +151,12 @@ bench-failover: ## Measure failovers beside a plain Postgres pair, and the cost 
 	@scripts/setup.sh build postgres
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-failover
 	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) target/release/bench-failover
+
+.PHONY: bench-console
+bench-console: ## Measure failovers with and without streams, open pages, a dead webhook and hanging hooks; and each page
+	@scripts/setup.sh build postgres
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-console
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) target/release/bench-console
 
 # Another pgstead binary that `bench-logins` and `bench-gateway` measure in turn with this build.
 BESIDE ?=

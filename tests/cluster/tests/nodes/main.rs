@@ -36,6 +36,7 @@ mod rollback;
 mod scaling;
 mod sessions;
 mod settings;
+mod status;
 mod storage_pools;
 mod support;
 mod switchover_and_restart;

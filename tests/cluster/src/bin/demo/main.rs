@@ -1,13 +1,16 @@
 //! `make demo` starts three nodes on loopback and a cluster under load, keeps a session through a switchover, kills the leader's node,
 //! and restores a dropped table.
-//! In a terminal the cluster keeps running afterwards. Without a terminal the demo exits, and its last line is the result.
+//! It prints a link to the console. With `KEEP=1`, or in a terminal, the nodes keep running afterwards until Ctrl-C. Otherwise the demo
+//! exits, and its last line is the result.
 
 mod backups;
+mod console;
 mod prerequisites;
 mod screen;
 mod switchover;
 
 use anyhow::{Context, bail};
+use console::Console;
 use pgstead_api::client::Client;
 use pgstead_api::view::{ConnectionView, EventView, MemberObserved, MemberState, MemberView};
 use pgstead_cluster_tests::{Load, Process, Setup, Target, Testbed, Writers, check};
@@ -48,7 +51,7 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut terminate = signal(SignalKind::terminate())?;
     let mut hangup = signal(SignalKind::hangup())?;
-    let stays = std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::env::var_os("CI").is_none();
+    let stays = stays()?;
     let mut screen = Screen::new();
     let mut bed = None;
     // True once the demo has finished and only waits for Ctrl-C, which then counts as success.
@@ -57,10 +60,17 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
         let demo = async {
             let place = prerequisites::take_place(NODES)?;
             let bed = bed.insert(Testbed::prepare(place, Setup { nodes: NODES, ..Setup::default() })?);
+            screen.plain("pgstead: a Postgres cluster that survives the loss of its leader's whole node, on this one machine.");
+            start_nodes(bed, &mut screen).await?;
+            let mut console = Console::start(bed, &screen, PATIENCE).await?;
+            let gives_links = stays && console.pass_input();
             let outcome = show(bed, &mut screen).await?;
             if stays {
                 screen.plain(&outcome.to_string());
                 say_what_next(bed, &screen).await?;
+                if gives_links {
+                    screen.plain("Enter prints a new link to the console.");
+                }
                 shown = true;
                 std::future::pending::<()>().await;
             }
@@ -83,6 +93,16 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
     Ok(if outcome.lost == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
+/// Whether the nodes keep running after the demo.
+fn stays() -> anyhow::Result<bool> {
+    match std::env::var("KEEP").unwrap_or_default().as_str() {
+        "1" => Ok(true),
+        "0" => Ok(false),
+        "" => Ok(std::io::stdin().is_terminal() && std::io::stdout().is_terminal() && std::env::var_os("CI").is_none()),
+        other => bail!("KEEP is {other:?}; expected 1 to keep the nodes running until Ctrl-C, or 0 to end them"),
+    }
+}
+
 struct Outcome {
     failover: Duration,
     acknowledged: usize,
@@ -97,8 +117,6 @@ impl std::fmt::Display for Outcome {
 }
 
 async fn show(bed: &mut Testbed, screen: &mut Screen) -> anyhow::Result<Outcome> {
-    screen.plain("pgstead: a Postgres cluster that survives the loss of its leader's whole node, on this one machine.");
-    start_nodes(bed, screen).await?;
     let connection = create_cluster(bed, screen).await?;
     let target = Target::of(&connection, &connection.read_write)?;
     let writers = write(bed, screen, &connection, &target).await?;
