@@ -1,4 +1,4 @@
-//! Tests a Python client that is generated from docs/openapi.json against a real node.
+//! Tests a Python client that is generated from the API's description against a real node.
 
 use crate::support::Bed;
 use anyhow::{Context, ensure};
@@ -14,8 +14,8 @@ async fn a_generated_python_client_creates_changes_and_reads_a_cluster() -> anyh
     let in_bed = |name: &str| bed.folder().join(name).display().to_string();
     // Turn off the generator's default hooks, which only format the generated code.
     std::fs::write(in_bed("generator.json"), r#"{"post_hooks": []}"#)?;
-    let (description, config, package) =
-        (in_checkout("docs/openapi.json"), in_bed("generator.json"), in_bed("generated"));
+    std::fs::write(in_bed("openapi.json"), pgstead_api::openapi::text())?;
+    let (description, config, package) = (in_bed("openapi.json"), in_bed("generator.json"), in_bed("generated"));
     let generate = ["-m", "openapi_python_client", "generate", "--meta", "none", "--fail-on-warning"];
     let paths = ["--path", &description, "--config", &config, "--output-path", &package];
     let generated = run(&python, &[&generate[..], &paths].concat(), &[]).await.context("run scripts/setup.sh test")?;

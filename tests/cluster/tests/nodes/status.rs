@@ -9,7 +9,12 @@ use std::time::Duration;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// Waits until the node's answer `is_expected`.
-async fn status_at(bed: &Bed, number: usize, what: &str, is_expected: impl Fn(&StatusView) -> bool) -> anyhow::Result<StatusView> {
+async fn status_at(
+    bed: &Bed,
+    number: usize,
+    what: &str,
+    is_expected: impl Fn(&StatusView) -> bool,
+) -> anyhow::Result<StatusView> {
     let client = bed.client_of(number)?;
     let read = async || match client.status().await {
         Ok(status) if is_expected(&status) => Ok(status),
@@ -43,9 +48,13 @@ async fn the_forecasts_come_true_as_one_host_after_the_other_is_lost() -> anyhow
             && status.nodes.iter().all(|node| impact(node) == expected(node))
     })
     .await?;
-    let (app, lost) = (&status.clusters[0], status.nodes.iter().find(|node| node.name == name).context("it is listed")?);
+    let (app, lost) =
+        (&status.clusters[0], status.nodes.iter().find(|node| node.name == name).context("it is listed")?);
     ensure!(app.last_change.as_ref().is_some_and(|change| change.failover && !change.may_have_lost), "{app:?}");
-    ensure!(app.members.iter().any(|member| member.node.name == name && member.condition == Condition::Lost), "{app:?}");
+    ensure!(
+        app.members.iter().any(|member| member.node.name == name && member.condition == Condition::Lost),
+        "{app:?}"
+    );
     ensure!(lost.unreachable_since.is_some() && lost.members_replaced_at > lost.unreachable_since, "{lost:?}");
     let has_remedy = async || {
         let said = bed.pgstead(&["findings", "--cluster", "app"]).await.map_err(|error| error.to_string())?;

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 const FETCHES: usize = 7;
 
 pub async fn measure(nodes: &Nodes) -> anyhow::Result<()> {
-    let general = ["/v1/status", "/ui", "/ui/clusters", "/ui/hosts", "/ui/hosts/n1", "/ui/backups", "/ui/events", "/ui/access"];
+    let general =
+        ["/v1/status", "/ui", "/ui/clusters", "/ui/hosts", "/ui/hosts/n1", "/ui/backups", "/ui/events", "/ui/access"];
     let tabs = ["", "/queries", "/backups", "/logs", "/settings", "/events", "/connect"];
     let paths = general.map(String::from).into_iter().chain(tabs.map(|tab| format!("/ui/clusters/{CLUSTER}{tab}")));
     let mut connections = [nodes.connect(0).await?, nodes.connect(1).await?, nodes.connect(2).await?];
@@ -34,6 +35,7 @@ pub async fn measure(nodes: &Nodes) -> anyhow::Result<()> {
 
 /// The style sheets, scripts and icons that a page names.
 fn assets(page: &str) -> BTreeSet<&str> {
-    let is_asset = |value: &&str| value.starts_with("/ui/") && [".css", ".js", ".svg"].iter().any(|end| value.contains(end));
+    let is_asset =
+        |value: &&str| value.starts_with("/ui/") && [".css", ".js", ".svg"].iter().any(|end| value.contains(end));
     page.split('"').filter(is_asset).collect()
 }

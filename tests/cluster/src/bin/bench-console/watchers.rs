@@ -53,7 +53,9 @@ impl Watchers {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}/", listener.local_addr()?);
         tasks.spawn(never_answer(listener, counts.clone()));
-        bed.client()?.add_webhook(&AddWebhook { name: WEBHOOK.into(), url, private: true, ..Default::default() }).await?;
+        bed.client()?
+            .add_webhook(&AddWebhook { name: WEBHOOK.into(), url, private: true, ..Default::default() })
+            .await?;
         for number in 0..STREAMS {
             tasks.spawn(follow_events(nodes.clone(), number, counts.clone()));
         }
@@ -81,8 +83,10 @@ impl Watchers {
         }
         let Counts { confirmations, pages, webhook_connections, .. } = &*self.counts;
         let [told, pages, attempts] = [confirmations, pages, webhook_connections].map(|count| count.load(Relaxed));
-        let text =
-            format!("{told} streams told of the new leader, {pages} pages, {attempts} webhook attempts, {} hook runs", hook_runs());
+        let text = format!(
+            "{told} streams told of the new leader, {pages} pages, {attempts} webhook attempts, {} hook runs",
+            hook_runs()
+        );
         ensure!(told > 0 && attempts > 0, "some watchers were idle: {text}");
         Ok(text)
     }

@@ -60,7 +60,9 @@ async fn until_stopped() -> anyhow::Result<ExitCode> {
         let demo = async {
             let place = prerequisites::take_place(NODES)?;
             let bed = bed.insert(Testbed::prepare(place, Setup { nodes: NODES, ..Setup::default() })?);
-            screen.plain("pgstead: a Postgres cluster that survives the loss of its leader's whole node, on this one machine.");
+            screen.plain(
+                "pgstead: a Postgres cluster that survives the loss of its leader's whole node, on this one machine.",
+            );
             start_nodes(bed, &mut screen).await?;
             let mut console = Console::start(bed, &screen, PATIENCE).await?;
             let gives_links = stays && console.pass_input();
