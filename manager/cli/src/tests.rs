@@ -21,6 +21,7 @@ mod edges;
 mod findings;
 mod gateway_keys;
 mod lines;
+mod projects;
 mod sessions;
 mod shared_port;
 mod updates;

@@ -11,6 +11,8 @@ mod lock_outs;
 mod maintenance;
 mod mesh;
 mod permissions;
+mod projects;
+mod rate_limits;
 mod released;
 mod repeating;
 mod requests;

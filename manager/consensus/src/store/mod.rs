@@ -5,6 +5,8 @@
 //! the order of writes, `envelope` the stored forms, `log` and `state_machine` what openraft asks for.
 
 mod addresses;
+#[cfg(test)]
+mod console_format_tests;
 pub(crate) mod disk;
 pub(crate) mod envelope;
 mod error;

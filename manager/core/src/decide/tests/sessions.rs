@@ -193,6 +193,29 @@ fn sessions_are_kept_only_when_every_daemon_and_running_gateway_knows_how() {
     assert!(!crate::may_keep_sessions(&record, &observed));
 }
 
+#[test]
+fn the_console_format_waits_for_every_daemon_and_only_for_gateways_that_lack_regions() {
+    use pgstead_types::record::{CONSOLE, REGIONS};
+    let (mut observed, host) = (three().observed, host_named("a"));
+    let at = |form| Record { form, nodes: [(host.id, host.clone())].into(), ..Record::default() };
+    for (form, daemon, gateway, obstacle) in [
+        (REGIONS, REGIONS, Some(REGIONS), Some("a runs an older version of pgstead; upgrade it")),
+        (REGIONS, CONSOLE, Some(REGIONS), None),
+        (SESSIONS, CONSOLE, Some(SESSIONS), Some("a runs the gateway of an older version; restart that gateway")),
+        (SESSIONS, CONSOLE, Some(REGIONS), None),
+        (SESSIONS, CONSOLE, None, None),
+    ] {
+        let report = &mut observed.nodes.get_mut(&node("a")).unwrap().report;
+        (report.record_form, report.trust.gateway_form) = (daemon, gateway);
+        assert_eq!(crate::why_no_console(&at(form), &observed).as_deref(), obstacle);
+        assert_eq!(crate::may_begin_console(&at(form), &observed), obstacle.is_none());
+    }
+    assert!(!crate::may_begin_console(&at(CONSOLE), &observed), "the format has begun already");
+    assert!(!crate::may_begin_console(&at(0), &observed), "the format for access comes first");
+    observed.nodes.clear();
+    assert_eq!(crate::why_no_console(&at(REGIONS), &observed).unwrap(), "a has not reported; start it, or remove it");
+}
+
 fn host_named(name: &str) -> pgstead_types::record::NodeRecord {
     pgstead_types::record::NodeRecord {
         id: node(name),

@@ -8,4 +8,5 @@ mod lock_out;
 mod member_certificates;
 mod node_keys;
 mod own_certificates;
+mod projects;
 mod tokens;

@@ -1,0 +1,55 @@
+//! The stored form of the entries for projects and notices, and of the snapshots of version 13 that they lead to.
+
+use super::envelope::{SnapshotEnvelope, StoredSnapshot};
+use pgstead_types::record::{Command, Record};
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// One entry on each line, as it is stored. Lines may be added, and must never change.
+const ENTRIES: &str = include_str!("../../golden/entries-format-8.jsonl");
+
+/// The last snapshot of pgstead 0.2.0, after all entries that do not name a cluster's revision.
+fn migrated() -> Record {
+    let released = include_str!("../../golden/snapshots-0.2.0.jsonl").lines().last().unwrap();
+    let mut record = (*serde_json::from_str::<StoredSnapshot>(released).unwrap().into_raft().unwrap().snapshot).clone();
+    for line in ENTRIES.lines() {
+        let command: Command = serde_json::from_str(line).unwrap();
+        if !matches!(command, Command::ChangeLeader { .. }) {
+            record.apply(&command).unwrap_or_else(|refusal| panic!("{line}: {refusal}"));
+        }
+    }
+    record
+}
+
+#[test]
+fn the_entries_of_the_console_format_keep_their_stored_form() {
+    for line in ENTRIES.lines() {
+        let command: Command = serde_json::from_str(line).unwrap();
+        assert_eq!(json!(command), serde_json::from_str::<Value>(line).unwrap());
+    }
+}
+
+#[test]
+fn the_console_format_migrates_a_released_snapshot_to_version_13() {
+    let record = migrated();
+    assert!(record.knows_regions() && record.knows_sessions(), "each format includes the earlier ones");
+    let cluster = *record.clusters.keys().next().unwrap();
+    let snapshot = SnapshotEnvelope::Known(Arc::new(record));
+    let stored = json!(snapshot);
+    let body = &stored["body"];
+    assert_eq!((&stored["version"], &body["form"]), (&json!(13), &json!(8)));
+    let shop = json!({ "clusters": 10, "memory": "64GB", "storage": "2TB" });
+    assert_eq!(body["projects"], json!({ "default": { "memory": "1536MB" }, "shop": shop }));
+    assert_eq!(body["tokens"]["projects"], json!({ "default": { "present": [cluster] }, "shop": { "present": [] } }));
+    assert_eq!(body["notices"]["findings"][0]["key"]["code"], "pool_full");
+    assert!(body["clusters"][cluster.to_string()]["spec"].get("project").is_none());
+
+    let read: SnapshotEnvelope = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(read, snapshot);
+    let SnapshotEnvelope::Known(read) = read else { panic!("this build reads version 13") };
+    assert!(read.tokens.find("ci").unwrap().scope.contains(cluster), "a project's token has lost its clusters");
+
+    let mut newer = stored;
+    newer["version"] = 14.into();
+    assert!(matches!(serde_json::from_value(newer).unwrap(), SnapshotEnvelope::Unknown { version: 14, .. }));
+}
