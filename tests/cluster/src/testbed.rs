@@ -247,6 +247,9 @@ impl Testbed {
     pub fn client(&self) -> anyhow::Result<Client> {
         Ok(Client::new(&Profile::load(&self.profile())?)?)
     }
+    pub fn url_of(&self, number: usize) -> String {
+        format!("https://{}:{}", self.node(number).host, self.place.node_port)
+    }
     /// Returns an API client that uses only one node.
     pub fn client_of(&self, number: usize) -> anyhow::Result<Client> {
         self.client_of_any(&[number])
@@ -254,8 +257,7 @@ impl Testbed {
     /// Returns an API client that uses only the given nodes, such as the nodes on one side of a network partition.
     pub fn client_of_any(&self, numbers: &[usize]) -> anyhow::Result<Client> {
         let mut profile = Profile::load(&self.profile())?;
-        let server = |number: &usize| format!("https://{}:{}", self.node(*number).host, self.place.node_port);
-        profile.servers = numbers.iter().map(server).collect();
+        profile.servers = numbers.iter().map(|number| self.url_of(*number)).collect();
         profile.named.clear();
         Ok(Client::new(&profile)?)
     }

@@ -8,6 +8,7 @@ mod bad_input;
 mod cascading_standbys;
 mod cli;
 mod client_drivers;
+mod console;
 mod data_of_releases;
 mod drills;
 mod failover;

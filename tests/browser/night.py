@@ -1,0 +1,194 @@
+"""A night on call, in Chromium, against three real nodes. tests/cluster/tests/nodes/console.rs starts them and runs this.
+
+Usage: night.py N1_URL N2_URL N3_URL
+
+The cluster `app` is led from n1, and has a repository. A printed line such as `kill 1` asks for the death of that node.
+With PGSTEAD_SCREENSHOTS, each checked page is saved in that directory.
+"""
+
+import json
+import os
+import re
+import subprocess
+import sys
+from contextlib import contextmanager
+from pathlib import Path
+
+from checks import LOOKS, Tab, chromium
+from playwright.sync_api import expect
+
+PGSTEAD = os.environ["PGSTEAD_BIN"]
+SCREENSHOTS = os.environ.get("PGSTEAD_SCREENSHOTS")
+MARKUP = "<img src=x onerror=alert(1)>"
+
+
+def ask(fault):
+    print(fault, flush=True)
+
+
+def pgstead(*words):
+    done = subprocess.run([PGSTEAD, *words], capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0, f"pgstead {words}: {done.stdout}{done.stderr}"
+    return done.stdout.strip()
+
+
+def sql(cluster, text):
+    return pgstead("psql", cluster, "--", "-qAtc", text)
+
+
+@contextmanager
+def running(*words):
+    program = subprocess.Popen([PGSTEAD, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
+    try:
+        yield program
+    finally:
+        program.terminate()
+        program.wait()
+
+
+def check(tab, name, looks=LOOKS[:1]):
+    if SCREENSHOTS:
+        tab.check(LOOKS, Path(SCREENSHOTS) / name)
+    else:
+        tab.check(looks)
+
+
+def log_in(tab, node_url, token, path="/ui"):
+    tab.page.goto(node_url + path)
+    tab.page.get_by_label("Access token").fill(token)
+    tab.press(tab.page.get_by_role("button", name="Log in"))
+    assert tab.page.url == node_url + path, tab.page.content()
+
+
+def confirm(tab, verdict):
+    tab.press(tab.page.locator("#confirm"))
+    expect(tab.page.locator("#progress h2")).to_have_text(re.compile("has succeeded|has failed"))
+    assert tab.page.locator("#progress h2").inner_text() == verdict, tab.page.inner_text("main")
+
+
+def back_up(tab):
+    tab.page.keyboard.type("/app")
+    with tab.page.expect_navigation():
+        tab.page.keyboard.press("Enter")
+    assert tab.page.url.endswith("/ui/clusters/app"), tab.page.url
+    tab.press(tab.page.get_by_role("link", name="Back up…").first)
+    expect(tab.page.locator("main")).to_contain_text("pgstead backup create app")
+    check(tab, "form-backup")
+    confirm(tab, "The backup has succeeded.")
+
+
+def cancel_a_query(tab):
+    tab.go("/ui/clusters/app/queries")
+    with running("psql", "app", "--", "-qc", f"select pg_sleep(600), '{MARKUP}'") as psql:
+        row = tab.page.get_by_role("row").filter(has_text=MARKUP).first
+        expect(row).to_be_visible()
+        check(tab, "queries")
+        tab.press(row.get_by_role("link", name=re.compile("Cancel")))
+        expect(tab.page.locator("#dry-run")).to_contain_text(MARKUP)
+        check(tab, "form-cancel")
+        tab.press(tab.page.locator("#confirm"))
+        assert psql.wait(timeout=120) == 1
+    # Postgres has logged the cancelled statement.
+    tab.go("/ui/clusters/app/logs")
+    expect(tab.page.locator("main")).to_contain_text(MARKUP)
+    expect(tab.page.locator("main img")).to_have_count(0)
+    check(tab, "logs")
+
+
+def look_around(tab):
+    pages = ["clusters", "hosts", "hosts/n1", "backups", "events", "access"]
+    pages += [f"clusters/app{name}" for name in ["", "/backups", "/settings", "/events", "/connect"]]
+    for number, path in enumerate(pages):
+        assert tab.go(f"/ui/{path}").ok, path
+        check(tab, path.replace("/", "-"), [LOOKS[number % 2]])
+
+
+def watch_a_failover(browser, tab, urls, token):
+    """The leader's host also serves the relayed page, and one page that was opened there."""
+    on_n1, without_script = Tab(browser), Tab(browser, java_script_enabled=False)
+    log_in(on_n1, urls[0], token)
+    log_in(without_script, urls[1], token, "/ui/clusters/app/switchover")
+    tab.go("/ui/clusters/app")
+    expect(tab.page.locator("#live")).to_contain_text("Live from n1")
+    tab.page.keyboard.type("/half typed")
+    tab.page.evaluate("window.wasNeverReloaded = true")
+
+    ask("kill 1")
+    expect(tab.page.locator("#failover")).to_contain_text(re.compile("no (acknowledged )?commit", re.I))
+    expect(tab.page.locator("#live")).to_contain_text(re.compile("Live from n[23]"))
+    assert tab.page.evaluate("window.wasNeverReloaded")
+    expect(tab.page.locator("#go")).to_be_focused()
+    expect(tab.page.locator("#go")).to_have_value("half typed")
+    check(tab, "failover", LOOKS[:2])
+
+    expect(on_n1.page.get_by_role("alert")).to_contain_text("This page is old")
+    expect(on_n1.page.get_by_role("link", name="Try n2")).to_have_attribute("href", f"{urls[1]}/ui")
+    if SCREENSHOTS:
+        on_n1.page.screenshot(path=Path(SCREENSHOTS) / "old.png")
+    on_n1.page.close()
+
+    # This form was drawn before the failover.
+    without_script.press(without_script.page.locator("#confirm"))
+    expect(without_script.page.get_by_role("alert")).to_contain_text("has changed since the dry run")
+    assert "switchover" not in pgstead("operation", "list", "--output", "json")
+    without_script.page.close()
+
+    tab.go("/ui")
+    expect(tab.page.locator("main")).to_contain_text("n1 is unreachable")
+    check(tab, "overview-host-lost", LOOKS[:2])
+
+
+def restore(tab, moment):
+    tab.go("/ui/clusters/app/restore")
+    field = tab.page.get_by_label("Moment, in UTC")
+    tab.page.locator("[data-pick]").first.click()
+    expect(field).not_to_have_value("")
+    field.fill(moment)
+    tab.press(tab.page.locator("#check"))
+    expect(tab.page.locator("main")).to_contain_text(f"pgstead cluster restore app app-restored --at {moment}")
+    check(tab, "form-restore", LOOKS[:2])
+    confirm(tab, "The restore has succeeded.")
+    assert sql("app-restored", "select string_agg(word, ' ') from words") == "before"
+
+
+def log_in_without_a_quorum(browser, urls, token):
+    ask("kill 2")
+    tab = Tab(browser)
+    log_in(tab, urls[2], token)
+    expect(tab.page.locator("h1")).to_contain_text(re.compile("quorum|unknown", re.I))
+    expect(tab.page.locator("main")).to_contain_text("app")
+    check(tab, "overview-no-quorum")
+    tab.go("/ui/clusters/app")
+    expect(tab.page.locator("main .good")).to_have_count(0)
+    check(tab, "cluster-no-quorum")
+
+
+def main(urls):
+    token = json.loads(Path(os.environ["PGSTEAD_PROFILE"]).read_text())["token"]
+    with chromium() as browser, running("--server", urls[0], "console", "--no-browser") as console:
+        link = console.stdout.readline().strip()
+        tab, stranger = Tab(browser), Tab(browser)
+        tab.page.goto(link)
+        expect(tab.page.locator("h1")).to_contain_text("takes writes")
+        assert stranger.page.goto(link).status == 401, "a link works once"
+        stranger.page.goto(f"{urls[0]}/ui")
+        check(stranger, "login")
+        stranger.page.close()
+        check(tab, "overview")
+
+        back_up(tab)
+        sql("app", "create table words as select 'before' as word")
+        # The field shows no zeros at the end of a time, so the last digit is never one.
+        now = "to_char(clock_timestamp() at time zone 'UTC' + '0.01 s', 'YYYY-MM-DD\"T\"HH24:MI:SS.FF2')"
+        moment = sql("app", f"select {now}") + "1"
+        sql("app", f"select pg_sleep_until('{moment}Z'); insert into words values ('after')")
+        cancel_a_query(tab)
+        look_around(tab)
+        watch_a_failover(browser, tab, urls, token)
+        restore(tab, moment)
+        log_in_without_a_quorum(browser, urls, token)
+        assert tab.go("/ui").ok and "from n3" in tab.page.inner_text("#live"), "the relay takes a node without a quorum"
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
