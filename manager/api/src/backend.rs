@@ -40,6 +40,8 @@ pub trait Backend: Send + Sync + 'static {
     fn raft(&self) -> RaftSeen;
     /// Access tokens and their revocation.
     fn access(&self) -> &dyn AccessService;
+    /// Webhooks, and their test messages.
+    fn webhooks(&self) -> &dyn crate::webhooks::WebhookService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
     /// For how long requests for the status share a survey that `took` this long. Surveys then take about 5 % of a core, however

@@ -38,6 +38,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/v1/snapshots/{snapshot}" => Effect::Outside("delete snapshot"),
         "/v1/volumes/{volume}" => Effect::Outside("delete volume"),
         "/v1/repositories/{repository}/repair" => Effect::Outside("repair repository"),
+        "/v1/webhooks/{webhook}/test" => Effect::Outside("test webhook"),
         _ => Effect::Recorded,
     }
 }

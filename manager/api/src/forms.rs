@@ -100,6 +100,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         ("TrashBody", "keep") => {
             Form::Text("([1-9][0-9]{0,5}s|[1-9][0-9]{0,4}m|[1-9][0-9]{0,2}h|([1-9]|[1-8][0-9]|90)d)".into())
         }
+        ("AddWebhook", "kinds") => Form::Each("[a-z0-9_]{1,64}".into(), pgstead_types::webhooks::recorded::KINDS_MAX),
         ("NewAccessToken", "role") => Form::Text("(viewer|operator|owner|admin)".into()),
         ("NewAccessToken" | "RotateAccessToken", "ttl") => Form::Text(
             "(never|[1-9][0-9]{0,7}s|[1-9][0-9]{0,5}m|[1-9][0-9]{0,3}h|([1-9][0-9]{0,2}|[12][0-9]{3})d|[1-9][0-9]?(w|mo)|[1-9]y)".into(),

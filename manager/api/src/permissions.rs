@@ -39,6 +39,13 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     // The whole deployment.
     ("GET", "/v1/status", Viewer, Filtered),
     ("GET", "/v1/findings", Viewer, Filtered),
+    // Webhooks.
+    ("GET", "/v1/webhooks", Owner, Filtered),
+    ("POST", "/v1/webhooks", Owner, Filtered),
+    ("DELETE", "/v1/webhooks/{webhook}", Owner, Filtered),
+    ("POST", "/v1/webhooks/{webhook}/test", Owner, Filtered),
+    ("POST", "/v1/webhooks/{webhook}/rotate", Owner, Filtered),
+    ("POST", "/v1/webhooks/{webhook}/replay", Owner, Filtered),
     // Nodes.
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),

@@ -14,6 +14,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::addresses::routes())
         .merge(routes::tokens::routes())
         .merge(routes::access_tokens::routes())
+        .merge(routes::webhooks::routes())
         .merge(routes::clusters::routes())
         .merge(routes::clients::routes())
         .merge(routes::dns::routes())

@@ -25,6 +25,7 @@ mod sessions;
 mod shared_port;
 mod since;
 mod time_forms;
+mod webhook;
 
 pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
@@ -51,6 +52,7 @@ pub use project::ProjectCommands;
 pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
+pub use webhook::WebhookCommands;
 
 use clap::{Args, Subcommand};
 use pgstead_api::parse_duration;
@@ -126,6 +128,9 @@ pub enum Commands {
     Operation(OperationCommands),
     /// Show or follow events
     Events(EventsArgs),
+    /// Send events to URLs, signed and in order
+    #[command(subcommand)]
+    Webhook(WebhookCommands),
     /// Open psql on a cluster
     Psql(PsqlArgs),
 }

@@ -25,6 +25,7 @@ mod projects;
 mod sessions;
 mod shared_port;
 mod updates;
+mod webhooks;
 
 /// As the binary composes it.
 #[derive(Parser, Debug)]

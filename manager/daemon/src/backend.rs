@@ -59,6 +59,10 @@ impl Backend for NodeBackend {
         RaftSeen { voters: self.consensus.membership().voters, no_quorum: self.reachability.no_quorum() }
     }
 
+    fn webhooks(&self) -> &dyn pgstead_api::webhooks::WebhookService {
+        self
+    }
+
     fn access(&self) -> &dyn AccessService {
         self
     }
@@ -121,6 +125,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
+        observations.findings.extend(record.webhook_findings(observations.at));
         let exists = |cluster: ClusterId| record.clusters.contains_key(&cluster);
         observations.findings.extend(expiry::findings_in_projects(&record.tokens, observations.at, exists));
         observations.findings.extend(self.drills.findings(&record));

@@ -12,6 +12,7 @@ mod controller;
 mod edge;
 mod error_chain;
 mod gateway;
+mod hooks;
 mod host;
 mod internal_routes;
 mod io_limits;
@@ -30,6 +31,7 @@ mod released;
 mod reporting;
 mod stop_signal;
 mod storage;
+mod webhooks;
 
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};

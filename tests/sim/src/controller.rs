@@ -1,6 +1,7 @@
 //! The simulated controller loop around `pgstead-core`. On the Raft leader it stores reports, decides once per change, and proposes
 //! the result. It has one proposal in flight at most, and decides again when that has an outcome.
 
+use crate::invariants::hooks_delay_no_failover;
 use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
@@ -93,6 +94,8 @@ impl World {
         controller.observed.revision = record.revision;
         controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
+        let with_hooks = (!self.hooks.takes.is_empty())
+            .then(|| hooks_delay_no_failover::check(cluster, &controller.observed, &policy, &controller.memory));
         let mut plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
         let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
@@ -105,6 +108,11 @@ impl World {
         let wake = plan.wake_at.filter(|at| controller.woken_at != Some(*at));
         if wake.is_some() {
             controller.woken_at = wake;
+        }
+        match with_hooks {
+            Some(Err(why)) => self.checks.break_rule(why),
+            Some(Ok(true)) => self.count("failovers during a hook"),
+            _ => {}
         }
         for finding in plan.findings.iter().filter(|finding| !before.contains(&finding.code)) {
             self.say(format!("finding   {finding}"));

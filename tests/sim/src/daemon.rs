@@ -307,6 +307,7 @@ impl World {
         let leader = self.raft.leader_known_to(n);
         let id = self.machines[n].id;
         let (gateway_form, parking) = self.gateway_seen(n);
+        let hooks = self.hooks_seen(n);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         let before = daemon.reports_to;
         if before != leader {
@@ -316,7 +317,7 @@ impl World {
         let session = daemon.session;
         let mut report = NodeReport {
             addresses: Default::default(),
-            hooks: Default::default(),
+            hooks,
             backups: Default::default(),
             node: id,
             session,

@@ -13,6 +13,7 @@ pub mod faults;
 mod fetch_wal;
 pub mod gateways;
 pub mod home;
+pub mod hooks;
 pub mod invariants;
 pub mod lease;
 pub mod lock_out;

@@ -164,6 +164,7 @@ pub struct World {
     pub clients: Vec<Client>,
     /// One per machine, or none.
     pub gateways: Vec<crate::gateways::Gateway>,
+    pub hooks: crate::hooks::Hooks,
     pub policy: Policy,
     /// The pairs of machines (from, to) between which the network is cut.
     pub cut: BTreeSet<(usize, usize)>,
@@ -246,6 +247,7 @@ impl World {
             members,
             clients: Vec::new(),
             gateways: Vec::new(),
+            hooks: Default::default(),
             policy: Policy::default(),
             cut: BTreeSet::new(),
             cut_postgres: BTreeSet::new(),

@@ -132,6 +132,19 @@ fn planned_changes_end_and_the_record_claims_no_commit_that_a_leader_lacks() {
     }
 }
 
+/// Nodes and daemons are killed while the hook `pre-stop` runs, or hangs.
+#[test]
+fn planned_stops_wait_for_hooks_and_failovers_do_not() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=10).map(pgstead_sim::hooks::run_hooks_seed) {
+        assert_eq!(run.failure, None, "seed {} of --hooks", run.seed);
+        tally.add(&run);
+    }
+    for what in ["hooks started", "failovers during a hook", "event: member_removed"] {
+        assert!(tally.counts.contains_key(what), "never happened: {what}");
+    }
+}
+
 /// Checks that an invariant fails if an emptied sync set is recorded as harmless. The mutant `override_only_undone` has the same effect,
 /// but needs a second build.
 #[test]

@@ -79,6 +79,9 @@ impl Backend for Fake {
     fn raft(&self) -> RaftSeen {
         self.state().raft.clone()
     }
+    fn webhooks(&self) -> &dyn crate::webhooks::WebhookService {
+        self
+    }
     fn access(&self) -> &dyn crate::access::AccessService {
         self
     }

@@ -124,7 +124,7 @@ async fn rotate(
     issued(&app.record(), token.id, &secret, &unconfirmed).map(Json)
 }
 
-/// Revokes an access token, its descendants and their unused join tokens, and ends their open long polls.
+/// Revokes an access token, its descendants, their webhooks and their unused join tokens, and ends their open long polls.
 #[utoipa::path(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
     params(("token" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RevokedView),
@@ -139,9 +139,11 @@ async fn revoke(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> 
     let family = tokens.family(id);
     let mut reads = app.access().passwords_read(&family).await;
     reads.retain(|event| event.cluster.is_some_and(|cluster| caller.sees(cluster)));
+    let webhooks = before.webhooks.values().filter(|webhook| family.contains(&webhook.token));
     Ok(Json(RevokedView {
         tokens: family.iter().filter_map(|id| tokens.by_id.get(id)).map(|token| token.name.clone()).collect(),
         join_tokens: before.join_tokens_of(&family),
+        webhooks: webhooks.map(|webhook| webhook.name.clone()).collect(),
         passwords_read: PasswordReadView::of_events(&before, &reads),
         unconfirmed_nodes: unconfirmed.iter().map(|node| node_named(&before, *node)).collect(),
     }))

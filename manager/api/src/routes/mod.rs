@@ -41,6 +41,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tokens;
 pub mod volumes;
+pub mod webhooks;
 
 use crate::backend::{Accepted, Backend, Observations, RaftSeen, Rejected};
 use crate::caller::Caller;

@@ -62,6 +62,7 @@ pub(super) fn right_body(operation: &str) -> Value {
             json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
         }
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
+        "addWebhook" => json!({ "name": "pager", "url": "https://hooks.example/in" }),
         "createRestorePoint" | "createProject" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
         "enableDns" => json!({ "domain": "pg.internal" }),
@@ -171,7 +172,7 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
-    let path = path.replace("{address}", "db").replace("{replay}", "web").replace("{project}", "default");
+    let path = path.replace("{address}", "db").replace("{replay}", "web").replace("{webhook}", "pager").replace("{project}", "default");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 

@@ -21,6 +21,7 @@ mod sessions;
 mod status;
 mod unknown_input;
 mod waiting;
+mod webhooks;
 
 use crate::fake::{Fake, TOKEN};
 use axum::Router;

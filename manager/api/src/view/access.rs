@@ -79,6 +79,9 @@ pub struct RevokedView {
     /// Their unused join tokens.
     #[schema(value_type = Vec<String>)]
     pub join_tokens: Vec<TokenId>,
+    /// The names of their webhooks. Absent if they had none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub webhooks: Vec<String>,
     /// The passwords that these tokens have read. They stay valid until they are changed.
     pub passwords_read: Vec<PasswordReadView>,
     /// The nodes that have not confirmed the revocation. Until they receive it, they answer these tokens' reads from their own record.

@@ -46,7 +46,7 @@ pub enum AccessCommands {
         #[arg(long, value_name = "FILE")]
         save: Option<PathBuf>,
     },
-    /// Revoke a token, the tokens that it has made, and their join tokens
+    /// Revoke a token, the tokens that it has made, and their join tokens and webhooks
     Revoke {
         /// Name or id
         name: String,

@@ -38,6 +38,7 @@ mod status;
 mod superuser;
 mod update;
 mod volume;
+mod webhook;
 
 use crate::args::{Commands, PlacementCommands, TokenCommands};
 use crate::exit::Failure;
@@ -86,6 +87,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         }
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
+        Commands::Webhook(command) => webhook::run(command, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,
     }
 }

@@ -51,6 +51,7 @@ fn maker(view: &AccessTokenView) -> String {
 pub fn revoked(view: &RevokedView, width: u16) -> String {
     let mut lines = vec![format!("Revoked tokens: {}", view.tokens.join(", "))];
     lines.extend(view.join_tokens.iter().map(|id| format!("Revoked join token: {id}")));
+    lines.extend(view.webhooks.iter().map(|name| format!("Removed webhook: {name}")));
     if view.passwords_read.is_empty() {
         lines.push("The audit has no password that they read.".to_string());
     } else {

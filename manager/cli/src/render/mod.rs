@@ -21,6 +21,7 @@ mod projects;
 mod removals;
 mod sessions;
 mod slots;
+mod webhooks;
 
 pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked};
 pub use backups::{
@@ -43,6 +44,7 @@ pub use objects::{databases, extensions, roles};
 pub use placement::placement;
 pub use projects::{project, projects};
 pub use removals::removals;
+pub use webhooks::webhooks;
 pub use sessions::{ending_sessions, gateway_sessions};
 
 #[cfg(test)]

@@ -60,6 +60,7 @@ pub struct NodeBackend {
     pub settings: SettingsCheck,
     pub reachability: Reachability,
     pub lines: LineWatch,
+    pub webhook_sender: std::sync::Arc<crate::webhooks::Sender>,
 }
 
 impl NodeBackend {

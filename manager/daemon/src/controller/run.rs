@@ -205,6 +205,10 @@ impl Controller {
         if parking != Some(&now.report.parking) {
             self.dirty.extend(now.report.parking.keys().chain(parking.into_iter().flat_map(BTreeMap::keys)));
         }
+        if let Some(before) = before.as_ref().filter(|before| before.report.hooks != now.report.hooks) {
+            let ended = now.report.hooks.ended.difference(&before.report.hooks.ended);
+            self.dirty.extend(ended.map(|(cluster, _)| *cluster));
+        }
         if before.is_none_or(|before| before.connection != Connection::Open) {
             let record = self.consensus.record();
             self.dirty.extend(record.clusters_on(node).map(|(cluster, _)| cluster.id));

@@ -144,6 +144,46 @@ pub async fn network_tool(program: &'static str, arguments: &[&str], input: &str
     }
 }
 
+/// A running hook. Dropping it kills the hook's whole process group.
+pub struct HookProcesses {
+    pub hook: tokio::process::Child,
+    /// Leads the group, and kills it when the daemon's end of its input closes. It is never waited for, so the group's id is not reused.
+    watchdog: tokio::process::Child,
+}
+
+impl Drop for HookProcesses {
+    fn drop(&mut self) {
+        if let Some(group) = pid_of(&self.watchdog) {
+            let _gone = rustix::process::kill_process_group(group, rustix::process::Signal::KILL);
+        }
+    }
+}
+
+fn pid_of(child: &tokio::process::Child) -> Option<rustix::process::Pid> {
+    rustix::process::Pid::from_raw(i32::try_from(child.id()?).ok()?)
+}
+
+/// Starts a hook with a low priority and a clean environment. Its standard input and standard error are pipes.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub fn spawn_hook(program: &std::path::Path, environment: &[(String, String)]) -> io::Result<HookProcesses> {
+    const NICENESS: i32 = 10;
+    let clean = |program: &std::path::Path| {
+        let mut command = tokio::process::Command::new(program);
+        command.env_clear().env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").current_dir("/");
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
+        command
+    };
+    let script = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
+    let watchdog = clean("/bin/sh".as_ref()).args(["-c", script]).process_group(0).spawn()?;
+    let group = pid_of(&watchdog).ok_or_else(|| io::Error::other("its watchdog has exited"))?;
+    let mut command = clean(program);
+    command.envs(environment.iter().cloned()).stderr(Stdio::piped()).process_group(group.as_raw_nonzero().get());
+    let hook = command.spawn()?;
+    // Only root could lower a niceness that is higher already.
+    let _refused = rustix::process::setpriority_pgrp(Some(group), NICENESS);
+    Ok(HookProcesses { hook, watchdog })
+}
+
 /// Whether a process runs a different executable file than this daemon. Guards and gateways keep running the old file after an upgrade.
 pub fn runs_another_build(process: ProcessId) -> bool {
     let file = |of: &str| std::fs::metadata(format!("/proc/{of}/exe")).map(|file| (file.dev(), file.ino()));

@@ -1,6 +1,7 @@
 //! Reads and validates the node's configuration file, `node.toml`. Each kind of mistake has a one-sentence error.
 
 use super::dns_config::DnsConfig;
+use super::hooks_config::HooksConfig;
 use super::mesh_config::MeshConfig;
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
@@ -64,6 +65,8 @@ pub struct NodeConfig {
     pub api: ApiConfig,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshConfig>,
+    #[serde(default, skip_serializing_if = "HooksConfig::is_default")]
+    pub hooks: HooksConfig,
 }
 
 /// The user's own certificate for the API. Clients that ask for one of its names get it.
@@ -355,6 +358,7 @@ impl NodeConfig {
         named(check_name("region", &self.region))?;
         named(check_name("zone", &self.zone))?;
         self.api.check()?;
+        self.hooks.check()?;
         self.mesh.as_ref().map_or(Ok(()), MeshConfig::check)?;
         if let Some(inner) = self.host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return Err(format!("host = {:?} has brackets; write an IPv6 address without them: {inner:?}", self.host));

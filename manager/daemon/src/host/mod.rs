@@ -4,6 +4,7 @@ pub mod command;
 pub mod config;
 pub mod dns_config;
 pub mod files;
+pub mod hooks_config;
 pub mod identity;
 pub mod mesh_config;
 pub mod saved_keys;

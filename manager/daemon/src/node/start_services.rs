@@ -13,6 +13,7 @@ use crate::controller::raft_leader_death::ExitedDaemons;
 use crate::controller::{self, ControllerHandle, certificates, raft_leader_death, raft_membership};
 use crate::gateway::health::GatewayHealth;
 use crate::gateway::process::GatewayFeed;
+use crate::hooks::Hooks;
 use crate::host::command;
 use crate::internal_routes::{self, Internal};
 use crate::io_limits::Groups;
@@ -208,6 +209,7 @@ impl<'a> Services<'a> {
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
             region_findings: Default::default(),
+            webhook_sender: Arc::default(),
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
@@ -289,9 +291,11 @@ impl<'a> Services<'a> {
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 
-    /// Starts the tasks for the audit, node drains, restore drills, the rotation of CAs, backups and rollbacks.
+    /// Starts the tasks for the audit, webhooks, node drains, restore drills, the rotation of CAs, backups and rollbacks.
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
         self.audit.start(stop);
+        let sender = backend.webhook_sender.clone();
+        tokio::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
@@ -331,10 +335,13 @@ impl<'a> Services<'a> {
         Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
     }
 
-    /// Starts the task that sends this node's reports to the controller. It consumes `self`, so that from here on only the running tasks
-    /// hold handles to the daemon's services.
+    /// Starts the hooks' task, and the one that sends this node's reports to the controller. It consumes `self`, so that from here on only
+    /// the running tasks hold handles to the daemon's services.
     pub fn start_reporter(self, session: u64, stop: &Stop) {
+        let hooks = Hooks::new(&self.host.config.hooks.directory, self.host.identity.node);
+        tokio::spawn(hooks.clone().run(self.consensus.clone(), self.reports.clone(), stop.clone()));
         let reporter = Reporter {
+            hooks,
             consensus: self.consensus,
             controller: self.controller,
             peers: self.peers,

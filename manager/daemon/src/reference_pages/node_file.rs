@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
-const TOML_TABLES: [&str; 7] = ["pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
+const TOML_TABLES: [&str; 8] = ["hooks", "pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
@@ -70,6 +70,7 @@ fn the_node_file_page_has_every_key() {
         set_table(&mut page, "dns", &node.dns, &Value::Null),
         set_table(&mut page, "gateway", &node.gateway, &Value::Null),
         set_table(&mut page, "api", &node.api, &Value::Null),
+        set_table(&mut page, "hooks", &node.hooks, &Value::Null),
         set_table(&mut page, "mesh", &crate::host::mesh_config::MeshConfig::default(), &Value::Null),
     ]
     .concat();

@@ -85,6 +85,7 @@ pub struct Reporter {
     pub api_certificate: ApiCertificate,
     pub mesh: crate::mesh::Mesh,
     pub backups: Backups,
+    pub hooks: crate::hooks::Hooks,
 }
 
 impl Reporter {
@@ -153,6 +154,7 @@ impl Reporter {
         findings.extend(too_far(&record, self.consensus.node(), &round_trips.settled(Tick::now()), &self.timing));
         let round_trip = if is_own { Some(Duration::ZERO) } else { round_trips.to(leader) };
         let backups = status::report(&self.backups, &mut findings);
+        let hooks = self.hooks.report(&record, &mut findings);
         let mut report = NodeReport {
             node: self.consensus.node(),
             session: self.session,
@@ -167,7 +169,7 @@ impl Reporter {
             addresses: self.gateway.addresses(&record.network),
             backups,
             dns: self.gateway.dns(),
-            hooks: Default::default(),
+            hooks,
             record_form: pgstead_types::record::FORM,
             trust: crate::network::own_trust::seen(&self.peers, &record),
             parking: self.gateway.parking().borrow().clone(),

@@ -82,7 +82,7 @@ pub const SEVERAL_MOVES: u32 = 1;
 /// The deployment's whole replicated state.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
 pub struct Record {
-    /// The record's revision. It grows by one with every command that changed something, except [`Command::Notices`].
+    /// The record's revision. It grows by one with every command that changed something, except notices and saved cursors.
     pub revision: u64,
     pub deployment: Option<Deployment>,
     #[serde(default)]

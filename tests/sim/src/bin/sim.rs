@@ -2,6 +2,7 @@
 
 use pgstead_sim::coverage::{Tally, required};
 use pgstead_sim::home::run_home_seed;
+use pgstead_sim::hooks::run_hooks_seed;
 use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
 use pgstead_sim::max_connections::run_settings_seed;
@@ -30,6 +31,8 @@ struct Wanted {
     lock_out: bool,
     /// Simulate an operator who starts operations while hosts are lost.
     pending: bool,
+    /// Simulate the hook `pre-stop`, with faults while it runs.
+    hooks: bool,
     /// Simulate changes of `max_connections`, a setting that must be at least as high on a standby as on its primary.
     sessions: bool,
     settings: bool,
@@ -54,6 +57,7 @@ fn wanted() -> Result<Wanted, String> {
         lost: false,
         lock_out: false,
         pending: false,
+        hooks: false,
         sessions: false,
         settings: false,
         regions: false,
@@ -77,12 +81,13 @@ fn wanted() -> Result<Wanted, String> {
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
             "--pending" => wanted.pending = true,
+            "--hooks" => wanted.hooks = true,
             "--sessions" => wanted.sessions = true,
             "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --sessions, --settings, --overrides, --regions, --home"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --hooks, --sessions, --settings, --overrides, --regions, --home"
                 ));
             }
         }
@@ -105,6 +110,7 @@ fn main() -> ExitCode {
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
         () if wanted.pending => run_pending_seed,
+        () if wanted.hooks => run_hooks_seed,
         () if wanted.sessions => run_sessions_seed,
         () if wanted.settings => run_settings_seed,
         () if wanted.moving => run_moving_seed,
@@ -151,6 +157,7 @@ fn main() -> ExitCode {
         || wanted.lost
         || wanted.lock_out
         || wanted.pending
+        || wanted.hooks
         || wanted.sessions
         || wanted.settings
         || wanted.regions

@@ -7,6 +7,7 @@ mod commit_survives_zone_loss;
 mod continuity_is_true;
 mod enough_copies;
 mod history_is_whole;
+pub(crate) mod hooks_delay_no_failover;
 mod lease_before_replacement;
 mod leaves_set_before_rebuild;
 mod never_streams_older_epoch;

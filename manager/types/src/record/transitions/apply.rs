@@ -15,6 +15,7 @@ use crate::record::{
     ACCESS, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
 use crate::time::WallTime;
+use crate::webhooks::recorded::WebhookChange;
 use serde::{Deserialize, Serialize};
 
 /// The command took effect, or it was a repetition and changed nothing.
@@ -153,7 +154,13 @@ impl Record {
             Command::BeginConsole { at } => self.begin_console(*at)?,
             Command::Project { at, change } => self.change_project(*at, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
-            Command::Webhook { at, change } => self.change_webhooks(*at, change)?,
+            Command::Webhook { at, change } => {
+                self.change_webhooks(*at, change)?;
+                // A saved cursor must not make any member or gateway look at its state again.
+                if matches!(change, WebhookChange::SaveProgress(_)) {
+                    return Ok(Applied { revision: self.revision });
+                }
+            }
             Command::Requested { by, retry, command } => {
                 let applied = self.apply_requested(by, retry.as_ref(), command)?;
                 self.extend_scope_to_copy(by.token, command);
