@@ -88,7 +88,11 @@ async fn add(
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn send_test(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<WebhookTestView>, Problem> {
+async fn send_test(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+) -> Result<Json<WebhookTestView>, Problem> {
     let webhook = find_webhook(&app.record(), &caller, &asked)?;
     Ok(Json(app.webhooks().test_webhook(&webhook).await?))
 }
@@ -152,7 +156,8 @@ fn invalid(why: impl ToString) -> Problem {
 }
 
 fn find_webhook(record: &Record, caller: &Caller, asked: &str) -> Result<Webhook, Problem> {
-    let is_named = |webhook: &&Webhook| webhook.name == asked || asked.parse() .is_ok_and(|id: WebhookId| id == webhook.id);
+    let is_named =
+        |webhook: &&Webhook| webhook.name == asked || asked.parse().is_ok_and(|id: WebhookId| id == webhook.id);
     let found = record.webhooks_managed_by(caller.token).into_iter().find(is_named);
     found.cloned().ok_or_else(|| Problem::not_found("webhook", &masked(asked)))
 }
@@ -192,7 +197,8 @@ async fn first_to_send(app: &App, asked: ReplayWebhook) -> Result<Option<u64>, P
 }
 
 fn issued(record: &Record, id: WebhookId, secret: &Secret) -> Result<IssuedWebhookView, Problem> {
-    let changed = || Problem::new(Code::Conflict, "the webhook was rotated or removed meanwhile; check it, and try again");
+    let changed =
+        || Problem::new(Code::Conflict, "the webhook was rotated or removed meanwhile; check it, and try again");
     let webhook = record.webhooks.get(&id).filter(|webhook| webhook.secret == *secret).ok_or_else(changed)?;
     let webhook = WebhookView::new(record, webhook, WallTime::now());
     Ok(IssuedWebhookView { secret: secret.expose().to_string(), webhook })

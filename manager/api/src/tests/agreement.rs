@@ -172,7 +172,11 @@ impl Described {
 pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{cluster}", "app").replace("{node}", "n2").replace("{repository}", "near");
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
-    let path = path.replace("{address}", "db").replace("{replay}", "web").replace("{webhook}", "pager").replace("{project}", "default");
+    let path = path
+        .replace("{address}", "db")
+        .replace("{replay}", "web")
+        .replace("{webhook}", "pager")
+        .replace("{project}", "default");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)
 }
 

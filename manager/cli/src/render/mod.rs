@@ -44,8 +44,8 @@ pub use objects::{databases, extensions, roles};
 pub use placement::placement;
 pub use projects::{project, projects};
 pub use removals::removals;
-pub use webhooks::webhooks;
 pub use sessions::{ending_sessions, gateway_sessions};
+pub use webhooks::webhooks;
 
 #[cfg(test)]
 mod tests;

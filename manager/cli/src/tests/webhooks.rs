@@ -20,7 +20,10 @@ async fn a_webhook_is_added_tested_rotated_replayed_and_removed() {
     assert!(all.run("webhook replay pager --after 1").await.out.contains("continues with event 2"));
 
     let listed = all.run("webhook list --output json").await.json();
-    assert_eq!((&listed[0]["origin"], &listed[0]["kinds"][1]), (&"https://new.example".into(), &"finding_raised".into()));
+    assert_eq!(
+        (&listed[0]["origin"], &listed[0]["kinds"][1]),
+        (&"https://new.example".into(), &"finding_raised".into())
+    );
     let table = all.run("webhook list").await.out;
     assert!(table.contains("pager") && !table.contains("hunter2"), "{table}");
     all.run("webhook remove pager").await.result.unwrap();

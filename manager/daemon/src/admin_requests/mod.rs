@@ -25,5 +25,5 @@ mod projects;
 pub mod queries;
 pub mod rollback;
 mod server_names;
-mod webhooks;
 pub mod settings_change;
+mod webhooks;

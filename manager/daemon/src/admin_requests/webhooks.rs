@@ -21,6 +21,8 @@ impl WebhookService for NodeBackend {
 
     async fn test_webhook(&self, webhook: &Webhook) -> Result<WebhookTestView, Rejected> {
         let tested = self.webhook_sender.test(&self.consensus.record(), webhook).await;
-        tested.ok_or_else(|| Rejected::Conflict { why: "too many tests of webhooks are running; try again in 15 s".into() })
+        tested.ok_or_else(|| Rejected::Conflict {
+            why: "too many tests of webhooks are running; try again in 15 s".into(),
+        })
     }
 }

@@ -12,8 +12,12 @@ const LINKS_MAX: usize = 40;
 pub(super) enum HookFile {
     Absent,
     /// `version` changes with each write, `touch` and replacement.
-    Usable { version: (u64, i64, i64) },
-    Refused { why: String },
+    Usable {
+        version: (u64, i64, i64),
+    },
+    Refused {
+        why: String,
+    },
 }
 
 impl HookFile {
@@ -24,7 +28,10 @@ impl HookFile {
 
 /// Looks at the file. It blocks while the file system does not answer.
 pub(super) fn observe(path: &Path) -> HookFile {
-    if path.symlink_metadata().is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)) {
+    if path
+        .symlink_metadata()
+        .is_err_and(|error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory))
+    {
         return HookFile::Absent;
     }
     let why = match walk(path, rustix::process::geteuid().as_raw()) {

@@ -117,7 +117,8 @@ impl Hooks {
             if files.get(&Hook::RoleChange) != known.get(&Hook::RoleChange) {
                 schedule.repeat_all();
             }
-            let usable: BTreeSet<Hook> = files.iter().filter(|(_, file)| file.is_usable()).map(|(hook, _)| *hook).collect();
+            let usable: BTreeSet<Hook> =
+                files.iter().filter(|(_, file)| file.is_usable()).map(|(hook, _)| *hook).collect();
             known = files;
             let orders = schedule.decide(&record.get(), self.node, &|member| reports.get(member), &usable);
             orders.kill.iter().filter_map(|member| pre_stops.remove(member)).for_each(|run| run.abort());
@@ -160,7 +161,8 @@ impl Hooks {
             return;
         };
         tracing::warn!(cluster = %input.cluster, member = %input.member, ?stderr, "the hook {hook} {why}");
-        let text = format!("the hook {hook} for {} {why}; the daemon's log on {} has its output", input.member, input.node);
+        let text =
+            format!("the hook {hook} for {} {why}; the daemon's log on {} has its output", input.member, input.node);
         self.state().failures.insert(key, Failed { cluster: input.cluster_id, text, at: Tick::now() });
     }
 }

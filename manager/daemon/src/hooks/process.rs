@@ -43,7 +43,9 @@ async fn run_to_end(
 ) -> Result<(), String> {
     // The file may be on a file system that hangs.
     let started = tokio::task::spawn_blocking(move || match observe(&path) {
-        HookFile::Usable { .. } => spawn_hook(&path, &environment).map_err(|error| format!("cannot be started: {error}")),
+        HookFile::Usable { .. } => {
+            spawn_hook(&path, &environment).map_err(|error| format!("cannot be started: {error}"))
+        }
         HookFile::Refused { why } => Err(format!("was refused: {why}")),
         HookFile::Absent => Err("was removed before it could run".to_string()),
     });

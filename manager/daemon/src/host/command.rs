@@ -169,7 +169,10 @@ pub fn spawn_hook(program: &std::path::Path, environment: &[(String, String)]) -
     const NICENESS: i32 = 10;
     let clean = |program: &std::path::Path| {
         let mut command = tokio::process::Command::new(program);
-        command.env_clear().env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin").current_dir("/");
+        command
+            .env_clear()
+            .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
+            .current_dir("/");
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).kill_on_drop(true);
         command
     };

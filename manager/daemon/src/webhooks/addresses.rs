@@ -33,7 +33,8 @@ impl Resolver {
         let mut own = self.own_hosts(record).await;
         check_url(url, allowed, &own).map_err(|forbidden| forbidden.to_string())?;
         let found = lookup_host((url.host.as_str(), url.port)).await;
-        let addresses: Vec<SocketAddr> = found.map_err(|_| "the URL's host name does not resolve".to_string())?.collect();
+        let addresses: Vec<SocketAddr> =
+            found.map_err(|_| "the URL's host name does not resolve".to_string())?.collect();
         own.addresses.extend(addresses.iter().filter(|to| is_of_this_host(**to)).map(SocketAddr::ip));
         for to in &addresses {
             check_address(*to, allowed, &own).map_err(|forbidden| forbidden.to_string())?;

@@ -65,8 +65,12 @@ mod tests {
     fn each_secret_signs_the_id_the_time_and_the_body() {
         let message = Message { id: "msg_1".into(), body: r#"{"type":"é"}"#.into() };
         let secrets = ["5a", "0f"].map(|byte| signing_secret(&Secret::new(byte.repeat(32))));
-        let [id, timestamp, signature] = message.headers(secrets.iter(), WallTime(1_700_000_000_999)).map(|(_, text)| text);
+        let [id, timestamp, signature] =
+            message.headers(secrets.iter(), WallTime(1_700_000_000_999)).map(|(_, text)| text);
         assert_eq!((id.as_str(), timestamp.as_str()), ("msg_1", "1700000000"));
-        assert_eq!(signature, "v1,y8RpCAJ5rFZK5tfh1nDkF4Tr6by6H1KpLyuO9VzTmfE= v1,i+bvd1dIL+0/jwvtwDVQw90j9gTi2cM2iOnLXJkTmQM=");
+        assert_eq!(
+            signature,
+            "v1,y8RpCAJ5rFZK5tfh1nDkF4Tr6by6H1KpLyuO9VzTmfE= v1,i+bvd1dIL+0/jwvtwDVQw90j9gTi2cM2iOnLXJkTmQM="
+        );
     }
 }

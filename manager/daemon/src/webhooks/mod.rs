@@ -117,7 +117,8 @@ impl Post {
         let (record, mut unsaved) = (self.consensus.record(), self.unsaved());
         unsaved.retain(|id, progress| {
             let recorded = record.webhooks.get(id).filter(|webhook| !webhook.disabled).map(|webhook| &webhook.progress);
-            recorded.is_some_and(|held| held.round == progress.round && held.next <= progress.next && *held != *progress)
+            recorded
+                .is_some_and(|held| held.round == progress.round && held.next <= progress.next && *held != *progress)
         });
         unsaved.clone()
     }

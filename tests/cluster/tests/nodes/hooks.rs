@@ -49,7 +49,8 @@ impl Hooks {
     /// Waits for a run on a node, from the index `from` on, whose input has all these fields.
     async fn ran(&self, bed: &Bed, from: usize, node: usize, fields: &[(&str, &str)]) -> anyhow::Result<Value> {
         let matches = |run: &Value| {
-            run["input"]["node"] == format!("n{node}") && fields.iter().all(|(name, value)| run["input"][*name] == *value)
+            run["input"]["node"] == format!("n{node}")
+                && fields.iter().all(|(name, value)| run["input"][*name] == *value)
         };
         let found = async || {
             let runs = self.runs();
@@ -87,9 +88,14 @@ async fn a_failing_hook_is_no_veto_and_a_leader_that_dies_during_pre_stop_is_rep
     let settled = async || {
         let runs = hooks.runs();
         let told = runs.iter().filter(|run| run["input"]["epoch"] == serde_json::json!(epoch)).count();
-        if told >= 3 && runs.iter().all(|run| child_of(run).is_none()) { Ok(runs.len()) } else { Err(format!("{runs:?}")) }
+        if told >= 3 && runs.iter().all(|run| child_of(run).is_none()) {
+            Ok(runs.len())
+        } else {
+            Err(format!("{runs:?}"))
+        }
     };
-    let from = bed.wait_for("every member is told of the new epoch, and no hook has left a process", SOON, settled).await?;
+    let from =
+        bed.wait_for("every member is told of the new epoch, and no hook has left a process", SOON, settled).await?;
 
     hooks.hang()?;
     bed.pgstead(&["cluster", "switchover", "app", "--no-wait"]).await?.output()?;

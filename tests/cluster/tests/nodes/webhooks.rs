@@ -73,7 +73,9 @@ impl Receiver {
         let arrived = async || {
             let all = self.all();
             let found = all.iter().skip(from).find(|one| (one.sequence, one.answered) == (Some(sequence), status));
-            found.cloned().ok_or_else(|| format!("{:?}", Vec::from_iter(all.iter().map(|one| (one.sequence, one.answered)))))
+            found
+                .cloned()
+                .ok_or_else(|| format!("{:?}", Vec::from_iter(all.iter().map(|one| (one.sequence, one.answered)))))
         };
         bed.wait_for(&format!("event {sequence} is answered with {status}"), SOON, arrived).await
     }
@@ -84,7 +86,11 @@ async fn wanted(bed: &Bed) -> anyhow::Result<Vec<u64>> {
     let said = bed.pgstead(&["events", "--output", "json"]).await?.output()?;
     let page: Value = serde_json::from_str(&said)?;
     let events = page.get("events").unwrap_or(&page).as_array().context("no list of events")?;
-    Ok(events.iter().filter(|event| event["kind"] == "join_token_made").filter_map(|event| event["sequence"].as_u64()).collect())
+    Ok(events
+        .iter()
+        .filter(|event| event["kind"] == "join_token_made")
+        .filter_map(|event| event["sequence"].as_u64())
+        .collect())
 }
 
 /// Makes an event that the webhook asks for, and returns its sequence number.
@@ -119,7 +125,8 @@ async fn verify(cases: &[(&str, &Received)]) -> anyhow::Result<Vec<bool>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_the_receiver_is_down() -> anyhow::Result<()> {
+async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_the_receiver_is_down()
+-> anyhow::Result<()> {
     let mut bed = Bed::start(3).await?;
     let (receiver, url) = Receiver::start().await?;
     let add = ["webhook", "add", "pager", "--private", "--kinds", "join_token_made", "--url-file", "-"];
@@ -145,7 +152,8 @@ async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_th
     let mut seen = BTreeSet::new();
     let delivered = all.iter().filter(|one| one.answered == 204).filter_map(|one| one.sequence);
     let delivered: Vec<u64> = delivered.filter(|sequence| seen.insert(*sequence)).collect();
-    let expected: Vec<u64> = wanted(&bed).await?.into_iter().filter(|sequence| (first..=last).contains(sequence)).collect();
+    let expected: Vec<u64> =
+        wanted(&bed).await?.into_iter().filter(|sequence| (first..=last).contains(sequence)).collect();
     ensure!(expected.len() >= 4 && delivered == expected, "{delivered:?}, expected {expected:?}");
     ensure!(all[before_kill..].iter().all(|one| one.sequence > Some(first)), "a saved event came again: {all:?}");
     let ids = all.iter().filter(|one| one.sequence == Some(blocked)).map(|one| &one.headers["webhook-id"]);
@@ -164,7 +172,8 @@ async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_th
     }
 
     let forged = Received { body: rotated.body.replace("join", "John"), ..rotated.clone() };
-    let mut cases = vec![(new_secret.as_str(), &forged), (new_secret.as_str(), &all[0]), (new_secret.as_str(), &rotated)];
+    let mut cases =
+        vec![(new_secret.as_str(), &forged), (new_secret.as_str(), &all[0]), (new_secret.as_str(), &rotated)];
     cases.extend(all.iter().chain([&rotated]).map(|one| (old_secret.as_str(), one)));
     let valid = verify(&cases).await?;
     ensure!(valid.len() == cases.len() && valid[..2] == [false, false] && !valid[2..].contains(&false), "{valid:?}");

@@ -12,7 +12,8 @@ pub fn check(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memo
     };
     let mut without = observed.clone();
     without.nodes.values_mut().for_each(|seen| seen.report.hooks = Default::default());
-    let [wanted, taken] = [&without, observed].map(|observed| decide(cluster, observed, policy, &mut memory.clone()).change);
+    let [wanted, taken] =
+        [&without, observed].map(|observed| decide(cluster, observed, policy, &mut memory.clone()).change);
     let is_urgent = matches!(
         wanted,
         Some(

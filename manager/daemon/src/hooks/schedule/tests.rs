@@ -43,7 +43,8 @@ impl Host {
         let mut host = Self::new(1);
         assert_eq!(host.starts(&host.fake.record()), [(Hook::RoleChange, Role::Leader)]);
         host.schedule.on_ended(Hook::RoleChange, member(1));
-        let requested = host.after(ClusterChange::RequestSwitchover { operation: OperationId::from_u128(9), to: member(2) });
+        let requested =
+            host.after(ClusterChange::RequestSwitchover { operation: OperationId::from_u128(9), to: member(2) });
         assert_eq!(host.starts(&requested), []);
         let announced = host.after(ClusterChange::AnnounceStop { member: member(1) });
         let started = host.orders(&announced).start;
