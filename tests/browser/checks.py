@@ -1,4 +1,4 @@
-"""Starts Chromium, and checks a page: accessibility, the content security policy, its width, its size, and where it loads from."""
+"""Starts Chromium, and checks a page: accessibility, policy reports, its width, its size, and where it loads from."""
 
 import shutil
 from contextlib import contextmanager
@@ -32,7 +32,7 @@ def chromium():
 
 
 class Tab:
-    """A page in a browser profile of its own. It collects every script error, policy report and request to another site."""
+    """A page in a browser profile of its own. It collects script errors, policy reports and requests to other sites."""
 
     def __init__(self, browser, **options):
         context = browser.new_context(viewport={"width": 1440, "height": 900}, ignore_https_errors=True, **options)
@@ -59,7 +59,7 @@ class Tab:
     def size_bytes(self):
         """The page with its style sheet, script and icon, uncompressed."""
         return self.page.evaluate("""() => {
-            const entries = [...performance.getEntriesByType("navigation"), ...performance.getEntriesByType("resource")];
+            const entries = ["navigation", "resource"].flatMap((type) => performance.getEntriesByType(type));
             const sizes = new Map(entries.map((entry) => [entry.name, entry.decodedBodySize]));
             return [...sizes.values()].reduce((sum, size) => sum + size, 0);
         }""")
@@ -75,11 +75,12 @@ class Tab:
             page.emulate_media(color_scheme=scheme)
             # The checker blocks the page for seconds, so the page holds still meanwhile and is not taken for old.
             violations = page.evaluate("""async () => {
-                const wasLive = document.body.hasAttribute("data-live") && !document.body.classList.contains("is-stale");
+                const wasLive = document.body.matches("[data-live]:not(.is-stale)");
                 if (wasLive) document.body.removeAttribute("data-live");
                 const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
                 if (wasLive) document.body.setAttribute("data-live", "");
-                return violations.flatMap((rule) => rule.nodes.map((node) => `${rule.id}: ${node.html} ${node.failureSummary}`));
+                const describe = (rule) => rule.nodes.map((node) => `${rule.id}: ${node.html} ${node.failureSummary}`);
+                return violations.flatMap(describe);
             }""")
             found += [f"{width} {scheme}: {violation}" for violation in violations[:5]]
             if page.evaluate("document.documentElement.scrollWidth > innerWidth"):

@@ -1,4 +1,4 @@
-"""A night on call, in Chromium, against three real nodes. tests/cluster/tests/nodes/console.rs starts them and runs this.
+"""A night on call, in Chromium, against three real nodes that tests/cluster/tests/nodes/console.rs starts.
 
 Usage: night.py N1_URL N2_URL N3_URL
 
