@@ -54,6 +54,7 @@ mod throttle;
 mod unknown_input;
 pub mod view;
 mod wait;
+pub mod waiting;
 pub mod webhooks;
 mod whole_body;
 

@@ -164,6 +164,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/operations", Viewer, Filtered),
     ("GET", "/v1/operations/{operation}", Viewer, Filtered),
     ("GET", "/v1/events", Viewer, Filtered),
+    ("GET", "/v1/events/stream", Viewer, Filtered),
 ];
 
 /// The lowest role and the reach of a route. HEAD counts as GET.

@@ -64,6 +64,10 @@ codes! {
     Invalid = "invalid", UNPROCESSABLE_ENTITY, "The request asks for something invalid";
     /// Nothing was done. Repeat the request after the seconds in `Retry-After`.
     RateLimited = "rate_limited", TOO_MANY_REQUESTS, "Too many requests";
+    /// The node, or the token on this node, has its greatest number of streams and long polls.
+    TooManyWaiting = "too_many_waiting", TOO_MANY_REQUESTS, "Too many clients are waiting";
+    /// It ends a stream. Another node continues it.
+    Stopping = "stopping", SERVICE_UNAVAILABLE, "The node is stopping";
     Internal = "internal", INTERNAL_SERVER_ERROR, "The node failed to answer";
     /// The controller could not be reached and nothing was done.
     ControllerUnreachable = "controller_unreachable", BAD_GATEWAY, "The controller cannot be reached";
@@ -156,6 +160,9 @@ impl IntoResponse for Problem {
         }
         if self.code == Code::RateLimited {
             answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if self.code == Code::TooManyWaiting {
+            answer.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("5"));
         }
         if self.code == Code::NoController {
             // An election takes a few seconds at most. Only a lost majority needs an operator.

@@ -47,4 +47,5 @@ pub(crate) fn local_routes() -> OpenApiRouter<App> {
         .merge(routes::operations::routes())
         .merge(routes::queries::local_routes())
         .merge(routes::events::routes())
+        .merge(routes::event_stream::routes())
 }

@@ -45,6 +45,7 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
         .fallback(no_such_route)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(from_fn_with_state(backend.clone(), arrival::observe))
+        .layer(axum::Extension(crate::waiting::WaitingRoom::default()))
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(from_fn(whole_body::read))
         .layer(CatchPanicLayer::custom(guard::after_panic))

@@ -296,6 +296,10 @@ pub enum OperationCommands {
     },
 }
 
+fn parse_kinds(text: &str) -> Result<String, String> {
+    pgstead_api::events::parse_kinds(text).map(|_| text.to_string())
+}
+
 #[derive(Args, Clone, Debug)]
 pub struct EventsArgs {
     /// Keep printing new events
@@ -310,6 +314,9 @@ pub struct EventsArgs {
     /// Only events that this token caused, by name or id
     #[arg(long, value_name = "TOKEN")]
     pub by: Option<String>,
+    /// Only events of these kinds, separated by commas, such as finding_raised,backup_ended
+    #[arg(long, value_name = "KINDS", value_parser = parse_kinds)]
+    pub kinds: Option<String>,
     /// Only events from this time on: an age such as 7d, a local date such as 2026-11-29, or a time as for `cluster restore --at`
     #[arg(long, value_name = "TIME", value_parser = since::parse)]
     pub since: Option<pgstead_types::WallTime>,

@@ -16,6 +16,7 @@ mod timeouts;
 
 pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
+pub use assessments::evidence::evidence_for;
 pub use assessments::gateways::{
     may_begin_console, may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_console, why_no_regions,
 };
@@ -33,6 +34,7 @@ pub use quorum::{Missing, electable};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
+pub use situations::notices::{NoticeMemory, NoticeTimes, Sighting};
 pub use situations::regions::{RegionMemory, RegionPlan, RegionStep, decide_regions};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};

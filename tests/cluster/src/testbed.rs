@@ -54,7 +54,8 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Shortens the controller's long waits: before a member leaves the sync set or the cluster, and before a standby is cascaded.
+    /// Shortens the controller's long waits: before a member leaves the sync set or the cluster, before a standby is cascaded, and
+    /// before a finding or an absent node becomes an event.
     pub fn with_short_waits(mut self) -> Self {
         self.env.push(("PGSTEAD_TEST_SHORT_WAITS".to_string(), "1".to_string()));
         self

@@ -1,7 +1,7 @@
 //! The client's calls for events.
 
 use super::answer::parse;
-use super::{ANSWER_TIMEOUT, Ask, Client, ClientError};
+use super::{ANSWER_TIMEOUT, Ask, Client, ClientError, https};
 use crate::page::LIMIT_MAX;
 use crate::percent::encode;
 use crate::view::EventsView;
@@ -16,6 +16,8 @@ pub struct EventQuery<'a> {
     /// The name or id of a token.
     pub by: Option<&'a str>,
     pub since: Option<WallTime>,
+    /// Kinds of events, separated by commas.
+    pub kinds: Option<&'a str>,
 }
 
 impl Client {
@@ -36,10 +38,23 @@ impl Client {
             query.cluster.map(|cluster| format!("&cluster={}", encode(cluster))),
             query.by.map(|by| format!("&by={}", encode(by))),
             query.since.map(|since| format!("&since={}", encode(&since.to_string()))),
+            query.kinds.map(|kinds| format!("&kinds={}", encode(kinds))),
         ];
         let given: String = given.into_iter().flatten().collect();
         let path = format!("/v1/events?limit={LIMIT_MAX}&wait={}ms{given}", wait.as_millis());
         parse(self.answer(Ask { timeout: ANSWER_TIMEOUT + wait, ..Ask::get(&path) }).await?)
+    }
+
+    /// Sends the following requests to the next server that accepts a connection. A node without a quorum still answers, with old events.
+    pub async fn use_next_server(&self) {
+        let present = self.kept.lock().await.as_ref().map_or(0, |(place, _)| *place);
+        for turn in 1..self.servers.len() {
+            let place = (present + turn) % self.servers.len();
+            if let Ok(sender) = https::connect(&self.servers[place], &self.tls()).await {
+                *self.kept.lock().await = Some((place, sender));
+                return;
+            }
+        }
     }
 
     /// All pages, up to the newest event.

@@ -355,6 +355,9 @@ impl Client {
                         Some(problem) if matches!(problem.code, Code::NoController | Code::ControllerUnreachable) => {
                             refused = Some(problem);
                         }
+                        Some(problem) if problem.code == Code::TooManyWaiting => {
+                            tried.push((server.to_string(), problem.detail));
+                        }
                         Some(problem) => return Err(ClientError::Problem(problem)),
                     }
                 }

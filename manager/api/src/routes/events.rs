@@ -3,12 +3,13 @@
 
 use crate::app::App;
 use crate::caller::Caller;
-use crate::events::{EventFilter, oldest_in, parse_kinds, read_forward, read_last};
+use crate::events::{EventFilter, has_quorum, let_failover_pass, oldest_in, parse_kinds, read_forward, read_last};
 use crate::extract::{Params, parse_since};
-use crate::page::{LIMIT_MAX, check_limit};
+use crate::page::{LIMIT_DEFAULT, LIMIT_MAX, check_limit};
 use crate::problem::{Code, Problem};
 use crate::view::{EventPage, EventsView};
 use crate::wait::check_wait;
+use crate::waiting::{Waiter, WaitsFor};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::WallTime;
@@ -49,7 +50,7 @@ struct EventParams {
     /// Only the newest events, 1 to 1000 of them. Not together with `after`, `limit` or `wait`.
     #[param(minimum = 1, maximum = 1000)]
     last: Option<usize>,
-    /// With `last`: only events before this sequence number.
+    /// Only the newest events before this sequence number: `last` of them, or 100.
     before: Option<u64>,
     /// How long to wait if there is no event yet, such as `30s`; up to 60s.
     wait: Option<String>,
@@ -63,6 +64,7 @@ struct EventParams {
 async fn list(
     State(app): State<App>,
     caller: Caller,
+    waiter: Waiter,
     Params(params): Params<EventParams>,
 ) -> Result<Json<EventsView>, Problem> {
     let wait = check_wait(params.wait.as_deref())?;
@@ -83,27 +85,32 @@ async fn list(
     let unknown_token = params.by.as_deref().is_some_and(|by| record.access_tokens().find(by).is_none());
     // A held copy would make Raft clone the record for its next entry.
     drop(record);
-    let has_quorum = || app.raft().no_quorum.is_none();
-    if let Some(count) = last {
-        let view = read_last(&*app, &filter, count, params.before, since).await?;
-        return Ok(Json(EventsView { unknown_token, quorum: Some(has_quorum()), ..view }));
-    }
-    read_forward(&*app, &filter, &mut page).await?;
-    let had_quorum = has_quorum();
-    let mut over = std::pin::pin!(tokio::time::sleep(wait));
-    // A node that had no quorum from the start waits as usual, or else a client without another node would ask in a tight loop.
-    while !wait.is_zero() && page.is_empty() && (has_quorum() || !had_quorum) {
-        tokio::select! {
-            () = &mut over => break,
-            () = tokio::time::sleep(QUORUM_CHECK_EVERY) => continue,
-            // An error means that the node is stopping, so the page is answered as it is.
-            changed = revision.changed() => if changed.is_err() { break },
+    let view = match last {
+        Some(count) => read_last(&*app, &filter, count, params.before, since).await?,
+        None => {
+            read_forward(&*app, &filter, &mut page).await?;
+            let slot = (!wait.is_zero() && page.is_empty()).then(|| waiter.take_slot(WaitsFor::Events, &caller));
+            if let Some(slot) = slot.transpose()? {
+                let had_quorum = has_quorum(&*app);
+                let mut over = std::pin::pin!(tokio::time::sleep(wait));
+                // A node that had no quorum from the start waits as usual. Otherwise a client without another node would ask in a loop.
+                while page.is_empty() && (has_quorum(&*app) || !had_quorum) {
+                    tokio::select! {
+                        () = &mut over => break,
+                        () = waiter.link.stopped() => break,
+                        () = tokio::time::sleep(QUORUM_CHECK_EVERY) => continue,
+                        changed = revision.changed() => if changed.is_err() { break },
+                    }
+                    let_failover_pass(&*app, &slot, page.next()).await;
+                    // A rollback may have given the scope another cluster meanwhile.
+                    filter.scope = caller.at(&app.record()).scope;
+                    read_forward(&*app, &filter, &mut page).await?;
+                }
+            }
+            page.view
         }
-        // A rollback may have given the scope another cluster meanwhile.
-        filter.scope = caller.at(&app.record()).scope;
-        read_forward(&*app, &filter, &mut page).await?;
-    }
-    Ok(Json(EventsView { unknown_token, quorum: Some(has_quorum()), ..page.view }))
+    };
+    Ok(Json(EventsView { unknown_token, quorum: Some(has_quorum(&*app)), ..view }))
 }
 
 fn malformed(why: String) -> Problem {
@@ -111,11 +118,10 @@ fn malformed(why: String) -> Problem {
 }
 
 fn check_last(params: &EventParams) -> Result<Option<usize>, Problem> {
-    match params.last {
-        None if params.before.is_some() => Err(malformed("before needs last; add a count, such as last=100".into())),
-        Some(_) if params.after.is_some() || params.limit.is_some() || params.wait.is_some() => {
-            Err(malformed("last reads backwards, so it takes no after, limit or wait; leave those out".into()))
-        }
+    match params.last.or(params.before.map(|_| LIMIT_DEFAULT)) {
+        Some(_) if params.after.is_some() || params.limit.is_some() || params.wait.is_some() => Err(malformed(
+            "last and before read backwards, so they take no after, limit or wait; leave those out".into(),
+        )),
         Some(count) if !(1..=LIMIT_MAX).contains(&count) => {
             Err(malformed(format!("last is {count}; expected 1 to {LIMIT_MAX}")))
         }

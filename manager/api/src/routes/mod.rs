@@ -10,6 +10,7 @@ pub mod clusters;
 pub mod connection;
 pub mod dns;
 pub mod edges;
+pub mod event_stream;
 pub mod events;
 mod gateway_ports;
 mod gateway_warnings;

@@ -8,6 +8,7 @@ use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
 use crate::view::OperationView;
 use crate::wait::{check_wait, until};
+use crate::waiting::{Waiter, WaitsFor};
 use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
@@ -56,6 +57,7 @@ struct ShowParams {
 async fn show(
     State(app): State<App>,
     caller: Caller,
+    waiter: Waiter,
     Asked(asked): Asked,
     Params(params): Params<ShowParams>,
     request: Request,
@@ -63,6 +65,7 @@ async fn show(
     let wait = check_wait(params.wait.as_deref())?;
     let id: OperationId =
         asked.parse().map_err(|error: pgstead_types::ids::BadId| Problem::new(Code::Malformed, error.to_string()))?;
+    let _slot = (!wait.is_zero()).then(|| waiter.take_slot(WaitsFor::Operation, &caller)).transpose()?;
     // The operation may be too new for this node's copy of the record, and a node that misses the controller never sees its end.
     let (is_known, relay) = (app.record().operations.contains_key(&id), relay_for(&*app, &request));
     if !is_known || relay.is_some() {

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Adds 1500 events, one a second from 1970 on. Every hundredth is by `ann`, about `app`. The journal has all events.
-fn with_history() -> Arc<Fake> {
+pub(super) fn with_history() -> Arc<Fake> {
     let (fake, _) = audited();
     let mut journal: Vec<EventRecord> = fake.record().events.iter().map(|event| EventRecord::clone(event)).collect();
     for second in 0..1500 {
@@ -51,6 +51,26 @@ async fn a_search_and_an_old_cursor_read_the_journal_and_a_plain_list_does_not()
     assert!(page(&fake, "by=ann&since=7d").await.events.is_empty());
     assert_eq!(page(&fake, "after=0&limit=1").await.events[0].sequence, 1);
     assert!(get(&router(&fake), "/v1/events?since=yesterday").await.detail().contains("such as 12h or 7d"));
+}
+
+#[tokio::test]
+async fn the_newest_events_are_paged_backwards_into_the_journal() {
+    let fake = with_history();
+    let newest = page(&fake, "last=2").await;
+    assert_eq!((messages(&newest), newest.next_after), (vec!["1498", "1499"], Some(fake.record().next_event - 1)));
+    let mut older = page(&fake, "last=4&by=ann&kinds=noted").await;
+    let mut all = older.events.clone();
+    while let Some(before) = older.next_before {
+        older = page(&fake, &format!("last=4&by=ann&kinds=noted&before={before}")).await;
+        all.splice(..0, older.events.clone());
+    }
+    assert_eq!(all, page(&fake, "by=ann").await.events);
+    assert_eq!(all.len(), 15);
+    let recent = page(&fake, "last=100&by=ann&since=1970-01-01T00:05:00Z").await;
+    assert_eq!((messages(&recent)[0], recent.events.len(), recent.next_before), ("300", 12, None));
+    for query in ["last=0", "last=1&after=0", "before=5&wait=1s"] {
+        assert_eq!(get(&router(&fake), &format!("/v1/events?{query}")).await.problem(), "malformed", "{query}");
+    }
 }
 
 #[tokio::test]

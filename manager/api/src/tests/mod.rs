@@ -6,6 +6,7 @@ mod audit;
 mod client;
 mod description;
 mod event_search;
+mod event_stream;
 mod forwarding;
 mod lock_outs;
 mod maintenance;
@@ -67,8 +68,12 @@ fn request(method: &str, path: &str) -> http::request::Builder {
 
 async fn send(router: &Router, request: Request<Body>) -> Answer {
     let answer: Response<Body> = router.clone().oneshot(request).await.unwrap();
-    let (parts, body) = answer.into_parts();
-    let bytes = body.collect().await.unwrap().to_bytes();
+    let (parts, mut body) = answer.into_parts();
+    let bytes = match parts.headers.get(header::CONTENT_TYPE).is_some_and(|kind| kind == "text/event-stream") {
+        // A stream has no end, so its first message stands for it.
+        true => body.frame().await.unwrap().unwrap().into_data().unwrap(),
+        false => body.collect().await.unwrap().to_bytes(),
+    };
     Answer { status: parts.status, headers: parts.headers, text: String::from_utf8(bytes.to_vec()).unwrap() }
 }
 

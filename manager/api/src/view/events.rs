@@ -164,7 +164,8 @@ impl EventPage {
     }
 
     pub(crate) fn read_record(&mut self, record: &Record, wanted: Wanted<'_>) {
-        self.read(record, record.events.iter().map(|event| &**event), wanted);
+        let first = record.events.partition_point(|event| event.sequence < self.next());
+        self.read(record, record.events.range(first..).map(|event| &**event), wanted);
     }
 
     pub(crate) fn read<'a>(

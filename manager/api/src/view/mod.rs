@@ -95,6 +95,7 @@ pub use shared_port::{SharedClusterView, SharedPortView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;
+pub use status::all_findings;
 pub use status::{
     AffectedClusterView, AreaView, Condition, FindingsView, ForecastView, Impact, LeaderChangeView, Level,
     StatusClusterView, StatusCounts, StatusMemberView, StatusNodeView, StatusView, VerdictView,

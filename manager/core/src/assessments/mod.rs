@@ -4,6 +4,7 @@
 pub mod addresses;
 pub mod candidate_ranking;
 pub mod evacuation;
+pub mod evidence;
 pub mod far_standbys;
 pub mod gateways;
 pub mod health;

@@ -13,6 +13,7 @@ pub mod lock_out;
 pub mod move_member;
 pub mod move_sessions;
 pub mod new_epoch;
+pub mod notices;
 pub mod overridden_settings;
 pub mod pre_stop;
 pub mod promotion;

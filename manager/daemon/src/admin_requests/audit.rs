@@ -23,7 +23,7 @@ impl AuditService for NodeBackend {
     }
 
     async fn journal(&self, from: u64, since: Option<WallTime>) -> Result<Vec<EventRecord>, Rejected> {
-        self.audit.read(from..u64::MAX, since).await.map_err(|why| internal(format!("cannot read the journal: {why}")))
+        self.audit.read_for_client(from, since).await.map_err(|why| internal(format!("cannot read the journal: {why}")))
     }
 
     async fn journal_before(&self, before: u64) -> Result<Vec<EventRecord>, Rejected> {

@@ -27,25 +27,33 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(20);
 const PEERS_MAX: usize = 8;
 const GAPS_MAX: usize = 16;
 
+/// The events that have not reached the journal's files yet, in order.
+#[derive(Default)]
+pub(super) struct Unwritten(Mutex<VecDeque<Arc<EventRecord>>>);
+
+impl Unwritten {
+    pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<EventRecord>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 pub(super) struct Keeper {
     consensus: Consensus<TokioRuntime>,
     peers: Peers,
     journal: Arc<Journal>,
-    unwritten: Mutex<VecDeque<Arc<EventRecord>>>,
+    unwritten: Arc<Unwritten>,
     collected: Notify,
     gap_opened: Notify,
 }
 
 impl Keeper {
-    pub(super) fn new(consensus: Consensus<TokioRuntime>, peers: Peers, journal: Arc<Journal>) -> Self {
-        Self {
-            consensus,
-            peers,
-            journal,
-            unwritten: Mutex::default(),
-            collected: Notify::new(),
-            gap_opened: Notify::new(),
-        }
+    pub(super) fn new(
+        consensus: Consensus<TokioRuntime>,
+        peers: Peers,
+        journal: Arc<Journal>,
+        unwritten: Arc<Unwritten>,
+    ) -> Self {
+        Self { consensus, peers, journal, unwritten, collected: Notify::new(), gap_opened: Notify::new() }
     }
 
     /// Runs until Raft stops.
@@ -58,7 +66,7 @@ impl Keeper {
     }
 
     fn unwritten(&self) -> MutexGuard<'_, VecDeque<Arc<EventRecord>>> {
-        self.unwritten.lock().unwrap_or_else(PoisonError::into_inner)
+        self.unwritten.lock()
     }
 
     async fn on_disk<T: Send + 'static>(
@@ -144,7 +152,7 @@ impl Keeper {
             if gaps.is_empty() {
                 pause = UPKEEP_EVERY;
             }
-            for peer in self.other_nodes() {
+            for peer in other_nodes(&self.consensus) {
                 if let Err(why) = self.fill_from(&peer).await {
                     tracing::debug!(node = %peer.node, %why, "cannot fill a gap in the journal from this node");
                 }
@@ -152,17 +160,10 @@ impl Keeper {
         }
     }
 
-    /// The nodes that joined first come first, because their journals reach furthest back.
-    fn other_nodes(&self) -> Vec<PeerAddress> {
-        let (record, me) = (self.consensus.record(), self.consensus.node());
-        let others = record.nodes.values().filter(|node| node.id != me && !record.removed_nodes.contains(&node.id));
-        others.take(PEERS_MAX).map(PeerAddress::from).collect()
-    }
-
     async fn fill_from(&self, peer: &PeerAddress) -> anyhow::Result<()> {
         for mut gap in self.on_disk(Journal::gaps).await?.into_iter().rev().take(GAPS_MAX) {
             while !gap.is_empty() {
-                let events = self.ask(peer, &gap).await?;
+                let events = ask(&self.peers, peer, &gap, ASK_TIMEOUT).await?;
                 let Some(last) = events.last() else { break };
                 gap.start = last.sequence + 1;
                 self.on_disk(move |journal| {
@@ -175,12 +176,25 @@ impl Keeper {
         }
         Ok(())
     }
+}
 
-    async fn ask(&self, peer: &PeerAddress, gap: &Range<u64>) -> anyhow::Result<Vec<EventRecord>> {
-        let answer = self.peers.post_json(peer, Lane::Api, JOURNAL_PATH, serde_json::to_vec(gap)?, ASK_TIMEOUT).await?;
-        anyhow::ensure!(answer.status().is_success(), "it answered {}", answer.status());
-        let mut events: Vec<EventRecord> = serde_json::from_slice(answer.body())?;
-        events.retain(|event| gap.contains(&event.sequence));
-        Ok(events)
-    }
+/// The nodes that joined first come first, because their journals reach furthest back.
+pub(super) fn other_nodes(consensus: &Consensus<TokioRuntime>) -> Vec<PeerAddress> {
+    let (record, me) = (consensus.record(), consensus.node());
+    let others = record.nodes.values().filter(|node| node.id != me && !record.removed_nodes.contains(&node.id));
+    others.take(PEERS_MAX).map(PeerAddress::from).collect()
+}
+
+/// The first events that a peer has of these sequence numbers.
+pub(super) async fn ask(
+    peers: &Peers,
+    peer: &PeerAddress,
+    gap: &Range<u64>,
+    limit: Duration,
+) -> anyhow::Result<Vec<EventRecord>> {
+    let answer = peers.post_json(peer, Lane::Api, JOURNAL_PATH, serde_json::to_vec(gap)?, limit).await?;
+    anyhow::ensure!(answer.status().is_success(), "it answered {}", answer.status());
+    let mut events: Vec<EventRecord> = serde_json::from_slice(answer.body())?;
+    events.retain(|event| gap.contains(&event.sequence));
+    Ok(events)
 }

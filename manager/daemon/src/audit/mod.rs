@@ -5,6 +5,7 @@ mod deliver;
 mod journal;
 mod keep_journal;
 mod outbox;
+mod read_for_clients;
 
 pub use deliver::DEFERRED_PATH;
 pub use keep_journal::JOURNAL_PATH;
@@ -12,12 +13,13 @@ pub use keep_journal::JOURNAL_PATH;
 use crate::network::peers::Peers;
 use crate::stop_signal::stopped;
 use journal::Journal;
-use keep_journal::Keeper;
+use keep_journal::{Keeper, Unwritten};
 use outbox::Outbox;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::access::audit::{DeferredEvent, PASSWORD_READ};
 use pgstead_types::record::EventRecord;
 use pgstead_types::{AccessTokenId, Tick, WallTime};
+use read_for_clients::ClientReads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
@@ -29,12 +31,16 @@ use tokio::sync::watch;
 
 /// How long a request waits for its event to reach the disk. A hung disk must not withhold a password.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
+/// One read takes about as many events from the memory as a file of the journal has.
+const UNWRITTEN_READ_MAX: usize = 2000;
 
 #[derive(Clone)]
 pub struct Audit {
     consensus: Consensus<TokioRuntime>,
     peers: Peers,
     journal: Arc<Journal>,
+    unwritten: Arc<Unwritten>,
+    client_reads: Arc<ClientReads>,
     outbox: Arc<Outbox>,
     unknown_tokens: Arc<AtomicU64>,
 }
@@ -42,14 +48,22 @@ pub struct Audit {
 impl Audit {
     pub fn new(directory: PathBuf, consensus: Consensus<TokioRuntime>, peers: Peers) -> Self {
         let outbox = Arc::new(Outbox::open(directory.join("waiting.json")));
-        Self { consensus, peers, journal: Arc::new(Journal::new(directory)), outbox, unknown_tokens: Arc::default() }
+        Self {
+            consensus,
+            peers,
+            journal: Arc::new(Journal::new(directory)),
+            unwritten: Arc::default(),
+            client_reads: Arc::default(),
+            outbox,
+            unknown_tokens: Arc::default(),
+        }
     }
 
     /// Starts the task that writes the journal and delivers the waiting events.
     pub fn start(&self, stop: &watch::Receiver<bool>) {
-        let (Self { consensus, peers, journal, outbox, .. }, mut stop) = (self.clone(), stop.clone());
+        let (Self { consensus, peers, journal, unwritten, outbox, .. }, mut stop) = (self.clone(), stop.clone());
         tokio::spawn(async move {
-            let keeper = Keeper::new(consensus.clone(), peers.clone(), journal);
+            let keeper = Keeper::new(consensus.clone(), peers.clone(), journal, unwritten);
             tokio::select! {
                 () = keeper.run() => {}
                 () = deliver::run(&consensus, &peers, &outbox) => {}
@@ -75,15 +89,42 @@ impl Audit {
         deliver::record(&self.consensus, events).await
     }
 
-    /// The first events of the journal with these sequence numbers. See [`Journal::read`].
+    /// The first events of the journal with these sequence numbers, also if they are not written yet. See [`Journal::read`].
     pub async fn read(&self, wanted: Range<u64>, since: Option<WallTime>) -> io::Result<Vec<EventRecord>> {
+        // An event leaves the memory only after it is written, so look there first.
+        let unwritten: Vec<EventRecord> = {
+            let all = self.unwritten.lock();
+            let part = all.iter().filter(|event| wanted.contains(&event.sequence)).take(UNWRITTEN_READ_MAX);
+            part.map(|event| EventRecord::clone(event)).collect()
+        };
+        let earlier = wanted.start..unwritten.first().map_or(wanted.end, |event| event.sequence);
+        if earlier.is_empty() {
+            return Ok(unwritten);
+        }
         let journal = Arc::clone(&self.journal);
-        tokio::task::spawn_blocking(move || journal.read(wanted, since)).await?
+        let written = tokio::task::spawn_blocking(move || journal.read(earlier, since)).await??;
+        Ok(if written.is_empty() { unwritten } else { written })
+    }
+
+    /// Like [`Audit::read`], for a client of the API. If this node lacks the events from `from` on, it asks the other nodes.
+    pub async fn read_for_client(&self, from: u64, since: Option<WallTime>) -> io::Result<Vec<EventRecord>> {
+        let own = {
+            let _turn = self.client_reads.turn().await;
+            self.read(from..u64::MAX, since).await?
+        };
+        let oldest = self.consensus.record().events.front().map_or(0, |event| event.sequence);
+        let gap = from..own.first().map_or(oldest, |event| event.sequence.min(oldest));
+        // A search by time skips older events on purpose.
+        if gap.is_empty() || since.is_some() {
+            return Ok(own);
+        }
+        let fetched = self.client_reads.fetch(&self.peers, keep_journal::other_nodes(&self.consensus), gap).await;
+        Ok(if fetched.is_empty() { own } else { fetched })
     }
 
     /// The last events of the journal before this sequence number. See [`Journal::read_before`].
     pub async fn read_before(&self, before: u64) -> io::Result<Vec<EventRecord>> {
-        let journal = Arc::clone(&self.journal);
+        let (journal, _turn) = (Arc::clone(&self.journal), self.client_reads.turn().await);
         tokio::task::spawn_blocking(move || journal.read_before(before)).await?
     }
 

@@ -4,6 +4,7 @@
 mod build_standby;
 mod copy_files;
 pub mod detached_threads;
+mod ended;
 mod fill_wal_gap;
 pub mod jobs;
 pub mod peer_requests;

@@ -80,6 +80,8 @@ pub struct Copied {
 pub struct Nodes {
     pub consensus: Consensus<TokioRuntime>,
     pub peers: Peers,
+    /// The results of this node's backups, until the controller has recorded them.
+    pub ended: super::ended::EndedBackups,
 }
 
 impl Nodes {

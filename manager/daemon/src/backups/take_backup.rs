@@ -5,13 +5,16 @@ use super::peer_requests::{Call, Copied, CopyAsked};
 use super::shared_task_state::Keeper;
 use anyhow::{bail, ensure};
 use pgstead_backups::{Catalog, DAMAGED_MEMBER, Manifest, Progress, Reuse, publish};
+use pgstead_types::backups::BackupEnd;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
-use pgstead_types::{BackupId, Lsn, MemberId, WallTime};
+use pgstead_types::{BackupId, Lsn, MemberId, Tick, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
 
 /// How long a backup's copy may make no progress. It is longer than the checkpoint at the start of the copy may take.
 const STALL_TIME_MAX: Duration = Duration::from_mins(15);
+/// The event of a failed backup has at most this much of the error.
+const FAILURE_CHARS_MAX: usize = 1000;
 
 /// Whether a backup is refused or accepted if the member lacks data pages that the previous backup has, and no WAL record explains their
 /// removal.
@@ -23,6 +26,25 @@ enum LostPages {
 
 /// Takes a backup from the member `only`, or else tries the members in turn. The caller must hold `Keeper::turn`.
 pub async fn take(
+    keeper: &Keeper,
+    id: BackupId,
+    only: Option<MemberId>,
+    reuse: Reuse,
+    progress: &Progress,
+) -> anyhow::Result<Catalog> {
+    let begun = Tick::now();
+    let result = try_members(keeper, id, only, reuse, progress).await;
+    keeper.nodes.ended.add(BackupEnd {
+        cluster: keeper.cluster,
+        repository: keeper.repository.name.clone(),
+        backup: id,
+        took_ms: Tick::now().since(begun).as_millis() as u64,
+        failure: result.as_ref().err().map(|why| format!("{why:#}").chars().take(FAILURE_CHARS_MAX).collect()),
+    });
+    result
+}
+
+async fn try_members(
     keeper: &Keeper,
     id: BackupId,
     only: Option<MemberId>,

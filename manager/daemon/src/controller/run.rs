@@ -295,7 +295,14 @@ impl Controller {
         self.findings.insert(cluster.id, findings);
         let at = WallTime::now();
         let command = match (change, ended) {
-            (Some(change), _) => Command::ChangeCluster { at, cluster: cluster.id, revision: cluster.revision, change },
+            (Some(change), _) => {
+                let (id, revision) = (cluster.id, cluster.revision);
+                let evidence = pgstead_core::evidence_for(&change, cluster, &self.observed, &self.policy);
+                match evidence.filter(|_| self.consensus.record().knows_console()) {
+                    Some(evidence) => Command::ChangeLeader { at, cluster: id, revision, change, evidence },
+                    None => Command::ChangeCluster { at, cluster: id, revision, change },
+                }
+            }
             (None, Some((operation, failure))) => Command::EndOperation { at, operation, failure },
             (None, None) => return,
         };

@@ -8,6 +8,7 @@ use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
+use pgstead_api::origin::ClientLink;
 use pgstead_types::NodeId;
 use rustls::ServerConfig;
 use std::sync::Arc;
@@ -28,6 +29,8 @@ const HANDSHAKES_MAX: usize = 500;
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// The limit of concurrent requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 64;
+/// A client that acknowledges no data for this long has vanished. Without the limit, its stream would keep its slot for 15 minutes.
+const UNACKNOWLEDGED_MS_MAX: u32 = 60_000;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 static NEXT_CONNECTION: AtomicU64 = AtomicU64::new(1);
@@ -159,12 +162,17 @@ async fn connection(
         request.extensions_mut().insert(pgstead_api::origin::Origin { address, node });
         std::future::ready(request)
     }));
+    let link = ClientLink::new(stop.clone());
+    if peer.is_none() {
+        let _ = rustix::net::sockopt::set_tcp_user_timeout(tls.get_ref().0, UNACKNOWLEDGED_MS_MAX);
+    }
+    let router = router.layer(axum::Extension(link.clone()));
     let service = TowerToHyperService::new(router.layer(axum::Extension(connection.clone())));
     let mut builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
     builder.http2().keep_alive_interval(Some(HEAD_TIMEOUT)).keep_alive_timeout(HEAD_TIMEOUT);
-    let serving = builder.serve_connection(TokioIo::new(tls), service);
+    let serving = builder.serve_connection_with_upgrades(TokioIo::new(tls), service);
     tokio::pin!(serving);
     // A refused node that becomes accepted is disconnected too, so that it connects again as a node.
     let verdict_changed = async {
@@ -174,16 +182,20 @@ async fn connection(
         keys.verdict_changed(presented, verdict).await;
         keys.time_to_finish(presented.node)
     };
-    tokio::select! {
-        _ = &mut serving => {}
-        time_to_finish = verdict_changed => {
-            serving.as_mut().graceful_shutdown();
-            let _ = tokio::time::timeout(time_to_finish, serving).await;
+    tokio::pin!(verdict_changed);
+    let time_to_finish = loop {
+        // A request never closes a node's connection, which also carries other requests.
+        tokio::select! {
+            _ = &mut serving => break None,
+            () = link.hang_up.notified(), if peer.is_none() => break None,
+            () = link.close_when_idle.notified(), if peer.is_none() => serving.as_mut().graceful_shutdown(),
+            time_to_finish = &mut verdict_changed => break Some(time_to_finish),
+            () = stopped(&mut stop) => break Some(Duration::from_secs(2)),
         }
-        () = stopped(&mut stop) => {
-            serving.as_mut().graceful_shutdown();
-            let _ = tokio::time::timeout(Duration::from_secs(2), serving).await;
-        }
+    };
+    if let Some(time_to_finish) = time_to_finish {
+        serving.as_mut().graceful_shutdown();
+        let _ = tokio::time::timeout(time_to_finish, serving).await;
     }
     let Some(node) = peer else { return };
     let closed = Closed { node, connection: id };

@@ -3,6 +3,7 @@
 mod open_pools;
 mod open_raft_store;
 mod prepare_host;
+mod record_notices;
 mod start_services;
 
 pub use prepare_host::{bind_port, lock};

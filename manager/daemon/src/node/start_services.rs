@@ -39,7 +39,7 @@ use crate::reporting::software::Software;
 use crate::storage::Pools;
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_core::Policy;
+use pgstead_core::{NoticeTimes, Policy};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -101,6 +101,14 @@ fn policy(host: &LocalHost) -> Policy {
     // For tests that would only sit these waits out. The order of the timeouts stays, and no safety rule depends on their lengths.
     let seconds = Duration::from_secs;
     Policy { shrink_after: seconds(11), cascade_after: seconds(3), cascade_pause: seconds(5), ..policy }
+}
+
+fn notice_times() -> NoticeTimes {
+    let seconds = Duration::from_secs;
+    match std::env::var_os("PGSTEAD_TEST_SHORT_WAITS") {
+        None => NoticeTimes::default(),
+        Some(_) => NoticeTimes { raise: seconds(2), clear: seconds(2), node_back: seconds(1) },
+    }
 }
 
 /// A random number that identifies this run of the daemon in its reports.
@@ -171,7 +179,8 @@ impl<'a> Services<'a> {
     ) -> Self {
         let mesh = mesh::Exchange { mesh, consensus: consensus.clone(), peers: peers.clone() };
         let settings = SettingsCheck::new(&host.postgres, host.run_as, &host.layout.run(), instances.clone());
-        let backups = Backups::new(Nodes { consensus: consensus.clone(), peers: peers.clone() }, instances.clone());
+        let nodes = Nodes { consensus: consensus.clone(), peers: peers.clone(), ended: Default::default() };
+        let backups = Backups::new(nodes, instances.clone());
         let audit = Audit::new(host.layout.journal(), consensus.clone(), peers.clone());
         Self {
             host,
@@ -296,6 +305,7 @@ impl<'a> Services<'a> {
         self.audit.start(stop);
         let sender = backend.webhook_sender.clone();
         tokio::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
+        tokio::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));

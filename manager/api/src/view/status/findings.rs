@@ -67,6 +67,11 @@ pub(super) fn collect(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> 
     all
 }
 
+/// All findings of the deployment, in no order. The controller makes its events from them.
+pub fn all_findings(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> Vec<Finding> {
+    collect(world, edges).into_iter().map(|listed| listed.finding).collect()
+}
+
 /// Most severe first. Within a severity, the deployment and its nodes come first, because their faults cause those of clusters.
 pub(super) fn sort(all: &mut Vec<Listed>) {
     let rank = |listed: &Listed| (Reverse(listed.finding.severity), listed.audience);

@@ -15,4 +15,5 @@ pub use answer::{
     StatusClusterView, StatusCounts, StatusMemberView, StatusNodeView, StatusView, VerdictView,
 };
 pub(crate) use findings::FindingFilter;
+pub use findings::all_findings;
 pub(crate) use survey::{ClusterFilter, Survey};

@@ -17,6 +17,9 @@ pub const BACKUP_ENDED: &str = "backup_ended";
 /// Limits the open findings to about 400 kB of the record. A further finding gets its event when another one is cleared.
 pub const OPEN_FINDINGS_MAX: usize = 2000;
 
+/// These findings are about the deployment, and name the controller's node only to be shown with a node.
+const SHOWN_WITH_CONTROLLER: [&str; 3] = ["ca_expired", "ca_expiring", "secret_exposed"];
+
 /// What makes two findings the same one. The message is left out, because it often has a figure that changes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct FindingKey {
@@ -31,7 +34,8 @@ pub struct FindingKey {
 
 impl FindingKey {
     pub fn of(finding: &Finding) -> Self {
-        Self { code: finding.code.clone(), cluster: finding.cluster, member: finding.member, node: finding.node }
+        let node = finding.node.filter(|_| !SHOWN_WITH_CONTROLLER.contains(&finding.code.as_str()));
+        Self { code: finding.code.clone(), cluster: finding.cluster, member: finding.member, node }
     }
 }
 
