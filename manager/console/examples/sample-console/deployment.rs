@@ -18,10 +18,20 @@ pub fn invent(clusters: usize, hosts: usize, state: FleetState) -> Arc<Fake> {
     let fake = Fleet { clusters, hosts, regions: if hosts < 6 { 1 } else { 3 }, state, now }.build();
     if clusters > 0 {
         add_backups(&fake, state, now);
-        fake.add_token("on-call", Role::Operator, Scope::Deployment, Some(WallTime(now.0 + 60 * 24 * HOUR_MS)));
-        fake.add_token("grafana", Role::Viewer, Scope::Deployment, Some(WallTime(now.0 + 9 * 24 * HOUR_MS)));
+        add_tokens(&fake, now);
     }
     fake
+}
+
+fn add_tokens(fake: &Fake, now: WallTime) {
+    let before = fake.record();
+    let in_days = |days: i64| WallTime(now.0 + days * 24 * HOUR_MS);
+    fake.add_token("on-call", Role::Operator, Scope::Deployment, Some(in_days(60)));
+    fake.add_token("grafana", Role::Viewer, Scope::Deployment, Some(in_days(9)));
+    // The fake dates tokens and their events in 1970.
+    let mut record = Record { tokens: fake.record().tokens.clone(), ..Record::clone(&before) };
+    record.tokens.by_id.values_mut().for_each(|token| token.created_at = in_days(-30));
+    fake.reset_to(&Arc::new(record));
 }
 
 fn add_backups(fake: &Fake, state: FleetState, now: WallTime) {

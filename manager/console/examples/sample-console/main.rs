@@ -1,4 +1,4 @@
-//! Serves the console on an invented deployment, without a login, for work on its look.
+//! Serves the console and the API of an invented deployment, without a login, for work on its look.
 //!
 //! `cargo run --example sample-console -- 8080 5 6 trouble` serves 5 clusters on 6 hosts.
 
@@ -23,7 +23,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", number(1, "")?)).await?;
     let fake = deployment::invent(number(2, "5")?.into(), number(3, "6")?.into(), state);
     let bearer = http::HeaderValue::try_from(format!("Bearer {TOKEN}"))?;
-    let console = pgstead_console::router(pgstead_api::router(fake.clone()), fake.clone());
+    let api = pgstead_api::router(fake.clone());
+    let console = api.clone().merge(pgstead_console::router(api, fake.clone()));
     let console = console.layer(axum::middleware::map_request(move |mut request: Request| {
         deployment::send_wal(&fake, WallTime::now());
         request.headers_mut().insert(http::header::AUTHORIZATION, bearer.clone());

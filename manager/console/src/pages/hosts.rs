@@ -102,12 +102,13 @@ fn host_table(nodes: &[&StatusNodeView], now: WallTime) -> Markup {
     }
 }
 
-/// Leaves out an area that holds every host, and a zone that is its whole region.
+/// Leaves out an area that holds every host, and a zone that is one host or its whole region. Their rows would say nothing new.
 fn areas(status: &StatusView) -> Markup {
-    let is_whole_region = |area: &AreaView| {
-        area.zone.is_some() && status.nodes.iter().filter(|node| node.region == area.region).count() == area.nodes.len()
+    let hosts_in = |region: &str| status.nodes.iter().filter(|node| node.region == region).count();
+    let tells_more = |area: &&AreaView| match area.zone {
+        None => area.nodes.len() < status.nodes.len(),
+        Some(_) => (2..hosts_in(&area.region)).contains(&area.nodes.len()),
     };
-    let tells_more = |area: &&AreaView| area.nodes.len() < status.nodes.len() && !is_whole_region(area);
     let areas: Vec<&AreaView> = status.areas.iter().filter(tells_more).collect();
     if areas.is_empty() {
         return html! {};

@@ -1,7 +1,7 @@
 //! Events as a list, each with its time and an icon for its kind.
 
-use super::findings::prose;
 use super::icons::Icon;
+use super::prose::prose;
 use super::states::Tone;
 use super::{paths, units};
 use maud::{Markup, html};
@@ -18,14 +18,40 @@ pub(crate) fn event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, no
                     (units::time(&event.at, now))
                     (icon)
                     p {
-                        @if let Some(cluster) = &event.cluster_name { a href=(paths::cluster(cluster)) { (cluster) } " " }
-                        (prose(&event.message))
+                        (message(event))
                         @if let Some(by) = &event.by { " " small { "by " (by.name) } }
                     }
                 }
             }
         }
     }
+}
+
+/// The message with a link to its cluster. The link is the first name of the cluster or a member, if the message has one.
+fn message(event: &EventView) -> Markup {
+    // The message of a raised finding begins with its code, which the page of events shows.
+    let code = event.data.as_ref().and_then(|data| data.code.as_deref()).filter(|_| event.kind == "finding_raised");
+    let text = code.and_then(|code| event.message.strip_prefix(code)?.strip_prefix(": ")).unwrap_or(&event.message);
+    let Some(cluster) = event.cluster_name.as_deref() else { return prose(text) };
+    let link = |name: &str| html! { a href=(paths::cluster(cluster)) { (name) } };
+    match around_name(text, cluster) {
+        Some((before, name, after)) => html! { (prose(before)) (link(name)) (prose(after)) },
+        None => html! { (link(cluster)) ": " (prose(text)) },
+    }
+}
+
+/// Splits the text at the first word that is the cluster's name or a member's. It does not look into or past a command.
+fn around_name<'a>(text: &'a str, cluster: &str) -> Option<(&'a str, &'a str, &'a str)> {
+    let is_member = |rest: &str| rest.strip_prefix('-').is_some_and(|number| number.parse::<u32>().is_ok());
+    let mut start = 0;
+    for word in text.split('`').next()?.split(' ') {
+        let name = word.trim_end_matches([':', ',', ';', '.']);
+        if name.strip_prefix(cluster).is_some_and(|rest| rest.is_empty() || is_member(rest)) {
+            return Some((&text[..start], name, &text[start + name.len()..]));
+        }
+        start += word.len() + 1;
+    }
+    None
 }
 
 pub(crate) fn event_sign(event: &EventView) -> (Tone, Icon) {
@@ -43,5 +69,16 @@ pub(crate) fn event_sign(event: &EventView) -> (Tone, Icon) {
         "backup_ended" => (Tone::Plain, Icon::Archive),
         _ if outcome == Some("succeeded") => toned(Tone::Good),
         _ => toned(Tone::Plain),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_whole_name_becomes_the_link() {
+        assert_eq!(around_name("größer: app-2, not app", "app"), Some(("größer: ", "app-2", ", not app")));
+        assert_eq!(around_name("apple and app-copy; run `pgstead logs app`", "app"), None);
     }
 }

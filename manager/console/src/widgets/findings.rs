@@ -1,6 +1,7 @@
 //! A finding with its remedy, its command, and a link to the form that does the same.
 
 use super::cards::command;
+use super::prose::prose;
 use super::states::Tone;
 use super::{paths, units};
 use maud::{Markup, html};
@@ -50,30 +51,5 @@ fn form_for(finding: &FindingView, command: &str) -> Option<(String, &'static st
         ["pgstead", "backup", "drill"] => of_cluster("drill", "Drill…"),
         ["pgstead", "backup", "create"] => of_cluster("backup", "Back up…"),
         _ => None,
-    }
-}
-
-/// A message of pgstead, with the parts between backticks as code.
-pub(crate) fn prose(text: &str) -> Markup {
-    let is_paired = text.matches('`').count().is_multiple_of(2);
-    html! {
-        @if is_paired {
-            @for (index, part) in text.split('`').enumerate() {
-                @if index % 2 == 1 { code { (part) } } @else { (part) }
-            }
-        } @else {
-            (text)
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn backticks_make_code_and_markup_stays_text() {
-        assert_eq!(prose("run `a <b>` now").into_string(), "run <code>a &lt;b&gt;</code> now");
-        assert_eq!(prose("it`s <i>").into_string(), "it`s &lt;i&gt;");
     }
 }

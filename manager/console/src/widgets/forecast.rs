@@ -71,11 +71,15 @@ fn sentence(view: &ForecastView) -> String {
         _ if names.is_empty() => view.text.clone(),
         (Impact::Failover, _) => format!("For {names}; no commit is lost."),
         (Impact::FewerCopies, _) => format!("For {names}, after a pause."),
-        (Impact::Unknown, _) => format!("No leader is observed for {names}."),
+        (Impact::Unknown, _) => format!("No forecast for {names}."),
         (Impact::WritesWait, _) => format!("{names} would take no writes."),
-        (Impact::DataLoss, Some([size])) if *size > 0 => format!("{names} would lose {} of WAL.", units::bytes(*size)),
-        (Impact::DataLoss, Some(_)) => format!("{names} could lose recent commits."),
-        (Impact::DataLoss, None) => format!("{names} may have no other copy."),
+        (Impact::DataLoss, Some([size])) if *size > 0 => {
+            format!("{names} could lose {} of WAL.", units::bytes(*size).replace(' ', "\u{a0}"))
+        }
+        (Impact::DataLoss, _) if worst.iter().all(|cluster| cluster.at_risk_bytes.is_none()) => {
+            format!("{names} would have no standby to take over.")
+        }
+        (Impact::DataLoss, _) => format!("{names} could lose commits."),
     }
 }
 
@@ -114,7 +118,7 @@ mod tests {
         let text = |impact, names, affected| forecast(impact, names, affected, Some(false)).text;
         assert_eq!(text(Impact::Failover, &["a", "b"], 2), "For a and b; no commit is lost.");
         assert_eq!(text(Impact::WritesWait, &["a", "b", "c", "d", "e"], 40), "a and others would take no writes.");
-        assert_eq!(text(Impact::DataLoss, &["a"], 1), "a would lose 2 KiB of WAL.");
-        assert_eq!(text(Impact::DataLoss, &["a", "b"], 2), "a and b could lose recent commits.");
+        assert_eq!(text(Impact::DataLoss, &["a"], 1), "a could lose 2\u{a0}KiB of WAL.");
+        assert_eq!(text(Impact::DataLoss, &["a", "b"], 2), "a and b could lose commits.");
     }
 }

@@ -66,7 +66,7 @@ async fn the_overview_tells_of_a_lost_host_its_failover_and_the_next_fault() {
     assert_eq!(wires, [cut, cut, sync, sync, "", "", ""]);
     assert_says(billing, &["Lost Leader"]);
 
-    let forecasts = ["Lost already.", "Writes wait billing would", "Data loss analytics would lose 1.4 GiB of WAL."];
+    let forecasts = ["Lost already.", "Writes wait billing would", "Data loss analytics could lose 1.4 GiB of WAL."];
     assert_says(between(&page, "<tfoot>", "</tfoot>"), &forecasts);
     assert_says(&page, &["eu-west 79 ms us-east", "gap of 9 h · never drilled"]);
 }

@@ -56,13 +56,13 @@ pub(super) fn map(status: &StatusView, grouping: Grouping, commits: &Commits, no
                 tfoot { (forecasts(status, &columns, grouping, now)) }
             }
         }
-        @if !status.lines.is_empty() {
-            footer { span { "Lines between regions" } (region_lines(&status.lines, LINES_MAX)) }
-        }
-        @if is_partial {
+        @if !status.lines.is_empty() || is_partial {
             footer {
-                span { "The worst " (status.clusters.len()) " of " (units::count(status.clusters_matching.into())) }
-                (more("/ui/clusters", "All clusters"))
+                @if !status.lines.is_empty() { span { "Lines between regions" } (region_lines(&status.lines, LINES_MAX)) }
+                @if is_partial {
+                    span.rest { "The worst " (status.clusters.len()) " of " (units::count(status.clusters_matching.into())) }
+                    (more("/ui/clusters", "All clusters"))
+                }
             }
         }
     };
@@ -125,8 +125,8 @@ fn forecasts(status: &StatusView, columns: &[Column<'_>], grouping: Grouping, no
     html! {
         @if grouping != Grouping::Host {
             tr {
-                th scope="row" { b { "If one host fails now" } "the worst of these hosts" }
-                @for column in columns { (cell(column, worst_host(column), now)) }
+                th scope="row" { b { "If one host fails now" } "the worst effect, and its hosts" }
+                @for column in columns { (worst_host(column, now)) }
                 td.edge { @if !shows_whole { (switches) } }
             }
         }
@@ -140,9 +140,16 @@ fn forecasts(status: &StatusView, columns: &[Column<'_>], grouping: Grouping, no
     }
 }
 
-fn worst_host<'a>(column: &Column<'a>) -> Option<&'a ForecastView> {
-    let forecasts = column.nodes.iter().filter_map(|node| node.if_lost.as_ref());
-    forecasts.max_by_key(|view| (Forecast::new(view).tone, view.impact))
+fn worst_host(column: &Column<'_>, now: WallTime) -> Markup {
+    let forecasts = column.nodes.iter().filter_map(|node| Some((&*node.name, node.if_lost.as_ref()?)));
+    let forecasts: Vec<_> = forecasts.map(|(name, view)| (name, view.impact, Forecast::new(view))).collect();
+    let Some((.., worst)) = forecasts.iter().max_by_key(|(_, impact, forecast)| (forecast.tone, *impact)) else {
+        return cell(column, None, now);
+    };
+    let hosts = forecasts.iter().filter(|(.., forecast)| forecast.word == worst.word);
+    let hosts: Vec<&str> = hosts.map(|(name, ..)| *name).collect();
+    let shown = Forecast { text: units::names(&hosts, hosts.len() as u64, 1), ..*worst };
+    html! { td class=[classes(column, Some(worst.tone))] title=(worst.text) { (shown.block()) } }
 }
 
 fn cell(column: &Column<'_>, view: Option<&ForecastView>, now: WallTime) -> Markup {

@@ -16,12 +16,17 @@ use axum::response::Response;
 use axum::routing::get;
 use columns::Grouping;
 use maud::{Markup, html};
-use pgstead_api::view::{EventsView, Level, StatusClusterView, StatusView};
-use pgstead_types::WallTime;
+use pgstead_api::view::{Condition, EventsView, FindingView, Level, StatusClusterView, StatusView};
+use pgstead_types::{Severity, WallTime};
+use std::cmp::Reverse;
 
 const FINDINGS_MAX: usize = 3;
 /// Each window costs a listing of a repository. The page Backups has all of them.
 const WINDOWS_MAX: usize = 6;
+const EVENTS_MAX: usize = 6;
+/// These events are steps of a change that has an event of its own, or routine entries of the audit.
+const MINOR_EVENTS: [&str; 6] =
+    ["leader_chosen", "leader_promoted", "sync_set_changed", "sync_set_grew", "sync_set_shrank", "password_read"];
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new().route("/ui", get(show))
@@ -29,7 +34,7 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn show(visit: Visit, asked: Asked) -> Response {
     let (status, events) =
-        tokio::join!(visit.get::<StatusView>("/v1/status?limit=50"), visit.get::<EventsView>("/v1/events?last=6"));
+        tokio::join!(visit.get::<StatusView>("/v1/status?limit=50"), visit.get::<EventsView>("/v1/events?last=40"));
     let status = match status {
         Ok(status) => status,
         Err(unread) => return visit.show(unread_page("The state is unknown", Section::Overview, &unread)),
@@ -47,18 +52,35 @@ async fn show(visit: Visit, asked: Asked) -> Response {
     visit.show(Page::live(verdict::title(&status), Section::Overview, body))
 }
 
+/// The first findings with different codes. A warning about a member on a lost host gives way to the finding about that host.
+fn urgent(status: &StatusView) -> Vec<&FindingView> {
+    let is_of_lost_member = |item: &FindingView| {
+        let mut members = status.clusters.iter().flat_map(|cluster| &cluster.members);
+        members.any(|member| member.condition == Condition::Lost && item.member.as_ref() == Some(&member.name))
+    };
+    let mut chosen: Vec<&FindingView> = Vec::new();
+    for item in &status.findings {
+        let is_consequence = !chosen.is_empty() && item.severity < Severity::Error && is_of_lost_member(item);
+        if chosen.len() < FINDINGS_MAX && !is_consequence && chosen.iter().all(|other| other.code != item.code) {
+            chosen.push(item);
+        }
+    }
+    chosen
+}
+
 fn findings(status: &StatusView, now: WallTime) -> Markup {
     let (errors, warnings) = (u64::from(status.counts.errors), u64::from(status.counts.warnings));
+    let urgent = urgent(status);
     html! {
-        @if !status.findings.is_empty() {
+        @if !urgent.is_empty() {
             section.urgent id="findings" {
                 h2.unseen { "Findings" }
                 div.columns {
-                    @for item in status.findings.iter().take(FINDINGS_MAX) {
+                    @for item in &urgent {
                         div.card { (finding(item, now)) }
                     }
                 }
-                @if errors + warnings > FINDINGS_MAX as u64 {
+                @if errors + warnings > urgent.len() as u64 {
                     p {
                         (units::plural(errors, "error")) " and " (units::plural(warnings, "warning")) " "
                         (more("/ui/findings", "All findings"))
@@ -103,7 +125,13 @@ fn restorable(status: &StatusView, windows: &[Window<'_>], now: WallTime) -> Mar
 fn last_events(events: &Part<EventsView>, now: WallTime) -> Markup {
     Card::new("What happened").aside(more("/ui/events", "All events")).body(match events {
         Ok(page) if page.events.is_empty() => empty("Nothing yet.", None),
-        Ok(page) => event_list(page.events.iter().rev(), now),
+        Ok(page) => {
+            let mut shown: Vec<_> = page.events.iter().collect();
+            shown.sort_by_key(|event| (MINOR_EVENTS.contains(&event.kind.as_str()), Reverse(event.sequence)));
+            shown.truncate(EVENTS_MAX);
+            shown.sort_by_key(|event| Reverse(event.sequence));
+            event_list(shown, now)
+        }
         Err(unread) => html! { (unread) },
     })
 }
