@@ -5,7 +5,7 @@ use super::shared::commits::Commits;
 use super::shared::listing::{Asked, unread_page};
 use crate::console::Console;
 use crate::frame::{Page, Section};
-use crate::visit::Visit;
+use crate::visit::{Part, Visit};
 use crate::widgets::{
     Card, Forecast, Tone, badge, empty, finding, gauge, host_state, member_legend, more, paths, pool_state, prose,
     replacement, scrolling, units,
@@ -17,11 +17,11 @@ use axum::routing::get;
 use maud::{Markup, html};
 use pgstead_api::Code;
 use pgstead_api::percent::encode;
-use pgstead_api::view::{NodeView, PoolView, StatusNodeView, StatusView};
+use pgstead_api::view::{FindingsView, NodeView, PoolView, StatusNodeView, StatusView};
 use pgstead_types::WallTime;
 
 const PAGE_SIZE: u64 = 30;
-const FINDINGS_MAX: usize = 5;
+const FINDINGS_MAX: usize = 3;
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new().route("/ui/hosts/{node}", get(show))
@@ -29,8 +29,15 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response {
     let paging = asked.paging(PAGE_SIZE);
-    let requests = (format!("/v1/nodes/{}", encode(&name)), paging.request("/v1/status", &[("node", name.as_str())]));
-    let (view, status) = match tokio::join!(visit.get::<NodeView>(&requests.0), visit.get::<StatusView>(&requests.1)) {
+    let of_node = format!("/v1/nodes/{}", encode(&name));
+    let of_clusters = paging.request("/v1/status", &[("node", name.as_str())]);
+    let of_findings = format!("/v1/findings?node={}&limit={FINDINGS_MAX}", encode(&name));
+    let (view, status, findings) = tokio::join!(
+        visit.get::<NodeView>(&of_node),
+        visit.get::<StatusView>(&of_clusters),
+        visit.get::<FindingsView>(&of_findings),
+    );
+    let (view, status) = match (view, status) {
         (Ok(view), Ok(status)) => (view, status),
         (Err(unread), _) | (_, Err(unread)) => {
             let title = if unread.code() == Some(Code::NotFound) { "There is no such host" } else { &name };
@@ -59,15 +66,25 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
             div.buttons { a.button href={ (paths::host(&node.name)) "/drain" } { "Drain…" } }
         }
         (outlook(node, visit.now))
-        @if !view.findings.is_empty() {
-            (Card::new("Findings").id("findings").aside(more("/ui/findings", "All findings")).body(html! {
-                @for item in view.findings.iter().take(FINDINGS_MAX) { (finding(item, visit.now)) }
-            }))
-        }
+        (finding_card(&findings, visit.now))
         div.split id="parts" { (pools(node)) (facts(&view, visit.now)) }
         (Card::new("Clusters with a member here").id("clusters").hint("worst first").aside(member_legend()).body(clusters))
     };
     visit.show(Page::live(&node.name, Section::Hosts, body))
+}
+
+fn finding_card(findings: &Part<FindingsView>, now: WallTime) -> Markup {
+    let card = Card::new("Findings").id("findings");
+    match findings {
+        Err(unread) => card.body(html! { (unread) }),
+        Ok(findings) if findings.items.is_empty() => html! {},
+        Ok(findings) => card.body(html! {
+            @for item in &findings.items { (finding(item, now)) }
+            @if findings.matching as usize > findings.items.len() {
+                footer { span { "The first " (findings.items.len()) " of " (findings.matching) } (more("/ui/findings", "All findings")) }
+            }
+        }),
+    }
 }
 
 fn outlook(node: &StatusNodeView, now: WallTime) -> Markup {

@@ -74,8 +74,8 @@ fn host_table(nodes: &[&StatusNodeView], now: WallTime) -> Markup {
         table.table {
             thead {
                 tr {
-                    th { "Host" } th { "State" } th { "Region and zone" } th { "Raft" }
-                    th.number { "Members" } th.number { "Leaders" } th { "Fullest pool" } th { "If it fails now" }
+                    th { "Host" } th { "State" } th { "If it fails now" } th { "Fullest pool" }
+                    th { "Region and zone" } th { "Raft" } th.number { "Members" } th.number { "Leaders" }
                 }
             }
             tbody {
@@ -84,17 +84,17 @@ fn host_table(nodes: &[&StatusNodeView], now: WallTime) -> Markup {
                     tr id={ "host-" (node.name) } {
                         th scope="row" { a href=(paths::host(&node.name)) { (node.name) } }
                         td { (badge(tone, &state)) }
-                        td { (node.region) " · " (node.zone) }
-                        td { @if node.controller { "controller" } @else if node.votes { "voter" } @else { span.muted { "no vote" } } }
-                        td.number { (node.members) }
-                        td.number { (node.leaders) }
-                        td { (fullest_pool(&[*node])) }
                         td.outcome {
                             @match node.if_lost.as_ref().map(Forecast::new) {
                                 Some(forecast) => { (forecast.badge()) " " (forecast.text) }
                                 None => (replacement(node, now)),
                             }
                         }
+                        td { (fullest_pool(&[*node])) }
+                        td { (node.region) " · " (node.zone) }
+                        td { @if node.controller { "controller" } @else if node.votes { "voter" } @else { span.muted { "no vote" } } }
+                        td.number { (node.members) }
+                        td.number { (node.leaders) }
                     }
                 }
             }
@@ -115,19 +115,19 @@ fn areas(status: &StatusView) -> Markup {
     }
     let table = html! {
         table.table {
-            thead { tr { th { "Region" } th { "Zone" } th { "Hosts" } th { "If it fails now" } } }
+            thead { tr { th { "Region" } th { "Zone" } th { "If it fails now" } th { "Hosts" } } }
             tbody {
                 @for area in areas.iter().take(AREAS_MAX) {
                     tr {
                         th scope="row" { @if area.zone.is_some() { span.within { (area.region) } } @else { (area.region) } }
                         td { @match &area.zone { Some(zone) => (zone), None => span.muted { "all zones" } } }
-                        td { (units::names(&area.nodes, area.nodes.len() as u64, 5)) }
                         td.outcome {
                             @match area.if_lost.as_ref().map(Forecast::new) {
                                 Some(forecast) => { (forecast.badge()) " " (forecast.text) }
                                 None => { (badge(Tone::Bad, "Lost")) " All its hosts are unreachable." }
                             }
                         }
+                        td { (units::names(&area.nodes, area.nodes.len() as u64, 5)) }
                     }
                 }
             }

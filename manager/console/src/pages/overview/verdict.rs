@@ -123,7 +123,7 @@ fn failovers(status: &StatusView, now: WallTime) -> Option<(Tone, String)> {
 
 fn next_loss(status: &StatusView) -> String {
     if status.counts.clusters == 0 {
-        return "The hosts are ready for a cluster.".into();
+        return String::new();
     }
     let forecasts = || status.nodes.iter().filter_map(|node| Some((&*node.name, node.if_lost.as_ref()?)));
     let Some(worst) = forecasts().map(|(_, forecast)| forecast.impact).max() else { return String::new() };

@@ -30,9 +30,9 @@ pub(crate) fn cluster_table(
         table.table {
             thead {
                 tr {
-                    th { "Cluster" } th { "Project" } th { "Postgres" } th { "Members" }
+                    th { "Cluster" } th { "Members" }
                     th { @if host.is_some() { "If this host fails" } @else { "Commits are" } }
-                    th { "Last change of leader" }
+                    th { "Last change of leader" } th { "Project" } th { "Postgres" }
                     th.number { "Commits per second" }
                 }
             }
@@ -40,8 +40,6 @@ pub(crate) fn cluster_table(
                 @for cluster in clusters {
                     tr id={ "cluster-" (cluster.name) } {
                         (cluster_heading(cluster))
-                        td { (cluster.project) }
-                        td { (cluster.postgres_major) }
                         td.pills { (members(cluster)) }
                         td {
                             @match cluster.members.iter().find(|member| Some(member.node.id) == host) {
@@ -50,6 +48,8 @@ pub(crate) fn cluster_table(
                             }
                         }
                         td { (last_change(cluster.last_change.as_ref(), now)) }
+                        td { (cluster.project) }
+                        td { (cluster.postgres_major) }
                         td { (commits.of(cluster)) }
                     }
                 }
