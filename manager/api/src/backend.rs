@@ -80,6 +80,8 @@ pub trait Backend: Send + Sync + 'static {
     /// Refuses a spec with settings with which Postgres would not start. Else the settings that it would change and that take effect only
     /// when members are restarted. Changes nothing.
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected>;
+    /// Like `check_update`, also for a new cluster and for the placement of more members. It leaves out `Record::check_project`.
+    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected>;
     /// Has the leader make, drop or list roles, databases and extensions.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected>;
     /// Records another password of a role. Whether one can log in with it by now; else the leader sees to it.

@@ -34,6 +34,11 @@ impl Caller {
         self.scope == Scope::Deployment
     }
 
+    /// Whether the scope has room for a new cluster. A token for one cluster has none.
+    pub fn may_create(&self) -> bool {
+        self.sees_all() || self.scope.project().is_some()
+    }
+
     /// Whether the whole project is in the token's scope.
     pub fn sees_project(&self, project: &str) -> bool {
         self.sees_all() || self.scope.project() == Some(project)

@@ -21,7 +21,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         return Effect::Nothing;
     }
     match route.strip_prefix("/v1/clusters/{cluster}").unwrap_or(route) {
-        "/backups/verify" | "/v1/repository-previews" => Effect::Nothing,
+        "/backups/verify" | "/plan" | "/v1/repository-previews" => Effect::Nothing,
         "/roles" => Effect::Outside("create or alter role"),
         "/roles/{role}" => Effect::Outside("drop role"),
         "/databases" => Effect::Outside("create or alter database"),

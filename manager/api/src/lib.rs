@@ -18,6 +18,7 @@ pub mod lock_outs;
 pub mod network;
 
 mod app;
+mod apply;
 mod audit_layers;
 mod authority;
 mod authorize;
@@ -58,6 +59,7 @@ pub mod waiting;
 pub mod webhooks;
 mod whole_body;
 
+pub use apply::secrets::HIDDEN;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };
@@ -65,6 +67,7 @@ pub use extract::{parse_duration, parse_since};
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;
+pub use routes::apply::{ExportedView, PlanAction, PlanView, PutParams};
 pub use routes::clusters::ForkCluster;
 pub use routes::connection::ConnectionParams;
 pub use routes::leaders::{FailoverBody, SwitchoverBody};

@@ -72,6 +72,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/clusters", Viewer, Filtered),
     ("POST", "/v1/clusters", Owner, Project),
     ("GET", "/v1/clusters/{cluster}", Viewer, Cluster),
+    ("PUT", "/v1/clusters/{cluster}", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/plan", Owner, Cluster),
+    ("GET", "/v1/specs", Viewer, Filtered),
     ("PATCH", "/v1/clusters/{cluster}", Owner, Cluster),
     ("DELETE", "/v1/clusters/{cluster}", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/check-update", Owner, Cluster),
@@ -171,6 +174,11 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
 pub fn of_route(method: &http::Method, path: &str) -> Option<(Role, Reach)> {
     let method = if method == http::Method::HEAD { "GET" } else { method.as_str() };
     ROUTES.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| (line.2, line.3))
+}
+
+/// Whether the `{cluster}` of a route may name a cluster that the route creates, or plans to create.
+pub(crate) fn takes_new_name(method: &http::Method, path: &str) -> bool {
+    matches!((method.as_str(), path), ("PUT", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters/{cluster}/plan"))
 }
 
 /// Adds each route's lowest role to the API's description.

@@ -16,6 +16,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::access_tokens::routes())
         .merge(routes::webhooks::routes())
         .merge(routes::clusters::routes())
+        .merge(routes::apply::routes())
         .merge(routes::clients::routes())
         .merge(routes::dns::routes())
         .merge(routes::sessions::routes())

@@ -2,6 +2,7 @@
 
 mod access;
 mod address;
+mod apply;
 mod backups;
 mod certificates;
 mod clients;
@@ -20,6 +21,7 @@ mod mesh;
 mod objects;
 mod placement;
 mod project;
+mod queries;
 mod replay;
 mod sessions;
 mod shared_port;
@@ -30,6 +32,7 @@ mod webhook;
 pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
+pub use apply::{ApplyArgs, ExportArgs};
 pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
@@ -49,6 +52,7 @@ pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 pub use project::ProjectCommands;
+pub use queries::{CancelArgs, QueriesArgs, QueriesCommands};
 pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
@@ -131,6 +135,12 @@ pub enum Commands {
     /// Send events to URLs, signed and in order
     #[command(subcommand)]
     Webhook(WebhookCommands),
+    /// Show the running and blocked queries of a cluster, or its top statements, and cancel a query
+    Queries(QueriesArgs),
+    /// Print the specs of clusters and the quotas of projects, as a file for `pgstead apply`
+    Export(ExportArgs),
+    /// Create and change clusters and projects until they match a file
+    Apply(ApplyArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),
 }

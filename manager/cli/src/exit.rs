@@ -17,6 +17,7 @@ pub const EXIT_CODES: &str = "Exit codes:
   4    refused: it conflicts with the current state, or the token does not allow it
   5    no server can be reached, or the Raft group has no leader
   6    waited in vain; the work goes on
+  7    `apply --check` found differences
   130  interrupted; a started operation continues";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +28,7 @@ pub enum Exit {
     Refused = 4,
     Unreachable = 5,
     InVain = 6,
+    Drift = 7,
     Interrupted = 130,
 }
 

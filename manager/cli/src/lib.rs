@@ -6,9 +6,11 @@
 mod args;
 mod commands;
 mod connection;
+mod deployment_file;
 mod exit;
 mod output;
 mod plain;
+mod plan;
 mod render;
 mod screen;
 mod secret_file;

@@ -60,28 +60,32 @@ fn unusable(path: &Path, why: &str) -> Failure {
     Failure::usage(format!("the spec {whose} cannot be used: {why}"))
 }
 
-/// The fields of a spec, as the API takes them.
-fn fields(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<Value, Failure> {
+/// Reads a file in TOML or JSON. `-` is standard input.
+pub fn read_value(path: &Path, input: &mut dyn BufRead, bytes_max: u64) -> Result<Value, String> {
     let piped = path == Path::new("-");
-    let bad = |why: String| unusable(path, &why);
     let mut bytes = Vec::new();
     let mut limited: Box<dyn Read + '_> = match piped {
-        true => Box::new(input.take(BYTES_MAX + 1)),
-        false => Box::new(File::open(path).map_err(|error| bad(error.to_string()))?.take(BYTES_MAX + 1)),
+        true => Box::new(input.take(bytes_max + 1)),
+        false => Box::new(File::open(path).map_err(|error| error.to_string())?.take(bytes_max + 1)),
     };
-    limited.read_to_end(&mut bytes).map_err(|error| bad(error.to_string()))?;
-    if bytes.len() as u64 > BYTES_MAX {
-        return Err(bad(format!("it is larger than {BYTES_MAX} bytes")));
+    limited.read_to_end(&mut bytes).map_err(|error| error.to_string())?;
+    if bytes.len() as u64 > bytes_max {
+        return Err(format!("it is larger than {bytes_max} bytes"));
     }
-    let text =
-        decode(&bytes).ok_or_else(|| bad("it is neither UTF-8 nor UTF-16; save it as one of them".to_string()))?;
+    let text = decode(&bytes).ok_or("it is neither UTF-8 nor UTF-16; save it as one of them")?;
     if piped && text.trim().is_empty() {
-        return Err(bad("it is empty; did the program before the pipe fail?".to_string()));
+        return Err("it is empty; did the program before the pipe fail?".to_string());
     }
-    let mut value: Value = match form(path, &text).map_err(bad)? {
-        Form::Json => serde_json::from_str(&text).map_err(|error| bad(error.to_string()))?,
-        Form::Toml => toml::from_str(&text).map_err(|error| bad(error.to_string()))?,
-    };
+    match form(path, &text)? {
+        Form::Json => serde_json::from_str(&text).map_err(|error| error.to_string()),
+        Form::Toml => toml::from_str(&text).map_err(|error| error.to_string()),
+    }
+}
+
+/// The fields of a spec, as the API takes them.
+fn fields(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<Value, Failure> {
+    let bad = |why: String| unusable(path, &why);
+    let mut value = read_value(path, input, BYTES_MAX).map_err(bad)?;
     let fields = value.as_object_mut().ok_or_else(|| bad("it is not an object; expected fields".to_string()))?;
     match fields.get("name") {
         None => {

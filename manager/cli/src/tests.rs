@@ -17,11 +17,13 @@ use std::time::Duration;
 
 mod addresses;
 mod advice;
+mod apply;
 mod edges;
 mod findings;
 mod gateway_keys;
 mod lines;
 mod projects;
+mod queries;
 mod sessions;
 mod shared_port;
 mod updates;

@@ -25,7 +25,7 @@ use pgstead_api::backend::{
 };
 use pgstead_api::backups::BackupService;
 use pgstead_api::certificates::CertificateService;
-use pgstead_core::{Connection, PlacementRequest, place};
+use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, NodeService, Record, SETTINGS_CHANGE};
@@ -135,21 +135,8 @@ impl Backend for NodeBackend {
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
-        crate::admin_requests::settings_change::refuse_apply_delay(&Default::default(), &spec.settings)?;
-        self.await_nodes(|record, facts| place(record, facts, &spec, PlacementRequest::New).refused.is_none()).await;
-        self.try_begin_format().await;
-        let mut new = self.new_cluster(spec, PlacementRequest::New)?;
-        // Test whether Postgres starts with a new cluster's settings and memory only if the user gave some. The test takes a second, and
-        // pgstead's own defaults need no test.
-        let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
-        new.spec.memory_default = new.spec.memory_default.or_else(|| self.default_memory(&new));
+        let new = self.checked_cluster(spec, |record, spec| record.check_project(None, spec)).await?;
         let accepted = Accepted { operation: new.operation, cluster: new.id };
-        if new.spec.memory.is_some() || !new.spec.roles.is_empty() || !new.spec.databases.is_empty() {
-            self.check_known(SETTINGS_CHANGE, "a cluster with memory, roles or databases in its spec")?;
-        }
-        if asks {
-            self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await?;
-        }
         self.propose(Command::CreateCluster { at: WallTime::now(), cluster: Box::new(new) }).await?;
         Ok(accepted)
     }
@@ -248,13 +235,12 @@ impl Backend for NodeBackend {
 
     async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
         let held = self.cluster(cluster)?;
-        self.check_extensions(&held, spec)?;
-        self.try_begin_format().await;
-        self.check_supported(spec)?;
         self.check_quotas(&held, spec)?;
-        client_rules::check_spec(spec, held.secrets.trust.stage)?;
-        self.check_spread(&held, spec)?;
-        self.settings_at_start(&held, spec).await
+        self.check_change(&held, spec).await
+    }
+
+    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
+        self.check_planned(cluster, spec).await
     }
 
     async fn restart_cluster(

@@ -20,6 +20,7 @@ mod logical_slot_sync;
 mod management_sessions;
 mod other_wal_senders;
 mod pg_dumpall;
+mod queries;
 mod rejoin;
 mod replication_slots;
 mod reserved_connections;

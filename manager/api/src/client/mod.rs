@@ -6,6 +6,7 @@
 mod access;
 mod addresses;
 mod answer;
+mod apply;
 mod backups;
 mod calls;
 mod certificates;
@@ -23,6 +24,7 @@ mod maintenance;
 mod mesh;
 mod profile;
 mod projects;
+mod queries;
 mod repeating;
 mod replays;
 mod sessions;

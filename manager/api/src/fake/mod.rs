@@ -258,6 +258,9 @@ impl Backend for Fake {
             None => Ok(BTreeSet::new()),
         }
     }
+    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
+        self.check_update(cluster.unwrap_or(APP), spec).await
+    }
     /// The fake has the cluster's owner, and the objects that were created through it.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
         let spec = self.record().clusters[&cluster].spec.clone();

@@ -2,6 +2,7 @@
 
 pub mod access_tokens;
 pub mod addresses;
+pub mod apply;
 pub mod backups;
 pub mod certificates;
 mod client_warnings;

@@ -89,7 +89,7 @@ async fn check_update(
     Ok(Json(UpdateCheckView { differences, ended_sessions, warnings }))
 }
 
-fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
+pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
     let fields = |spec: &ClusterSpec| match serde_json::to_value(spec) {
         Ok(Value::Object(mut fields)) => {
             fields.remove("settings");

@@ -22,6 +22,16 @@ const TIED: &[&str] = &[
     "createCluster.maintenance_window",
     "createCluster.snapshots",
     "createCluster.placement_weights",
+    "putCluster.name",
+    "putCluster.sync_replicas",
+    "putCluster.maintenance_window",
+    "putCluster.snapshots",
+    "putCluster.placement_weights",
+    "planCluster.name",
+    "planCluster.sync_replicas",
+    "planCluster.maintenance_window",
+    "planCluster.snapshots",
+    "planCluster.placement_weights",
     "updateCluster.postgres",
     "checkUpdate.postgres",
     "updateCluster.members",
@@ -58,6 +68,7 @@ const TIED: &[&str] = &[
 pub(super) fn right_body(operation: &str) -> Value {
     match operation {
         "createCluster" => json!({ "name": "new", "members": 7, "settings": { "max_wal_size": "32MB" } }),
+        "putCluster" | "planCluster" => json!({ "name": "app", "members": 7, "settings": { "max_wal_size": "32MB" } }),
         "addRepository" | "previewRepository" => {
             json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
         }

@@ -44,6 +44,7 @@ fn changing_body(operation: &str) -> Value {
     match operation {
         "createCluster" => json!({ "name": "new", "members": 1 }),
         "updateCluster" => json!({ "settings": { "work_mem": "8MB" } }),
+        "putCluster" => json!({ "name": "app", "settings": { "work_mem": "8MB" } }),
         "setNodeService" => json!({ "service": "cordoned" }),
         "createAccessToken" => json!({ "name": "other", "role": "viewer" }),
         "putProject" => json!({ "clusters": 5 }),

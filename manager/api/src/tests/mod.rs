@@ -2,6 +2,7 @@
 
 mod access_tokens;
 mod agreement;
+mod apply;
 mod audit;
 mod client;
 mod description;
@@ -13,6 +14,7 @@ mod maintenance;
 mod mesh;
 mod permissions;
 mod projects;
+mod queries;
 mod rate_limits;
 mod released;
 mod repeating;

@@ -2,6 +2,7 @@
 
 pub mod access;
 mod address;
+mod apply;
 pub mod backup;
 mod bird;
 pub mod ca;
@@ -14,6 +15,7 @@ mod deletion;
 pub mod dialog;
 mod dns;
 mod events;
+mod export;
 mod leaders;
 pub mod lock_out;
 mod member;
@@ -24,6 +26,7 @@ mod operation;
 mod placement;
 mod project;
 mod psql;
+mod queries;
 mod removal;
 mod replay;
 pub mod repository;
@@ -88,6 +91,9 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
         Commands::Webhook(command) => webhook::run(command, client, screen).await,
+        Commands::Queries(args) => queries::run(args, client, screen).await,
+        Commands::Export(args) => export::run(args, client, screen).await,
+        Commands::Apply(args) => apply::run(args, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,
     }
 }

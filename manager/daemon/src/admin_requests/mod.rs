@@ -26,4 +26,5 @@ pub mod queries;
 pub mod rollback;
 mod server_names;
 pub mod settings_change;
+mod spec_checks;
 mod webhooks;

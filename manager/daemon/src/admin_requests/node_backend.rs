@@ -258,6 +258,16 @@ impl NodeBackend {
         spec: ClusterSpec,
         placement: PlacementRequest<'_>,
     ) -> Result<NewCluster, Rejected> {
+        self.draft_cluster(spec, placement, |record, spec| record.check_project(None, spec))
+    }
+
+    /// Chooses a new cluster's nodes, ports and secrets, and records nothing.
+    pub(crate) fn draft_cluster(
+        &self,
+        spec: ClusterSpec,
+        placement: PlacementRequest<'_>,
+        check_project: fn(&pgstead_types::record::Record, &ClusterSpec) -> Result<(), Refusal>,
+    ) -> Result<NewCluster, Rejected> {
         spec.check()?;
         self.check_supported(&spec)?;
         let record = self.consensus.record();
@@ -265,7 +275,7 @@ impl NodeBackend {
             return Err(Rejected::Refused(Refusal::Exists { what: "cluster".into(), name: spec.name.clone() }));
         }
         if matches!(placement, PlacementRequest::New) {
-            record.check_project(None, &spec)?;
+            check_project(&record, &spec)?;
             check_regions(&record, None, &spec).map_err(|why| Rejected::Conflict { why })?;
         }
         let placed = place(&record, &self.facts()?, &spec, placement);

@@ -3,6 +3,7 @@
 
 mod access;
 mod address_changes;
+mod apply;
 mod backups;
 mod bad_input;
 mod cascading_standbys;
@@ -30,6 +31,7 @@ mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;
 mod placement;
+mod queries;
 mod regions;
 mod replication_slots;
 mod role_and_database_options;

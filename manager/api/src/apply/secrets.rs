@@ -1,0 +1,48 @@
+//! Keeps secrets in Postgres settings out of exports and plans. pgstead's own passwords and keys are not part of a spec.
+
+use pgstead_types::spec::ClusterSpec;
+
+/// Stands for a setting's present value.
+pub const HIDDEN: &str = "<secret>";
+
+/// Parts of the name of an extension's or an application's setting, such as `app.jwt_secret`.
+const SECRET_WORDS: [&str; 8] = ["apikey", "credential", "key", "pass", "passphrase", "password", "secret", "token"];
+
+/// Judges by the setting's name, and by a password in a connection string or a URL.
+pub(crate) fn is_secret(name: &str, value: &str) -> bool {
+    let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
+    let is_word = |word: &str| SECRET_WORDS.contains(&word) || SECRET_WORDS.contains(&word.trim_end_matches('s'));
+    let named = name.split_once('.').is_some_and(|(_, own)| own.split(['.', '_']).any(is_word));
+    let in_url = value.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
+    named || value.replace(' ', "").contains("password=") || in_url.is_some_and(|(login, _)| login.contains(':'))
+}
+
+pub(crate) fn hidden(mut spec: ClusterSpec) -> ClusterSpec {
+    for (name, value) in &mut spec.settings {
+        if is_secret(name, value) {
+            *value = HIDDEN.to_string();
+        }
+    }
+    spec
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_known_by_their_name_or_their_form() {
+        for (name, value, expected) in [
+            ("app.JWT_secret", "x", true),
+            ("app.settings.api_keys", "x", true),
+            ("app.source", "host=a password = x", true),
+            ("app.source", "postgres://app:x@db/app", true),
+            ("app.source", "postgres://app@db:5432/app", false),
+            ("password_encryption", "md5", false),
+            ("passwordcheck.min_length", "12", false),
+            ("app.keyboard", "de", false),
+        ] {
+            assert_eq!(is_secret(name, value), expected, "{name} = {value}");
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! Works out the spec that a request to replace a spec means, and names the spec that a plan was made for.
+
+use super::secrets::HIDDEN;
+use crate::problem::{Code, Problem};
+use pgstead_types::access::retries::request_sha256;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::ClusterSpec;
+use serde_json::json;
+
+/// The hash of a cluster that does not exist.
+const NO_SPEC: &str = "none";
+
+/// The keys that are fixed when a cluster is created, besides its name and the values that pgstead chooses.
+const FIXED: [&str; 5] = ["database", "owner", "locale", "encoding", "on_leader_crash"];
+
+/// The revision cannot guard a plan, because the controller's own steps change it. The id tells a cluster from a later one of its name.
+pub(crate) fn spec_sha256(held: Option<&ClusterRecord>) -> String {
+    held.map_or_else(
+        || NO_SPEC.to_string(),
+        |held| request_sha256(&[json!([held.id, held.spec]).to_string().as_bytes()]),
+    )
+}
+
+/// Completes `asked` with the values that pgstead has chosen and with hidden secrets. Refuses a change of a fixed key.
+pub(crate) fn wanted(mut asked: ClusterSpec, held: Option<&ClusterRecord>) -> Result<ClusterSpec, Problem> {
+    let mut settings = std::collections::BTreeMap::new();
+    for (name, value) in std::mem::take(&mut asked.settings) {
+        // Postgres ignores the case of names, so another spelling is no change.
+        let present = held.and_then(|held| held.spec.settings.iter().find(|(own, _)| own.eq_ignore_ascii_case(&name)));
+        let (name, value) = match present {
+            Some((name, present)) => (name.clone(), if value == HIDDEN { present.clone() } else { value }),
+            None if value == HIDDEN => {
+                let why =
+                    format!("the setting {name:?} is {HIDDEN}, but the cluster has no value to keep; give the value");
+                return Err(Problem::new(Code::Invalid, why));
+            }
+            None => (name, value),
+        };
+        if settings.insert(name.clone(), value).is_some() {
+            return Err(Problem::new(Code::Invalid, format!("the setting {name:?} is there twice; remove one")));
+        }
+    }
+    asked.settings = settings;
+    let Some(held) = held else { return Ok(asked) };
+    let (before, after) = (json!(held.spec), json!(asked));
+    let fixed = FIXED.into_iter().find(|key| before[*key] != after[*key]).map(|key| (key, before[key].clone()));
+    let major =
+        asked.postgres.filter(|major| *major != held.postgres_major).map(|_| ("postgres", json!(held.postgres_major)));
+    if let Some((key, present)) = fixed.or(major) {
+        let expected = if present.is_null() { format!("no key {key}") } else { format!("{key} = {present}") };
+        let why = format!("{key} of cluster {} cannot be changed after it was made; expected {expected}", asked.name);
+        return Err(Problem::new(Code::Conflict, why));
+    }
+    Ok(ClusterSpec { postgres: held.spec.postgres, memory_default: held.spec.memory_default, ..asked })
+}

@@ -1,0 +1,298 @@
+//! Whole specs: `GET /v1/specs` for an export, `PUT /v1/clusters/{cluster}` to create or replace one, and its plan.
+
+use super::settings::{DifferenceView, differences};
+use super::{accepted_with, client_warnings, gateway_warnings};
+use crate::app::App;
+use crate::apply::losses::losses;
+use crate::apply::secrets::{self, HIDDEN};
+use crate::apply::wanted::{spec_sha256, wanted};
+use crate::backend::Rejected;
+use crate::caller::Caller;
+use crate::extract::{Asked, Body, Params, find_cluster};
+use crate::page::{Page, PageParams, cut};
+use crate::problem::{Code, Problem};
+use crate::spec_change::SpecChange;
+use crate::spec_limits::check_spec_size;
+use crate::view::{AcceptedView, SessionView, SpecSchema, UnchangedView};
+use axum::Json;
+use axum::extract::State;
+use axum::response::{IntoResponse, Response};
+use pgstead_types::access::privileged;
+use pgstead_types::record::{ClusterRecord, Record, Refusal};
+use pgstead_types::settings::RestartWhen;
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{ClusterId, OperationId};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use std::collections::BTreeSet;
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+/// How often a request is tried again after the controller has changed the cluster's revision.
+const TRIES: usize = 10;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(list_specs)).routes(routes!(put_cluster)).routes(routes!(plan_cluster))
+}
+
+/// A cluster's spec in the form that `putCluster` accepts without a change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ExportedView {
+    #[schema(value_type = String, format = "uuid")]
+    pub id: ClusterId,
+    /// The keys of a `ClusterSpec`. It names the major version, and has `<secret>` for each setting that looks like a secret.
+    #[schema(value_type = Object)]
+    pub spec: ClusterSpec,
+}
+
+/// The effect that `putCluster` would have.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct PlanView {
+    pub name: String,
+    /// `create`, `update` or `none`.
+    #[schema(value_type = String)]
+    pub action: PlanAction,
+    /// Identifies the present spec, or is `none` for a new cluster. Pass it to `putCluster`.
+    pub spec_sha256: String,
+    /// For a new cluster, the differences from a spec with every default.
+    pub differences: Vec<DifferenceView>,
+    /// The parts of the change that need `allow_loss`.
+    pub losses: Vec<String>,
+    /// The open sessions that the new rules for clients refuse. The change ends them.
+    pub ended_sessions: Vec<SessionView>,
+    pub warnings: Vec<String>,
+    /// Why the project would refuse the spec now: it does not exist, or has no room. Another change may make room first.
+    pub project_refusal: Option<String>,
+    /// An earlier creation or change of the cluster that has not finished.
+    #[schema(value_type = Option<String>, format = "uuid")]
+    pub operation: Option<OperationId>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PlanAction {
+    Create,
+    Update,
+    #[default]
+    None,
+}
+
+/// The conditions of a `putCluster`.
+#[derive(Clone, Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub struct PutParams {
+    /// The `spec_sha256` of a plan. The request fails with 412 if the spec has changed since.
+    pub spec_sha256: Option<String>,
+    /// Accept the `losses` of the plan.
+    #[serde(default)]
+    pub allow_loss: bool,
+    /// When to restart members for settings that need it: `now` or `in_window`. If absent, they wait for the next restart.
+    #[param(value_type = Option<String>, pattern = "^(now|in_window)$")]
+    pub restart: Option<RestartWhen>,
+}
+
+/// The specs of all clusters, except deleted ones, restore drills, and those that a rollback prepares or keeps aside.
+#[utoipa::path(get, path = "/v1/specs", tag = "clusters", operation_id = "listSpecs", params(PageParams), responses(
+    (status = 200, body = Page<ExportedView>),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn list_specs(
+    State(app): State<App>,
+    caller: Caller,
+    Params(page): Params<PageParams>,
+) -> Result<Json<Page<ExportedView>>, Problem> {
+    let record = app.record();
+    let is_declared = |cluster: &&ClusterRecord| {
+        cluster.check_active().is_ok()
+            && !cluster.is_drill()
+            && cluster.aside.is_none()
+            && cluster.takes_place.is_none()
+    };
+    let all = record.clusters.values().filter(is_declared).filter(|cluster| caller.sees(cluster.id));
+    let view = |cluster: &ClusterRecord| {
+        let spec = ClusterSpec { postgres: Some(cluster.postgres_major), memory_default: None, ..cluster.spec.clone() };
+        ExportedView { id: cluster.id, spec: secrets::hidden(spec) }
+    };
+    cut(&page, all.map(|cluster| (cluster.id, cluster)), view).map(Json)
+}
+
+/// A request that has passed every check that needs only the record.
+struct Checked {
+    held: Option<ClusterRecord>,
+    spec: ClusterSpec,
+}
+
+impl Checked {
+    fn new(record: &Record, caller: &Caller, name: &str, mut asked: ClusterSpec) -> Result<Self, Problem> {
+        let invalid = |why: String| Problem::new(Code::Invalid, why);
+        let held = find_cluster(record, name).ok();
+        // The cluster may have been created or removed since the scope was checked.
+        if !held.map_or(caller.may_create(), |held| caller.at(record).sees(held.id)) {
+            return Err(Problem::not_found("cluster", name));
+        }
+        if asked.name != held.map_or(name, |held| held.spec.name.as_str()) {
+            return Err(invalid("the spec and the path name different clusters; expected the same name".into()));
+        }
+        caller.fill_project(&mut asked)?;
+        match held {
+            Some(held) => {
+                held.check_active().map_err(Rejected::from)?;
+                let removed = held.spec.settings.keys().map(|name| (name.clone(), None));
+                let given = asked.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
+                let (settings, roles) = (removed.chain(given).collect(), Some(asked.roles.clone()));
+                SpecChange { settings, roles, ..SpecChange::default() }.check_size(&held.spec).map_err(invalid)?;
+            }
+            None => check_spec_size(&asked).map_err(invalid)?,
+        }
+        let (spec, before) = (wanted(asked, held)?, held.map(|held| &held.spec));
+        if before != Some(&spec) {
+            spec.check().map_err(|error| invalid(error.to_string()))?;
+            if before.is_none_or(|before| before.backups != spec.backups) {
+                spec.backups.check_new().map_err(invalid)?;
+            }
+            caller.check_admin_for(privileged::in_spec(before, &spec))?;
+        }
+        Ok(Self { held: held.cloned(), spec })
+    }
+
+    fn losses(&self) -> Vec<String> {
+        self.held.as_ref().map(|held| losses(&held.spec, &self.spec)).unwrap_or_default()
+    }
+
+    /// A change that waits for the maintenance window is left out, because a caller would wait for days.
+    fn pending(&self) -> Option<OperationId> {
+        let held = self.held.as_ref()?;
+        held.updating.filter(|operation| held.planned.restart != Some(*operation)).or(held.creating)
+    }
+
+    fn warnings(&self, record: &Record) -> Vec<String> {
+        gateway_warnings::of_change(record, self.held.as_ref().map(|held| &held.spec), &self.spec)
+    }
+}
+
+/// Shows what `putCluster` would do, or why it would be refused, and changes nothing.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
+    params(("cluster" = String, Path, description = "The name in the spec, or the id")), request_body = SpecSchema, responses(
+    (status = 200, body = PlanView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn plan_cluster(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(name): Asked,
+    Body(asked): Body<ClusterSpec>,
+) -> Result<Json<PlanView>, Problem> {
+    let record = app.record();
+    let checked = Checked::new(&record, &caller, &name, asked)?;
+    let (held, spec) = (checked.held.as_ref(), &checked.spec);
+    let (name, operation) = (spec.name.clone(), checked.pending());
+    let mut plan = PlanView { name, spec_sha256: spec_sha256(held), operation, ..PlanView::default() };
+    if held.is_some_and(|held| held.spec == *spec) {
+        return Ok(Json(plan));
+    }
+    let at_start = app.check_plan(held.map(|held| held.id), spec).await?;
+    match held {
+        Some(held) => {
+            (plan.action, plan.differences) = (PlanAction::Update, shown_differences(&held.spec, spec, &at_start)?);
+            (plan.ended_sessions, plan.warnings) = client_warnings::of_change(&app, held.id, &held.spec, spec).await?;
+        }
+        None => {
+            plan.differences = shown_differences(&ClusterSpec::named(&spec.name), spec, &BTreeSet::new())?;
+            (plan.action, plan.warnings) = (PlanAction::Create, client_warnings::of_table(&spec.clients));
+        }
+    }
+    plan.warnings.extend(checked.warnings(&record));
+    plan.losses = checked.losses();
+    plan.project_refusal = record.check_project(held, spec).err().map(|refusal| refusal.to_string());
+    Ok(Json(plan))
+}
+
+/// The differences with one entry for each role and database, and without secrets, because pipelines log them.
+fn shown_differences(
+    before: &ClusterSpec,
+    after: &ClusterSpec,
+    at_start: &BTreeSet<String>,
+) -> Result<Vec<DifferenceView>, Problem> {
+    let mut all = Vec::new();
+    for mut one in differences(before, after)? {
+        let tables = match one.name.as_str() {
+            "roles" => Some((json!(before.roles), json!(after.roles))),
+            "databases" => Some((json!(before.databases), json!(after.databases))),
+            _ => None,
+        };
+        if let Some((old, new)) = tables {
+            let names = [&old, &new].into_iter().filter_map(|table| table.as_object()).flat_map(|table| table.keys());
+            for name in BTreeSet::from_iter(names).into_iter().filter(|name| old.get(*name) != new.get(*name)) {
+                let [before, after] = [&old, &new].map(|table| table.get(name).map(ToString::to_string));
+                all.push(DifferenceView { name: format!("{}.{name}", one.name), before, after, ..one.clone() });
+            }
+            continue;
+        }
+        if let Some(setting) = one.name.strip_prefix("settings.") {
+            one.needs_restart = at_start.contains(setting);
+            for value in [&mut one.before, &mut one.after].into_iter().flatten() {
+                if secrets::is_secret(setting, value) {
+                    *value = HIDDEN.to_string();
+                }
+            }
+        }
+        all.push(one);
+    }
+    Ok(all)
+}
+
+/// Creates a cluster, or replaces its spec. An absent key gets its default.
+///
+/// A request that changes nothing succeeds with status 200. A change that gives up data, protection or isolation, or that widens access,
+/// needs `allow_loss`.
+#[utoipa::path(put, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "putCluster",
+    params(("cluster" = String, Path, description = "The name in the spec, or the id"), PutParams),
+    request_body = SpecSchema, responses(
+    (status = 200, body = UnchangedView, description = "The spec already matches"),
+    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn put_cluster(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(name): Asked,
+    Params(params): Params<PutParams>,
+    Body(asked): Body<ClusterSpec>,
+) -> Result<Response, Problem> {
+    for _ in 0..TRIES {
+        let record = app.record();
+        let checked = Checked::new(&record, &caller, &name, asked.clone())?;
+        let (held, spec) = (checked.held.as_ref(), &checked.spec);
+        if let Some(held) = held.filter(|held| held.spec == *spec) {
+            let unchanged = UnchangedView { changed: false, cluster: held.id, operation: checked.pending() };
+            return Ok(Json(unchanged).into_response());
+        }
+        if params.spec_sha256.as_ref().is_some_and(|planned| *planned != spec_sha256(held)) {
+            let why =
+                format!("cluster {} has changed since the plan was made; nothing was done. Plan again", spec.name);
+            return Err(Problem::new(Code::RevisionChanged, why));
+        }
+        let lost = checked.losses();
+        if !lost.is_empty() && !params.allow_loss {
+            let why = format!("the change of {} needs allow_loss; nothing was done. {}", spec.name, lost.join("; "));
+            return Err(Problem::new(Code::Conflict, why));
+        }
+        let mut warnings = checked.warnings(&record);
+        warnings.extend(client_warnings::of_table(&spec.clients));
+        // The record takes the spec only at the revision at which it was checked.
+        let answer = match held {
+            Some(held) => app.update_cluster(held.id, spec.clone(), params.restart, Some(held.revision)).await,
+            None => app.create_cluster(spec.clone()).await,
+        };
+        match answer {
+            Err(Rejected::Refused(Refusal::StaleRevision { .. })) => {}
+            Err(Rejected::Refused(Refusal::Exists { .. })) if app.record().cluster_named(&spec.name).is_some() => {}
+            answer => return Ok(accepted_with(answer?, warnings)),
+        }
+    }
+    let why = "the cluster changed during every attempt to record this request; nothing was done, try again";
+    Err(Problem::new(Code::Conflict, why))
+}

@@ -1,0 +1,128 @@
+//! Whole specs: the export, the plan, and the `PUT` that does what the plan showed.
+
+use super::{Answer, get, post, router, send_as};
+use crate::Backend;
+use crate::fake::{APP, Fake, TOKEN};
+use axum::Router;
+use pgstead_types::access::tokens::{Role, Scope};
+use pgstead_types::record::{ClusterChange, EpochReason};
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{Epoch, OperationId};
+use serde_json::{Value, json};
+
+async fn put(api: &Router, spec: &Value, params: &str) -> Answer {
+    send_as(api, TOKEN, "PUT", &format!("/v1/clusters/{}?{params}", spec["name"].as_str().unwrap()), spec).await
+}
+
+async fn plan(api: &Router, spec: &Value) -> Answer {
+    post(api, &format!("/v1/clusters/{}/plan", spec["name"].as_str().unwrap()), &spec.to_string()).await
+}
+
+fn as_planned(plan: &Value) -> String {
+    format!("spec_sha256={}", plan["spec_sha256"].as_str().unwrap())
+}
+
+#[tokio::test]
+async fn an_export_has_no_secret_and_changes_nothing_when_it_is_put_back() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    let settings = json!({ "app.jwt_secret": "hunter2", "Work_Mem": "8MB" });
+    let spec = json!({ "name": "shop", "members": 1, "memory_default": "1GB", "settings": settings });
+    let planned = plan(&api, &spec).await;
+    assert!(planned.json()["action"] == "create" && !planned.text.contains("hunter2"), "{}", planned.text);
+    assert_eq!(put(&api, &spec, &as_planned(&planned.json())).await.status, 202);
+
+    let (before, exported) = (fake.record(), get(&api, "/v1/specs").await);
+    assert!(!exported.text.contains("hunter2") && !exported.text.contains("memory_default"), "{}", exported.text);
+    let mut specs = Vec::from_iter(exported.json()["items"].as_array().unwrap().iter().map(|one| one["spec"].clone()));
+    specs
+        .push(json!({ "name": "shop", "members": 1, "settings": { "app.jwt_secret": "<secret>", "work_mem": "8MB" } }));
+    for spec in &specs {
+        assert_eq!(plan(&api, spec).await.json()["action"], "none", "{spec}");
+        assert_eq!(put(&api, spec, "").await.json()["changed"], false, "{spec}");
+    }
+    assert!(specs.len() == 3 && fake.record() == before);
+    assert!(plan(&api, &specs[2]).await.json()["operation"].is_string(), "its creation has not ended");
+
+    specs[2]["name"] = "copy".into();
+    assert!(put(&api, &specs[2], "").await.detail().contains("no value to keep"));
+    post(&api, "/v1/clusters/app/trash", r#"{"keep":"1h"}"#).await;
+    assert_eq!(get(&api, "/v1/specs").await.json()["items"].as_array().unwrap().len(), 1);
+    assert!(put(&api, &json!({ "name": "app" }), "").await.detail().contains("undelete"));
+}
+
+#[tokio::test]
+async fn a_plan_outlives_a_failover_but_not_a_change_of_the_spec() {
+    let spec = json!({ "name": "app", "settings": { "max_connections": "200" }, "roles": { "etl": {} } });
+    let electing = ClusterChange::BeginEpoch {
+        epoch: Epoch(2),
+        reason: EpochReason::NodeLost,
+        preferred: None,
+        shutdown_checkpoint: None,
+    };
+    let changing = ClusterChange::UpdateSpec {
+        operation: OperationId::from_u128(77),
+        spec: Box::new(ClusterSpec { sync_replicas: Some(2), ..ClusterSpec::named("app") }),
+        consumer_password: None,
+    };
+    for (meanwhile, status, setting) in [(electing, 202, Some("200")), (changing, 412, None)] {
+        let fake = Fake::new(1);
+        let api = router(&fake);
+        let planned = plan(&api, &spec).await.json();
+        let shown =
+            planned["differences"].as_array().unwrap().iter().map(|one| json!([one["name"], one["needs_restart"]]));
+        assert_eq!(json!(Vec::from_iter(shown)), json!([["roles.etl", false], ["settings.max_connections", true]]));
+        assert_eq!(put(&api, &spec, "spec_sha256=none").await.problem(), "revision_changed");
+        fake.state().meanwhile = Some(meanwhile);
+        assert_eq!(put(&api, &spec, &as_planned(&planned)).await.status.as_u16(), status);
+        assert_eq!(fake.record().clusters[&APP].spec.setting("max_connections"), setting);
+    }
+}
+
+#[tokio::test]
+async fn a_missing_key_means_its_default_and_a_loss_needs_consent() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    assert_eq!(put(&api, &json!({ "name": "app", "sync_replicas": 2, "replace_after": "1h" }), "").await.status, 202);
+    let (plain, before) = (json!({ "name": "app" }), fake.record());
+    assert_eq!(plan(&api, &plain).await.json()["losses"], json!(["sync_replicas: fewer standbys have each commit"]));
+    assert!(put(&api, &plain, "").await.detail().contains("needs allow_loss"));
+    for (key, value, expected) in
+        [("owner", json!("clerk"), "owner = \"app\""), ("postgres", json!(17), "postgres = 15")]
+    {
+        let refused = put(&api, &json!({ "name": "app", key: value }), "allow_loss=true").await;
+        assert!(refused.status == 409 && refused.detail().contains(expected), "{}", refused.text);
+    }
+    assert_eq!(send_as(&api, TOKEN, "PUT", "/v1/clusters/other", &plain).await.problem(), "invalid");
+    assert!(fake.record() == before);
+    assert_eq!(put(&api, &plain, "allow_loss=true").await.status, 202);
+    assert_eq!(fake.record().clusters[&APP].spec, ClusterSpec::named("app"));
+}
+
+#[tokio::test]
+async fn a_token_creates_only_within_its_project_and_its_role() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    assert_eq!(post(&api, "/v1/projects", r#"{"name":"shop","quotas":{"clusters":1}}"#).await.status, 201);
+    let of_shop = fake.add_token("shop", Role::Owner, Scope::of_project("shop"), None);
+    let of_app = fake.add_token("one", Role::Owner, Scope::Cluster { ids: [APP].into() }, None);
+    let privileged = json!({ "archive_cleanup_command": "true" });
+    for (token, spec, planned, status) in [
+        (&of_app, json!({ "name": "cart" }), 404, 404),
+        (&of_app, json!({ "name": "app", "settings": privileged }), 403, 403),
+        (&of_app, json!({ "name": "app", "project": "shop" }), 403, 403),
+        (&of_shop, json!({ "name": "app" }), 404, 404),
+        (&of_shop, json!({ "name": "cart", "project": "rival" }), 404, 404),
+        (&of_shop, json!({ "name": "cart", "settings": privileged }), 403, 403),
+        (&of_shop, json!({ "name": "cart" }), 200, 202),
+        (&of_shop, json!({ "name": "cart" }), 200, 200),
+        (&of_shop, json!({ "name": "more" }), 200, 403),
+    ] {
+        let path = format!("/v1/clusters/{}", spec["name"].as_str().unwrap());
+        let check = send_as(&api, token, "POST", &format!("{path}/plan"), &spec).await;
+        let answer = send_as(&api, token, "PUT", &format!("{path}?allow_loss=true"), &spec).await;
+        assert_eq!((check.status.as_u16(), answer.status.as_u16()), (planned, status), "{spec}: {}", answer.text);
+        assert_eq!(check.json()["project_refusal"].is_string(), spec["name"] == "more", "{spec}");
+    }
+    assert_eq!(fake.record().cluster_named("cart").unwrap().spec.project_name(), "shop");
+}

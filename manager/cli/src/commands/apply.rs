@@ -1,0 +1,236 @@
+//! `pgstead apply`: plans every change, shows the plan, and then makes the changes one by one.
+//!
+//! The command keeps no state. A second run plans again, waits for operations that are still running, and does the rest.
+
+use super::export::quotas;
+use crate::args::{ApplyArgs, RestartAsked};
+use crate::deployment_file::DeploymentFile;
+use crate::exit::{Exit, Failure};
+use crate::plan::{Plan, ProjectPlan, Pruned};
+use crate::screen::Screen;
+use crate::wait;
+use pgstead_api::client::{Client, Updated};
+use pgstead_api::{PlanAction, PlanView, PutParams, parse_duration};
+use pgstead_types::OperationId;
+use pgstead_types::projects::Quotas;
+use pgstead_types::record::KEEP_DEFAULT;
+use pgstead_types::settings::RestartWhen;
+use pgstead_types::spec::ClusterSpec;
+
+pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let file = DeploymentFile::read(&args.file, screen.input)?;
+    let plan = make_plan(&file, args, client).await?;
+    for cluster in &plan.clusters {
+        let mut warnings = cluster.warnings.iter().chain(&cluster.project_refusal);
+        warnings.try_for_each(|warning| screen.warn(&format!("{}: {warning}", cluster.name)))?;
+    }
+    screen.show(&plan, Plan::in_words)?;
+    if args.check {
+        let drift = Failure::new(Exit::Drift, "the deployment differs from the file; nothing was changed");
+        return if plan.changed { Err(drift) } else { Ok(()) };
+    }
+    let losing = Vec::from_iter(plan.clusters.iter().filter(|one| !one.losses.is_empty()).map(|one| one.name.as_str()));
+    if !losing.is_empty() && !args.allow_loss {
+        let why = format!(
+            "nothing was done: the changes marked with ! in {} need --allow-loss. A key that the file lacks gets its default",
+            losing.join(", ")
+        );
+        return Err(Failure::new(Exit::Refused, why));
+    }
+    if plan.changed && !args.yes {
+        confirm(args, screen)?;
+    }
+    carry_out(&file, &plan, args, client, screen).await.map_err(|failure| Failure {
+        message: format!("{}. Earlier changes stay; run the command again to plan the rest", failure.message),
+        ..failure
+    })
+}
+
+fn about(what: &str, name: &str, failure: impl Into<Failure>) -> Failure {
+    let failure: Failure = failure.into();
+    Failure { message: format!("{what} {name}: {}", failure.message), ..failure }
+}
+
+async fn make_plan(file: &DeploymentFile, args: &ApplyArgs, client: &Client) -> Result<Plan, Failure> {
+    if args.prune && file.projects.is_empty() {
+        return Err(Failure::usage(
+            "--prune works only in projects for which the file has a table; add one, such as [projects.default]",
+        ));
+    }
+    let mut plan = Plan::default();
+    if !file.projects.is_empty() {
+        let held = quotas(client).await?;
+        let differing = file.projects.iter().filter(|(name, after)| held.get(*name) != Some(*after));
+        let planned = |(name, after): (&String, &Quotas)| ProjectPlan {
+            name: name.clone(),
+            before: held.get(name).copied(),
+            after: *after,
+        };
+        plan.projects = differing.map(planned).collect();
+    }
+    for spec in &file.clusters {
+        let planned = client.plan_cluster(spec).await.map_err(|error| about("cluster", &spec.name, error))?;
+        check_restart(spec, &planned, args).map_err(|failure| about("cluster", &spec.name, failure))?;
+        plan.clusters.push(planned);
+    }
+    if args.prune {
+        for held in client.specs().await? {
+            let (name, project) = (held.spec.name.clone(), held.spec.project_name().to_string());
+            if file.projects.contains_key(&project) && file.clusters.iter().all(|spec| spec.name != name) {
+                plan.pruned.push(Pruned { id: held.id, name, project });
+            }
+        }
+    }
+    check_projects(file, &mut plan)?;
+    let differs = plan.clusters.iter().any(|one| one.action != PlanAction::None);
+    plan.changed = differs || !plan.projects.is_empty() || !plan.pruned.is_empty();
+    Ok(plan)
+}
+
+/// Refuses a spec that its project refuses now, unless another change of this plan may make room. The record checks again in any case.
+fn check_projects(file: &DeploymentFile, plan: &mut Plan) -> Result<(), Failure> {
+    let is_accepted_update = |one: &PlanView| one.action == PlanAction::Update && one.project_refusal.is_none();
+    let may_shrink = plan.clusters.iter().any(is_accepted_update);
+    for (spec, planned) in file.clusters.iter().zip(&mut plan.clusters) {
+        if plan.projects.iter().any(|project| project.name == spec.project_name()) {
+            // The refusal is about quotas that the plan replaces first.
+            planned.project_refusal = None;
+        } else if let Some(why) = planned.project_refusal.as_ref().filter(|_| !may_shrink) {
+            return Err(about("cluster", &spec.name, Failure::new(Exit::Refused, why.clone())));
+        }
+    }
+    Ok(())
+}
+
+fn needs_restart(plan: &PlanView) -> bool {
+    plan.differences.iter().any(|one| one.needs_restart)
+}
+
+/// The record would refuse these restarts, but only after the earlier clusters have been changed.
+fn check_restart(spec: &ClusterSpec, plan: &PlanView, args: &ApplyArgs) -> Result<(), Failure> {
+    let why = match args.restart.map(RestartAsked::when).filter(|_| needs_restart(plan)) {
+        Some(_) if plan.differences.iter().any(|one| one.name == "members") => {
+            "--restart cannot go with another number of members; apply without it, then run `pgstead cluster restart`"
+        }
+        Some(RestartWhen::InWindow) if spec.maintenance_window.is_none() => {
+            "--restart in-window needs the key maintenance_window; add it, or give --restart now"
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::usage(why))
+}
+
+fn confirm(args: &ApplyArgs, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    if !screen.asks || args.file.as_os_str() == "-" {
+        return Err(Failure::usage(
+            "nothing was done: the changes need an answer at a terminal; give --yes if you are sure",
+        ));
+    }
+    write!(screen.err, "Type yes to make these changes: ")?;
+    screen.err.flush()?;
+    let mut answer = String::new();
+    screen.input.read_line(&mut answer)?;
+    match answer.trim() {
+        "yes" => Ok(()),
+        _ => Err(Failure::new(Exit::Refused, "nothing was done: you did not type yes")),
+    }
+}
+
+/// Projects come first and deletions last. Each operation ends before the next begins, so a bad change stops at its first cluster.
+async fn carry_out(
+    file: &DeploymentFile,
+    plan: &Plan,
+    args: &ApplyArgs,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    for project in &plan.projects {
+        set_project(project, client).await.map_err(|failure| about("project", &project.name, failure))?;
+        screen.note(&format!("project {} has its quotas", project.name))?;
+    }
+    let mut clusters = Vec::from_iter(file.clusters.iter().zip(&plan.clusters));
+    // A cluster that shrinks may make room for those that the project refuses now, and for new ones.
+    clusters.sort_by_key(|(_, plan)| (plan.action == PlanAction::Create, plan.project_refusal.is_some()));
+    for (spec, planned) in clusters {
+        put(spec, planned, args, client, screen).await.map_err(|failure| about("cluster", &spec.name, failure))?;
+    }
+    for pruned in &plan.pruned {
+        prune(pruned, args, client, screen).await.map_err(|failure| about("cluster", &pruned.name, failure))?;
+    }
+    Ok(())
+}
+
+async fn set_project(plan: &ProjectPlan, client: &Client) -> Result<(), Failure> {
+    let now = quotas(client).await?.remove(&plan.name);
+    if now != plan.before && now != Some(plan.after) {
+        return Err(Failure::new(Exit::Refused, "it has changed since the plan was made"));
+    }
+    client.put_project(&plan.name, plan.after).await?;
+    Ok(())
+}
+
+async fn put(
+    spec: &ClusterSpec,
+    plan: &PlanView,
+    args: &ApplyArgs,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let name = &spec.name;
+    if plan.action == PlanAction::None {
+        let Some(earlier) = plan.operation else { return Ok(()) };
+        return finish(earlier, &format!("an earlier change of cluster {name} is complete"), args, client, screen)
+            .await;
+    }
+    let restart = args.restart.map(RestartAsked::when);
+    let params = PutParams { spec_sha256: Some(plan.spec_sha256.clone()), allow_loss: args.allow_loss, restart };
+    let operation = match client.put_cluster(spec, &params).await? {
+        Updated::Changed(accepted) => Some(accepted.operation),
+        Updated::Unchanged(unchanged) => unchanged.operation,
+    };
+    let done = match (plan.action, needs_restart(plan), restart) {
+        (PlanAction::Create, ..) => format!("cluster {name} is created"),
+        (_, true, Some(RestartWhen::InWindow)) => {
+            return screen.note(&format!("cluster {name} is changed, and restarts in its maintenance window"));
+        }
+        (_, true, None) => {
+            format!("cluster {name} is changed; some settings wait for `pgstead cluster restart {name}`")
+        }
+        _ => format!("cluster {name} is changed"),
+    };
+    match operation {
+        Some(operation) => finish(operation, &done, args, client, screen).await,
+        None => screen.note(&done),
+    }
+}
+
+async fn prune(pruned: &Pruned, args: &ApplyArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    // The id protects a new cluster of the same name. A rollback gives the id another name.
+    let (id, name) = (pruned.id.to_string(), &pruned.name);
+    let now = client.cluster(&id).await?;
+    if (&now.name, now.spec.project_name()) != (name, pruned.project.as_str()) {
+        return Err(Failure::new(
+            Exit::Refused,
+            "it has another name or project than in the plan, and was not deleted",
+        ));
+    }
+    let accepted = client.delete_cluster_for_now(&id, parse_duration(KEEP_DEFAULT).map_err(Failure::failed)?).await?;
+    accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
+    let done =
+        format!("cluster {name} is deleted; `pgstead cluster undelete {name}` brings it back for {KEEP_DEFAULT}");
+    finish(accepted.operation, &done, args, client, screen).await
+}
+
+async fn finish(
+    operation: OperationId,
+    done: &str,
+    args: &ApplyArgs,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    if args.wait.no_wait {
+        return screen.note(&format!("an operation is running; follow it with `pgstead operation wait {operation}`"));
+    }
+    wait::for_end(client, operation, args.wait.timeout, screen).await?;
+    screen.note(done)
+}

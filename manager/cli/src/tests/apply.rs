@@ -1,0 +1,106 @@
+//! `pgstead export` and `pgstead apply`. A fake's operations never end, so most commands here do not wait.
+
+use super::{APP, Backend, Deployment, Exit, Said, deployment};
+use pgstead_types::OperationId;
+use pgstead_types::record::ClusterChange;
+use pgstead_types::spec::ClusterSpec;
+
+const SHOP: &str = "[projects.shop]\nclusters = 1\n[clusters.cart]\nproject = 'shop'\nmembers = 1\n";
+
+impl Deployment {
+    async fn apply(&self, file: &str, options: &str) -> Said {
+        self.type_in(&format!("apply - --no-wait {options}"), Some(file)).await
+    }
+}
+
+#[tokio::test]
+async fn a_file_is_checked_applied_and_exported_and_then_nothing_changes() {
+    let all = deployment().await;
+    let file = format!("{SHOP}[clusters.app.settings]\nmax_connections = 200\n'app.token' = 'hunter2'\n");
+    let before = all.fake.record();
+    let drift = all.apply(&file, "--check").await;
+    assert_eq!(drift.exit() as u8, 7);
+    for line in
+        ["+ project shop", "+ cluster cart", "~ cluster app", "max_connections: default -> 200 (needs a restart)"]
+    {
+        assert!(drift.out.contains(line) && !drift.out.contains("hunter2"), "{line}: {}", drift.out);
+    }
+    assert_eq!(all.apply(&file, "").await.exit(), Exit::Usage);
+    assert!(all.fake.record() == before);
+
+    assert_eq!(all.apply(&file, "--yes --output json").await.json()["changed"], true);
+    let (applied, export) = (all.fake.record(), all.run("export").await);
+    assert_eq!(applied.cluster_named("cart").unwrap().spec.project_name(), "shop");
+    assert!(!export.out.contains("hunter2") && export.err.contains("app.token"), "{}", export.out);
+    for file in [&file, &export.out, &all.run("export --output json").await.out] {
+        for options in ["--check", "--prune"] {
+            let again = all.apply(file, options).await;
+            assert!(
+                again.result.is_ok() && again.out.contains("nothing to change"),
+                "{:?} {}",
+                again.result,
+                again.out
+            );
+        }
+    }
+    assert!(all.fake.record() == applied);
+    // The same command waits for the operations that an interrupted one has left running.
+    assert_eq!(all.type_in("apply - --timeout 1ms", Some(&file)).await.exit(), Exit::InVain);
+
+    assert!(!all.run("export cart").await.out.contains("[projects"));
+    assert!(!all.run("export --project shop").await.out.contains("clusters.app"));
+    assert_eq!(all.run("export nope").await.exit(), Exit::NotFound);
+}
+
+#[tokio::test]
+async fn one_refused_cluster_stops_the_whole_file() {
+    let all = deployment().await;
+    let before = all.fake.record();
+    for (last, exit, says) in [
+        ("[clusters.app]\ndurability = 'available'", Exit::Refused, "--allow-loss"),
+        ("[clusters.zoo.settings]\nmax_connections = 'many'", Exit::Usage, "cluster zoo: Postgres 15 refuses"),
+        ("[clusters.zoo]\nproject = 'nope'", Exit::Refused, "nope"),
+    ] {
+        let failure = all.apply(&format!("{SHOP}{last}"), "--yes").await.result.unwrap_err();
+        assert!(failure.exit == exit && failure.message.contains(says), "{failure:?}");
+    }
+    let unplanned = all.apply("[clusters.app.settings]\nmax_connections = 200", "--yes --restart in-window").await;
+    assert_eq!(unplanned.exit(), Exit::Usage);
+    assert!(all.fake.record() == before);
+    all.apply("[clusters.app]\ndurability = 'available'", "--yes --allow-loss").await.result.unwrap();
+    assert_eq!(all.fake.record().clusters[&APP].spec.durability.as_str(), "available");
+}
+
+#[tokio::test]
+async fn a_change_after_the_plan_is_refused_and_a_second_run_does_the_rest() {
+    let all = deployment().await;
+    let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
+    std::fs::write(file.path(), format!("{SHOP}[clusters.app]\nreplace_after = '1h'")).unwrap();
+    let line = format!("apply {} --no-wait", file.path().display());
+    assert_eq!(all.type_in(&line, Some("y\n")).await.exit(), Exit::Refused);
+    all.fake.state().meanwhile = Some(ClusterChange::UpdateSpec {
+        operation: OperationId::from_u128(77),
+        spec: Box::new(ClusterSpec { replace_after: "2h".parse().unwrap(), ..ClusterSpec::named("app") }),
+        consumer_password: None,
+    });
+    let failure = all.type_in(&line, Some("yes\n")).await.result.unwrap_err();
+    assert!(failure.message.contains("has changed since the plan"), "{failure:?}");
+    let second = all.type_in(&line, Some("yes\n")).await;
+    assert!(second.out.contains("2h -> 1h") && !second.out.contains("+ project"), "{}", second.out);
+    second.result.unwrap();
+    all.run(&format!("{line} --check")).await.result.unwrap();
+}
+
+#[tokio::test]
+async fn pruning_only_trashes_and_only_in_the_projects_of_the_file() {
+    let all = deployment().await;
+    all.apply(SHOP, "--yes --prune").await.result.unwrap();
+    assert_eq!(all.apply("[clusters.cart]\nproject = 'shop'\nmembers = 1", "--yes --prune").await.exit(), Exit::Usage);
+    all.apply("[projects.default]", "--yes").await.result.unwrap();
+    assert_eq!(all.apply("[projects.default]", "--check --prune").await.exit(), Exit::Drift);
+    assert!(all.fake.record().clusters.values().all(|cluster| cluster.deleted().is_none()));
+    all.apply("[projects.default]", "--yes --prune").await.result.unwrap();
+    let record = all.fake.record();
+    assert!(record.clusters[&APP].deleted().is_some() && record.cluster_named("cart").unwrap().deleted().is_none());
+    all.apply("[projects.default]", "--check --prune").await.result.unwrap();
+}
