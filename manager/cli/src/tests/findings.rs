@@ -17,7 +17,6 @@ struct Typed {
 }
 
 #[derive(Subcommand)]
-#[expect(dead_code, reason = "the test only parses")]
 enum Any {
     #[command(flatten)]
     Remote(Commands),
