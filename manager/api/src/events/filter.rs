@@ -33,12 +33,17 @@ impl EventFilter {
         let id_of = |asked: &str| asked.parse().ok().or_else(|| record.cluster_named(asked).map(|held| held.id));
         let (cluster_id, by_id) =
             (self.cluster.as_deref().and_then(id_of), self.by.as_deref().and_then(|by| by.parse().ok()));
-        Matcher { filter: self, cluster_id, by_id }
+        // A project may have gained a cluster since the reader took its scope. With that older scope, the cursor would pass the cluster's
+        // first events.
+        let scopes = || record.tokens.by_id.values().map(|token| &token.scope);
+        let current = self.scope.project().and_then(|name| scopes().find(|scope| scope.project() == Some(name)));
+        Matcher { filter: self, scope: current.unwrap_or(&self.scope).clone(), cluster_id, by_id }
     }
 }
 
 pub(crate) struct Matcher<'a> {
     filter: &'a EventFilter,
+    scope: Scope,
     /// The id that the reader gave, or the id of the cluster that has the name now.
     cluster_id: Option<ClusterId>,
     by_id: Option<AccessTokenId>,
@@ -46,7 +51,7 @@ pub(crate) struct Matcher<'a> {
 
 impl Matcher<'_> {
     fn sees(&self, cluster: Option<ClusterId>) -> bool {
-        let scope = &self.filter.scope;
+        let scope = &self.scope;
         cluster.map_or_else(|| *scope == Scope::Deployment, |cluster| scope.contains(cluster))
     }
 

@@ -3,6 +3,7 @@
 use super::agreement::{filled, right_body};
 use super::{Answer, get, post, router, send_as};
 use crate::Backend;
+use crate::events::{EventFilter, read_after};
 use crate::fake::{APP, Fake, TOKEN};
 use crate::permissions::{ROUTES, Reach};
 use axum::Router;
@@ -126,6 +127,17 @@ async fn other_projects_are_missing_from_every_read() {
         own += usize::from(answer.status.is_success() && answer.text.contains("cart"));
     }
     assert!(own >= 12, "its own cluster is in only {own} answers");
+}
+
+#[tokio::test]
+async fn a_reader_with_an_older_scope_gets_the_first_event_of_a_new_cluster() {
+    let shop = Shop::with(json!({})).await;
+    let before = shop.fake.record();
+    let filter = EventFilter::of(before.tokens.find("shop-ci").unwrap().scope.clone());
+    shop.ask("POST /v1/clusters", json!({ "name": "ours" })).await;
+    shop.ask_as(TOKEN, "POST /v1/clusters", json!({ "name": "theirs" })).await;
+    let events = read_after(&*shop.fake, &filter, before.next_event - 1, 10).await.unwrap().events;
+    assert_eq!(Vec::from_iter(events.iter().map(|event| event.cluster_name.as_deref())), [Some("ours")]);
 }
 
 #[tokio::test]
