@@ -145,6 +145,8 @@ pub trait Backend: Send + Sync + 'static {
     fn sessions(&self) -> &dyn crate::sessions::SessionService;
     /// The queries and statements of members.
     fn queries(&self) -> &dyn crate::queries::QueryService;
+    /// The series and logs that the nodes keep.
+    fn history(&self) -> &dyn crate::history::HistoryService;
     /// Lines, names, addresses, edges and the mesh.
     fn network(&self) -> &dyn crate::network::NetworkService;
     /// The removal of a compromised node.

@@ -128,6 +128,11 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/clusters/{cluster}/switchover/check", Viewer, Cluster),
     ("POST", "/v1/clusters/{cluster}/failover", Owner, Cluster),
     ("GET", "/v1/clusters/{cluster}/failover/check", Viewer, Cluster),
+    // History.
+    ("GET", "/v1/series", Viewer, Filtered),
+    ("GET", "/v1/clusters/{cluster}/series", Viewer, Cluster),
+    ("GET", "/v1/clusters/{cluster}/logs", Operator, Cluster),
+    ("GET", "/v1/clusters/{cluster}/oldest-sessions", Operator, Cluster),
     // Roles, databases and extensions.
     ("GET", "/v1/clusters/{cluster}/roles", Viewer, Cluster),
     ("POST", "/v1/clusters/{cluster}/roles", Owner, Cluster),

@@ -44,6 +44,7 @@ pub(crate) fn local_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::access_tokens::local_routes())
         .merge(routes::connection::routes())
+        .merge(routes::history::routes())
         .merge(routes::lines::routes())
         .merge(routes::operations::routes())
         .merge(routes::queries::local_routes())

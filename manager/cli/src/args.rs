@@ -13,6 +13,7 @@ mod console;
 mod dns;
 mod findings;
 mod gateway;
+mod history;
 mod home;
 mod io_limits;
 mod lines;
@@ -45,6 +46,7 @@ pub use connection::ConnectionArgs;
 pub use dns::DnsCommands;
 pub use findings::FindingsArgs;
 pub use gateway::GatewayKeyArgs;
+pub use history::{LogsArgs, SeriesArgs};
 pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
@@ -141,6 +143,10 @@ pub enum Commands {
     Export(ExportArgs),
     /// Create and change clusters and projects until they match a file
     Apply(ApplyArgs),
+    /// Show or follow the server log of a present or former member
+    Logs(LogsArgs),
+    /// Show a cluster's commits, sessions, lag and other figures over time
+    Series(SeriesArgs),
     /// Open psql on a cluster
     Psql(PsqlArgs),
 }

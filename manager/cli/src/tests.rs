@@ -21,6 +21,7 @@ mod apply;
 mod edges;
 mod findings;
 mod gateway_keys;
+mod history;
 mod lines;
 mod projects;
 mod queries;

@@ -421,6 +421,10 @@ impl Backend for NodeBackend {
         self
     }
 
+    fn history(&self) -> &dyn pgstead_api::history::HistoryService {
+        &self.history
+    }
+
     fn sessions(&self) -> &dyn pgstead_api::sessions::SessionService {
         self
     }
@@ -456,6 +460,8 @@ impl Backend for NodeBackend {
             raft: &seen,
         };
         crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now())
+            + &crate::reporting::node_metrics::render(&world)
+            + &self.history.metrics()
             + &self.audit.metrics()
             + &crate::reporting::line_metrics::render(&self.lines, node)
             + &crate::reporting::gateway_metrics::render(&record, node, &counters)

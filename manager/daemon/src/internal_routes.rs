@@ -7,6 +7,7 @@ use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
 use crate::controller::{Arrived, ControllerHandle, lease_grants};
+use crate::history;
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
 use crate::member::near_copy::{self, CopyRequest};
@@ -31,6 +32,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Extension, Json, Router};
 use pgstead_api::Rejected;
+use pgstead_api::history::messages::Question;
 use pgstead_consensus::{Consensus, RaftRpc, TokioRuntime};
 use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::access::tokens::Presented;
@@ -79,6 +81,8 @@ pub fn router(internal: Internal) -> Router {
         .route(access_tokens::RECOVER_PATH, post(recover_access))
         .route(audit::DEFERRED_PATH, post(deferred_events))
         .route(audit::JOURNAL_PATH, post(journal))
+        .route(history::QUESTION_PATH, post(history_question))
+        .route(history::PARCEL_PATH, post(history_parcel))
         .route(mesh::OFFER_PATH, post(mesh_offer))
         .route(mesh::STATE_PATH, post(mesh_state))
         .route("/internal/refusal", post(refusal))
@@ -381,6 +385,18 @@ async fn journal(State(internal): State<Internal>, Json(wanted): Json<std::ops::
         Ok(events) => Json(events).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
     }
+}
+
+async fn history_question(State(internal): State<Internal>, Json(question): Json<Question>) -> Response {
+    match internal.backend.history.answer(question).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response(),
+    }
+}
+
+async fn history_parcel(State(internal): State<Internal>, Json(parcel): Json<history::Parcel>) -> StatusCode {
+    internal.backend.history.receive(parcel).await;
+    StatusCode::NO_CONTENT
 }
 
 async fn backup_call(State(internal): State<Internal>, Json(call): Json<peer_requests::Call>) -> Response {

@@ -12,6 +12,7 @@ mod controller;
 mod edge;
 mod error_chain;
 mod gateway;
+mod history;
 mod hooks;
 mod host;
 mod internal_routes;

@@ -17,7 +17,7 @@ const DAEMON: &[&[&str]] = &[
     &["error_chain", "printing", "stop_signal", "pki"],
     &["host"],
     &["network", "member_state"],
-    &["lease", "storage", "io_limits", "audit", "backups", "gateway", "mesh", "hooks", "webhooks"],
+    &["lease", "storage", "io_limits", "audit", "backups", "gateway", "history", "mesh", "hooks", "webhooks"],
     &["controller", "member"],
     &["reporting"],
     &["admin_requests"],

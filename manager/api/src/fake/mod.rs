@@ -35,6 +35,7 @@ mod backups;
 mod edges;
 mod fleet;
 mod handle;
+mod history;
 mod listener;
 mod network;
 mod placement;
@@ -537,6 +538,9 @@ impl Backend for Fake {
         self
     }
     fn queries(&self) -> &dyn crate::queries::QueryService {
+        self
+    }
+    fn history(&self) -> &dyn crate::history::HistoryService {
         self
     }
     fn network(&self) -> &dyn crate::network::NetworkService {

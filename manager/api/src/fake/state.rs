@@ -46,6 +46,8 @@ pub struct State {
     pub lacks_statements: bool,
     pub edges: BTreeMap<NodeId, pgstead_types::network::edges::EdgeSeen>,
     pub rate_limits: Option<crate::rate_limits::RateLimits>,
+    /// The history of former members, and the node that has it.
+    pub retired: Vec<(NodeId, crate::history::messages::Holding)>,
     pub unknown_tokens: u64,
     /// Makes `metrics` panic with this text.
     pub panic: Option<String>,

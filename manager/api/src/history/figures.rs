@@ -41,7 +41,7 @@ pub const FIGURES: [Figure; FIGURE_COUNT] = [
     figure("sessions_waiting_lock", "Waiting for a lock", "count", Merge::Max),
     figure("sessions_waiting_io", "Waiting for the disk", "count", Merge::Max),
     figure("sessions_waiting_standby", "Waiting for a standby", "count", Merge::Max),
-    figure("waiting_clients", "Clients waiting in gateways", "count", Merge::Max),
+    figure("waiting_clients", "Clients held by gateways", "count", Merge::Max),
     figure("oldest_transaction_seconds", "Oldest transaction", "seconds", Merge::Max),
     figure("standbys", "Streaming standbys", "count", Merge::Min),
     figure("lag_bytes", "Replay lag", "bytes", Merge::Max),

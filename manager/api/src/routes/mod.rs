@@ -16,6 +16,8 @@ pub mod events;
 mod gateway_ports;
 mod gateway_warnings;
 pub mod health;
+pub mod history;
+mod history_search;
 pub mod join;
 pub mod leaders;
 pub mod lines;

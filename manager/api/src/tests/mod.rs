@@ -9,6 +9,7 @@ mod description;
 mod event_search;
 mod event_stream;
 mod forwarding;
+mod history;
 mod lock_outs;
 mod maintenance;
 mod mesh;

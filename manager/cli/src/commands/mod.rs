@@ -16,6 +16,7 @@ pub mod dialog;
 mod dns;
 mod events;
 mod export;
+mod history;
 mod leaders;
 pub mod lock_out;
 mod member;
@@ -94,6 +95,8 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Queries(args) => queries::run(args, client, screen).await,
         Commands::Export(args) => export::run(args, client, screen).await,
         Commands::Apply(args) => apply::run(args, client, screen).await,
+        Commands::Logs(args) => history::logs(args, client, screen).await,
+        Commands::Series(args) => history::series(args, client, screen).await,
         Commands::Psql(args) => psql::run(args, client).await,
     }
 }

@@ -8,6 +8,7 @@ mod cluster;
 mod dns;
 mod edges;
 mod findings;
+mod history;
 mod layout;
 mod leaders;
 mod lines;
@@ -34,6 +35,7 @@ pub use cluster::{cluster, clusters, connection, connection_strings, describe_st
 pub use dns::dns;
 pub use edges::{about_edge_token, edge, edges};
 pub use findings::findings_with_remedies;
+pub use history::{oldest_sessions, series_summary, series_values};
 pub use layout::table;
 pub use leaders::{failover_check, switchover_check};
 pub use lines::{host_lines, region_lines};

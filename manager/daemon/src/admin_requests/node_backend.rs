@@ -54,6 +54,7 @@ pub struct NodeBackend {
     pub audit: Audit,
     pub backups: Backups,
     pub drills: Drills,
+    pub history: crate::history::History,
     pub mesh: crate::mesh::Exchange,
     pub gateway: GatewayHealth,
     /// Checks Postgres settings with this node's own Postgres programs.

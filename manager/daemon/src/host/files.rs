@@ -72,6 +72,10 @@ impl Layout {
     pub fn journal(&self) -> PathBuf {
         self.root.join("journal")
     }
+    /// The directory of the members' samples, and of former members' server logs.
+    pub fn history(&self) -> PathBuf {
+        self.root.join("history")
+    }
     /// The directory of the members' notes, such as their promises. It has one file per member, and is outside every volume.
     pub fn members(&self) -> PathBuf {
         self.root.join("members")

@@ -44,5 +44,6 @@ pub struct NodeContext {
     pub leases: Leases,
     pub refusal_requests: RefusalQueues,
     pub backups: Backups,
+    pub history: crate::history::History,
     pub tried_sources: TriedSources,
 }

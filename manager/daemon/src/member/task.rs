@@ -349,6 +349,9 @@ impl MemberTask {
         let Some(action) = action else {
             self.backoff.reset();
             let gone = leaves && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
+            if gone {
+                self.context.history.retire(cluster, self.member).await;
+            }
             if gone && let Err(error) = self.forget_member() {
                 tracing::warn!(%error, cluster = %cluster.spec.name, member = %self.member, "cannot clean up after a removed member");
                 // The removed member's run directory or notes could not be deleted, so report its volume as still present. Once the volume

@@ -13,6 +13,7 @@ use crate::controller::raft_leader_death::ExitedDaemons;
 use crate::controller::{self, ControllerHandle, certificates, raft_leader_death, raft_membership};
 use crate::gateway::health::GatewayHealth;
 use crate::gateway::process::GatewayFeed;
+use crate::history::{History, Sampler};
 use crate::hooks::Hooks;
 use crate::host::command;
 use crate::internal_routes::{self, Internal};
@@ -157,6 +158,7 @@ pub struct Services<'a> {
     settings: SettingsCheck,
     audit: Audit,
     backups: Backups,
+    history: History,
     leases: Leases,
     refusal_requests: RefusalQueues,
     reports: Reports,
@@ -185,6 +187,7 @@ impl<'a> Services<'a> {
         Self {
             host,
             audit,
+            history: History::new(&host.layout, consensus.clone(), peers.clone()),
             lines: LineWatch::new(host.identity.node, peers.clone()),
             gateway: GatewayHealth::new(host.identity.node, host.layout.gateway()),
             consensus: consensus.clone(),
@@ -222,6 +225,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            history: self.history.clone(),
             mesh: self.mesh.clone(),
             lines: self.lines.clone(),
             gateway: self.gateway.clone(),
@@ -319,7 +323,7 @@ impl<'a> Services<'a> {
         tokio::spawn(self.software.clone().run(consensus, instances, self.host.postgres.clone(), stop.clone()));
     }
 
-    /// Starts the pools' maintenance, and the supervisor that starts a task for each member. Returns the supervisor's task.
+    /// Starts the pools' maintenance, the sampling, and the supervisor that starts a task for each member. Returns the supervisor's task.
     pub fn start_pools_and_members(&self, session: u64, stop: &Stop) -> anyhow::Result<JoinHandle<()>> {
         let LocalHost { config, layout, identity, .. } = self.host;
         let context = NodeContext {
@@ -339,9 +343,17 @@ impl<'a> Services<'a> {
             refusal_requests: self.refusal_requests.clone(),
             session,
             backups: self.backups.clone(),
+            history: self.history.clone(),
             tried_sources: Default::default(),
         };
         tokio::spawn(self.storage.clone().run(stop.clone()));
+        let sampler = Sampler {
+            history: self.history.clone(),
+            instances: self.instances.clone(),
+            reports: self.reports.clone(),
+            gateway: self.gateway.clone(),
+        };
+        tokio::spawn(sampler.run(stop.clone()));
         Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
     }
 

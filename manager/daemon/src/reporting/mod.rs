@@ -4,6 +4,7 @@ pub mod gateway_metrics;
 mod health_metrics;
 pub mod line_metrics;
 pub mod metrics;
+pub mod node_metrics;
 pub mod report;
 pub mod software;
 mod thin_lines;

@@ -163,7 +163,8 @@ impl Sql {
             .map_err(|_| InstanceError::SqlTooSlow { doing, waited: deadline })?
             .map_err(InstanceError::sql(doing))?;
         let first = |message| match message {
-            SimpleQueryMessage::Row(row) => Some(row.get(0).map(str::to_string)),
+            // A text from another database may not be UTF-8. It counts as NULL.
+            SimpleQueryMessage::Row(row) => Some(row.try_get(0).ok().flatten().map(str::to_string)),
             _ => None,
         };
         Ok(messages.into_iter().filter_map(first).collect())

@@ -10,4 +10,5 @@ mod query_text;
 pub mod sessions;
 pub mod software_used;
 pub mod statements;
+pub mod statistics;
 pub mod unlogged_tables;

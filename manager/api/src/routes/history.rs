@@ -1,0 +1,282 @@
+//! `/v1/series`, and a cluster's `series`, `logs` and `oldest-sessions`. The answering node collects them from its peers, so they need no
+//! controller.
+
+use super::history_search::Search;
+use crate::app::App;
+use crate::caller::Caller;
+use crate::extract::{Asked, Params, find_cluster, parse_duration, parse_since};
+use crate::history::figures::{self, FIGURES, Figure};
+use crate::history::grid::{FINE_SECONDS, Grid};
+use crate::history::merge;
+use crate::history::messages::{LINES_MAX, LogLine, LogPart, MemberSeries, Question};
+use crate::problem::{Code, Problem};
+use crate::view::{
+    ClusterRef, ClusterSeriesView, FigureSeriesView, OldestSessionsView, SeriesOverviewView, SeriesView,
+    ServerLogLineView, ServerLogView,
+};
+use axum::Json;
+use axum::extract::State;
+use pgstead_types::{ClusterId, WallTime};
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::time::Duration;
+use utoipa::IntoParams;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+const TAIL_DEFAULT: usize = 200;
+const OVERVIEW_CLUSTERS_MAX: usize = 50;
+const OVERVIEW_MS_MAX: i64 = 3_600_000;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new()
+        .routes(routes!(series))
+        .routes(routes!(overview))
+        .routes(routes!(logs))
+        .routes(routes!(oldest_sessions))
+}
+
+fn time(parameter: &str, text: &str, now: WallTime) -> Result<WallTime, Problem> {
+    parse_since(text, now).map_err(|why| Problem::new(Code::Malformed, format!("{parameter}: {why}")))
+}
+
+fn figure_named(name: &str) -> Result<Figure, Problem> {
+    figures::position(name).map(|position| FIGURES[position]).ok_or_else(|| {
+        let (name, known) = (name.chars().take(80).collect::<String>(), FIGURES.map(|figure| figure.name).join(", "));
+        Problem::new(Code::Invalid, format!("there is no series {name:?}; expected one of {known}"))
+    })
+}
+
+fn figure_view(figure: Figure, values: Vec<Option<f64>>) -> FigureSeriesView {
+    FigureSeriesView { name: figure.name.into(), title: figure.title.into(), unit: figure.unit.into(), values }
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct SeriesParams {
+    /// The series, separated by commas, such as `commits_per_second,lag_bytes`; all if absent.
+    names: Option<String>,
+    /// The start: an age such as `12h`, or a time in RFC 3339. An hour before the end if absent.
+    since: Option<String>,
+    /// The end, in the same forms; now if absent.
+    until: Option<String>,
+    /// Such as `1m`. It is rounded up to a multiple of 10 s, or of 5 min for a start more than 24 h ago.
+    step: Option<String>,
+    /// A present or former member, by name or id. The leader of each moment if absent.
+    member: Option<String>,
+}
+
+impl SeriesParams {
+    fn figures(&self) -> Result<Vec<Figure>, Problem> {
+        let Some(names) = &self.names else { return Ok(FIGURES.to_vec()) };
+        let mut seen = BTreeSet::new();
+        names.split(',').filter(|name| seen.insert(*name)).map(figure_named).collect()
+    }
+
+    fn grid(&self, now: WallTime) -> Result<Grid, Problem> {
+        let until = self.until.as_deref().map_or(Ok(now), |text| time("until", text, now))?;
+        let hour_before = WallTime(until.0.saturating_sub(3_600_000));
+        let since = self.since.as_deref().map_or(Ok(hour_before), |text| time("since", text, now))?;
+        let step = self.step.as_deref().map(parse_duration).transpose();
+        let step = step.map_err(|why| Problem::new(Code::Malformed, format!("step: {why}")))?;
+        Grid::covering(since, until, step, now).map_err(|why| Problem::new(Code::Invalid, why))
+    }
+}
+
+/// The main figures of a cluster over time. A step without a sample is `null`.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/series", tag = "history", operation_id = "getSeries",
+    params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), SeriesParams), responses(
+    (status = 200, body = SeriesView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn series(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+    Params(params): Params<SeriesParams>,
+) -> Result<Json<SeriesView>, Problem> {
+    let (figures, grid) = (params.figures()?, params.grid(WallTime::now())?);
+    let mut search = Search::begin(&app, &caller, &asked).await?;
+    let member = params.member.as_deref().map(|asked| search.member_named(asked)).transpose()?;
+    let members = match &member {
+        Some(member) => vec![member.id],
+        None => search.members().iter().map(|past| past.member.id).collect(),
+    };
+    let holders = search.holders_of(&members);
+    let names = figures.iter().map(|figure| figure.name.to_string()).collect();
+    let answers = search.ask(&holders, &Question::Series { members, leading: member.is_none(), names, grid }).await;
+    let all: Vec<&MemberSeries> = answers.values().flat_map(|answer| &answer.series).collect();
+    let view = |(position, figure): (usize, Figure)| {
+        figure_view(figure, merge::one_series(&all, position, figure.merge, grid.steps))
+    };
+    Ok(Json(SeriesView {
+        member,
+        from: grid.from.to_string(),
+        step_seconds: grid.step_seconds,
+        series: figures.into_iter().enumerate().map(view).collect(),
+        members: search.members(),
+        incomplete_nodes: search.incomplete_nodes(),
+        deleted: search.is_deleted(),
+        cluster: search.cluster,
+    }))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct OverviewParams {
+    /// The series; `commits_per_second` if absent.
+    name: Option<String>,
+    /// Up to 50 clusters by name or id, separated by commas. If absent, only the total is given.
+    clusters: Option<String>,
+    /// An age of up to `1h`, or a time in RFC 3339; `15m` if absent.
+    since: Option<String>,
+}
+
+/// One recent figure of many clusters' leaders, and its sum over all clusters.
+#[utoipa::path(get, path = "/v1/series", tag = "history", operation_id = "getSeriesOverview", params(OverviewParams), responses(
+    (status = 200, body = SeriesOverviewView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn overview(
+    State(app): State<App>,
+    caller: Caller,
+    Params(params): Params<OverviewParams>,
+) -> Result<Json<SeriesOverviewView>, Problem> {
+    let (record, now) = (app.record(), WallTime::now());
+    let figure = figure_named(params.name.as_deref().unwrap_or("commits_per_second"))?;
+    let since = time("since", params.since.as_deref().unwrap_or("15m"), now)?;
+    if now.0.saturating_sub(since.0) > OVERVIEW_MS_MAX {
+        let why = "since is more than 1h ago; GET /v1/clusters/{cluster}/series gives longer ranges";
+        return Err(Problem::new(Code::Invalid, why));
+    }
+    let grid = Grid::covering(since, now, Some(Duration::from_secs(FINE_SECONDS.into())), now);
+    let grid = grid.map_err(|why| Problem::new(Code::Invalid, why))?;
+    let names: Vec<&str> = params.clusters.iter().flat_map(|names| names.split(',')).collect();
+    if names.len() > OVERVIEW_CLUSTERS_MAX {
+        let why = format!("the request names {} clusters; expected at most {OVERVIEW_CLUSTERS_MAX}", names.len());
+        return Err(Problem::new(Code::Invalid, why));
+    }
+    let listed = names.iter().filter_map(|name| find_cluster(&record, name).ok()).filter(|held| caller.sees(held.id));
+    let listed: Vec<ClusterRef> = listed.map(|held| ClusterRef { id: held.id, name: held.spec.name.clone() }).collect();
+    let in_scope = || record.clusters.keys().copied().filter(|id| caller.sees(*id)).collect::<BTreeSet<ClusterId>>();
+    let question = Question::Leaders {
+        clusters: listed.iter().map(|cluster| cluster.id).collect(),
+        summed: (!caller.sees_all()).then(in_scope),
+        name: figure.name.to_string(),
+        grid,
+    };
+    let nodes: Vec<_> = record.nodes.keys().copied().collect();
+    let answers = app.history().ask(&nodes, &question).await;
+    let view = |cluster: ClusterRef| {
+        let all = answers.values().flat_map(|answer| &answer.series).filter(|series| series.cluster == cluster.id);
+        let values = merge::one_series(&all.collect::<Vec<_>>(), 0, figure.merge, grid.steps);
+        ClusterSeriesView { cluster, values }
+    };
+    let totals: Vec<&[Option<f64>]> = answers.values().map(|answer| answer.total.as_slice()).collect();
+    let silent = record.nodes.values().filter(|node| !answers.contains_key(&node.id));
+    Ok(Json(SeriesOverviewView {
+        from: grid.from.to_string(),
+        step_seconds: grid.step_seconds,
+        total: figure_view(figure, merge::sum(&totals, grid.steps)),
+        clusters: listed.into_iter().map(view).collect(),
+        incomplete_nodes: silent.map(|node| node.name.clone()).collect(),
+    }))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct LogParams {
+    /// A present or former member, by name or id. The leader, or the last one, if absent.
+    member: Option<String>,
+    /// Only lines from this time on: an age such as `10m`, or a time in RFC 3339. Without `tail`, the answer begins there.
+    since: Option<String>,
+    /// Only the last lines, up to 1000. 200 if `since` and `after` are absent too.
+    #[param(minimum = 0, maximum = 1000)]
+    tail: Option<usize>,
+    /// The `next_after` of the previous answer for this member. It replaces `since` and `tail`.
+    after: Option<u64>,
+}
+
+impl LogParams {
+    fn part(&self, now: WallTime) -> Result<LogPart, Problem> {
+        let since = self.since.as_deref().map(|text| time("since", text, now)).transpose()?;
+        match (self.after, self.tail, since) {
+            (_, Some(tail), _) if tail > LINES_MAX => Err(Problem::new(
+                Code::Malformed,
+                format!("tail is {tail}; expected at most {LINES_MAX}. Use since to read more"),
+            )),
+            (Some(after), ..) => Ok(LogPart::After(after)),
+            (None, None, Some(since)) => Ok(LogPart::Since(since)),
+            (None, tail, since) => Ok(LogPart::Last { count: tail.unwrap_or(TAIL_DEFAULT), since }),
+        }
+    }
+}
+
+/// Lines of a member's server log, from its node or else from a copy.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/logs", tag = "history", operation_id = "getLogs",
+    params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), LogParams), responses(
+    (status = 200, body = ServerLogView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn logs(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+    Params(params): Params<LogParams>,
+) -> Result<Json<ServerLogView>, Problem> {
+    let part = params.part(WallTime::now())?;
+    let mut search = Search::begin(&app, &caller, &asked).await?;
+    let member = search.member_or_last_leader(params.member.as_deref())?;
+    let found = search.read(&member, &Question::Log { member: member.id, part }, |answer| answer.log).await?;
+    let view = |line: LogLine| ServerLogLineView {
+        at: line.at.map(|at| at.to_string()),
+        severity: line.severity,
+        text: line.text,
+        gap_before: line.gap_before,
+    };
+    Ok(Json(ServerLogView {
+        member,
+        node: found.node_name,
+        copy: found.copy,
+        lines: found.content.lines.into_iter().map(view).collect(),
+        next_after: found.content.next_after,
+        more: found.content.more,
+        members: search.members(),
+        incomplete_nodes: search.incomplete_nodes(),
+        deleted: search.is_deleted(),
+        cluster: search.cluster,
+    }))
+}
+
+#[derive(Debug, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct OldestSessionsParams {
+    /// A present or former member, by name or id. The leader, or the last one, if absent.
+    member: Option<String>,
+}
+
+/// The ten oldest transactions at a member's last sample, from its node or else from a copy.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/oldest-sessions", tag = "history", operation_id = "getOldestSessions",
+    params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), OldestSessionsParams), responses(
+    (status = 200, body = OldestSessionsView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn oldest_sessions(
+    State(app): State<App>,
+    caller: Caller,
+    Asked(asked): Asked,
+    Params(params): Params<OldestSessionsParams>,
+) -> Result<Json<OldestSessionsView>, Problem> {
+    let mut search = Search::begin(&app, &caller, &asked).await?;
+    let member = search.member_or_last_leader(params.member.as_deref())?;
+    let found = search.read(&member, &Question::Sessions { member: member.id }, |answer| answer.sessions).await?;
+    Ok(Json(OldestSessionsView {
+        member,
+        node: found.node_name,
+        copy: found.copy,
+        sampled_at: found.content.at.map(|at| at.to_string()),
+        sessions: found.content.sessions,
+        incomplete_nodes: search.incomplete_nodes(),
+        cluster: search.cluster,
+    }))
+}

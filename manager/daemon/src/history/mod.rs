@@ -1,0 +1,24 @@
+//! The members' history on this node: a sample of each member every 10 s, its server log, and copies from the leaders of this node's
+//! standbys. It is kept in bounded files that outlive the member. Nothing here enters Raft, and no decision waits for it.
+//!
+//! `sampling` writes, `answers` reads, and `asking` collects the answers of several nodes. `store` owns the directory.
+
+mod answers;
+mod asking;
+mod handle;
+mod log_copy;
+mod log_lines;
+mod metrics;
+mod parcels;
+mod rates;
+mod retention;
+mod ring;
+mod sampling;
+mod series;
+mod server_log;
+mod store;
+
+pub use asking::QUESTION_PATH;
+pub use handle::History;
+pub use parcels::{PARCEL_PATH, Parcel};
+pub use sampling::Sampler;

@@ -1,0 +1,246 @@
+//! The task that samples this node's members, and sends its leaders' samples and log lines to their standbys' nodes.
+
+use super::handle::{History, subject_of};
+use super::log_copy::{NewLines, SENT_LINES_MAX};
+use super::log_lines::mask_passwords;
+use super::parcels::Parcel;
+use super::rates::{Disk, Reading, calc_figures};
+use super::ring::Sample;
+use super::server_log;
+use crate::gateway::health::GatewayHealth;
+use crate::member_state::instances::Instances;
+use crate::member_state::latest_reports::Reports;
+use futures::StreamExt;
+use pgstead_api::history::grid::FINE_SECONDS;
+use pgstead_api::history::messages::{LogPart, SessionSample, Subject};
+use pgstead_api::view::SampledSessionView;
+use pgstead_gateway::processes::Slot;
+use pgstead_replication::Instance;
+use pgstead_replication::instance::OldSession;
+use pgstead_types::report::PostgresSeen;
+use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
+use std::collections::BTreeMap;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// Each sample starts a backend. More at once would be a burst of load; fewer would let one slow member delay the others.
+const AT_ONCE: usize = 4;
+const SIZE_PERIOD: Duration = Duration::from_secs(300);
+const PRUNE_PERIOD: Duration = Duration::from_secs(60);
+const DISK_TIME_MAX: Duration = Duration::from_millis(500);
+
+pub struct Sampler {
+    pub history: History,
+    pub instances: Instances,
+    pub reports: Reports,
+    pub gateway: GatewayHealth,
+}
+
+/// The state that one member's next sample needs.
+#[derive(Default)]
+struct Tracker {
+    reading: Option<Reading>,
+    size: Option<(Tick, Option<f64>)>,
+    /// A look at a hung volume. No further one starts until it ends.
+    disk: Option<JoinHandle<Disk>>,
+    /// The end of the last log line that was sent.
+    sent: Option<u64>,
+}
+
+/// The work for one member in one round.
+struct Turn {
+    history: History,
+    at: WallTime,
+    subject: Subject,
+    /// `None` unless the last probe found Postgres running.
+    instance: Option<Arc<Instance>>,
+    is_leader: bool,
+    /// The nodes that keep a copy.
+    copies: Vec<NodeId>,
+    waiting_clients: u64,
+    tracker: Tracker,
+}
+
+/// Tests may sample more often. The last sample of a step then stays.
+fn period_ms() -> i64 {
+    let asked = std::env::var("PGSTEAD_TEST_SAMPLE_MS").ok().and_then(|text| text.parse().ok());
+    asked.filter(|ms| *ms > 0).unwrap_or(i64::from(FINE_SECONDS) * 1000)
+}
+
+/// A change of the wall clock cannot make this longer than `most_ms`.
+async fn sleep_until(time: i64, most_ms: i64) {
+    tokio::time::sleep(Duration::from_millis((time - WallTime::now().0).clamp(0, most_ms) as u64)).await;
+}
+
+impl Sampler {
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        tokio::select! {
+            () = self.sample_for_ever() => {}
+            () = crate::stop_signal::stopped(&mut stop) => {}
+        }
+    }
+
+    async fn sample_for_ever(&self) {
+        let (period, mut trackers, mut waits) = (period_ms(), BTreeMap::new(), None);
+        let mut pruned = Tick::now();
+        loop {
+            let at = (WallTime::now().0.div_euclid(period) + 1) * period;
+            // The gateways' counts leave a little earlier, so that they reach the other nodes before their samples.
+            sleep_until(at - period / 10, period).await;
+            self.send_waits(&mut waits).await;
+            sleep_until(at, period).await;
+            let turns = self.plan_turns(WallTime(at), trackers);
+            trackers = futures::stream::iter(turns).map(Turn::run).buffer_unordered(AT_ONCE).collect().await;
+            self.history.memory().latest.retain(|member, _| trackers.contains_key(member));
+            self.history.forget_old_questions();
+            // A node without the record would take every member for a former one.
+            if Tick::now().since(pruned) >= PRUNE_PERIOD && self.history.consensus.record().deployment.is_some() {
+                self.history.prune().await;
+                pruned = Tick::now();
+            }
+        }
+    }
+
+    /// `before` has the counters of the last round. A gateway outlives the daemon, so the first round only notes them.
+    async fn send_waits(&self, before: &mut Option<BTreeMap<(Slot, ClusterId), u64>>) {
+        let mut now = BTreeMap::new();
+        for (slot, clusters) in self.gateway.count_sessions().await {
+            now.extend(clusters.into_iter().map(|(id, counters)| ((slot, id), counters.waits.values().sum::<u64>())));
+        }
+        let record = self.history.consensus.record();
+        let mut parcels: BTreeMap<NodeId, BTreeMap<ClusterId, u64>> = BTreeMap::new();
+        let Some(earlier) = before.replace(now.clone()) else { return };
+        for ((slot, id), count) in now {
+            // A smaller count is that of a new process.
+            let new = count.checked_sub(earlier.get(&(slot, id)).copied().unwrap_or(0)).unwrap_or(count);
+            let Some(cluster) = record.clusters.get(&id).filter(|_| new > 0) else { continue };
+            for member in cluster.members.values() {
+                *parcels.entry(member.node).or_default().entry(id).or_default() += new;
+            }
+        }
+        // A process that did not answer in this round must not count twice in the next.
+        for (key, count) in earlier.into_iter().filter(|((_, id), _)| record.clusters.contains_key(id)) {
+            before.get_or_insert_default().entry(key).or_insert(count);
+        }
+        for (node, waits) in parcels {
+            self.history.send(node, Parcel::Waits(waits));
+        }
+    }
+
+    fn plan_turns(&self, at: WallTime, mut trackers: BTreeMap<MemberId, Tracker>) -> Vec<Turn> {
+        let (record, me) = (self.history.consensus.record(), self.history.consensus.node());
+        let waits = std::mem::take(&mut self.history.memory().waits);
+        let mut turns = Vec::new();
+        for (cluster, member) in record.clusters_on(me).filter(|(cluster, _)| !cluster.is_drill()) {
+            // A login to a Postgres that is starting would only add an error to its log.
+            let runs = self
+                .reports
+                .get(member.id)
+                .is_some_and(|report| matches!(report.postgres, PostgresSeen::Primary(_) | PostgresSeen::Standby(_)));
+            let is_leader = cluster.leadership.leader() == Some(member.id);
+            let tracker = trackers.remove(&member.id).unwrap_or_default();
+            // A former leader sends once more, because its last lines say why it stopped.
+            let sends = is_leader || tracker.sent.is_some();
+            let others = cluster.members.values().map(|other| other.node).filter(|node| sends && *node != me);
+            turns.push(Turn {
+                history: self.history.clone(),
+                at,
+                subject: subject_of(&record, cluster, member),
+                instance: self.instances.get(member.id).ok().filter(|_| runs),
+                is_leader,
+                copies: others.collect(),
+                waiting_clients: waits.get(&cluster.id).copied().unwrap_or(0),
+                tracker,
+            });
+        }
+        turns
+    }
+}
+
+impl Turn {
+    async fn run(mut self) -> (MemberId, Tracker) {
+        let (member, sampled) = (self.subject.member, self.sample().await);
+        if !self.copies.is_empty() {
+            let log = self.new_lines().await;
+            if sampled.is_some() || !log.lines.is_empty() {
+                let parcel = Parcel::Leader { subject: self.subject.clone(), sample: sampled.clone(), log };
+                self.copies.iter().for_each(|node| self.history.send(*node, parcel.clone()));
+            }
+        }
+        self.tracker.sent = self.tracker.sent.filter(|_| self.is_leader);
+        let Self { history, subject, tracker, .. } = self;
+        let Some((sample, sessions)) = sampled else {
+            history.memory().latest.remove(&member);
+            return (member, tracker);
+        };
+        history.memory().latest.insert(member, (subject.clone(), sample.clone()));
+        history.write(move |history| history.store.write(&subject, Some((&sample, &sessions)), None)).await;
+        (member, tracker)
+    }
+
+    async fn sample(&mut self) -> Option<(Sample, SessionSample)> {
+        let instance = self.instance.take()?;
+        let postgres = match instance.statistics().await {
+            Ok(postgres) => postgres,
+            Err(error) => {
+                tracing::debug!(error = %crate::error_chain::chain(&error), member = %self.subject.member, "no sample");
+                return None;
+            }
+        };
+        let at = Tick::now();
+        if self.tracker.size.is_none_or(|(measured, _)| at.since(measured) >= SIZE_PERIOD) {
+            self.tracker.size = Some((at, instance.databases_bytes().await.ok().map(|bytes| bytes as f64)));
+        }
+        let disk = self.disk(&instance).await;
+        let size_bytes = self.tracker.size.and_then(|(_, bytes)| bytes);
+        let reading = Reading { at, postgres, disk, size_bytes, waiting_clients: self.waiting_clients as f64 };
+        let values = calc_figures(self.tracker.reading.as_ref(), &reading);
+        let sample = Sample { at: self.at, leads: self.is_leader && reading.postgres.is_primary, values };
+        let sessions = reading.postgres.oldest.iter().map(session_view).collect();
+        self.tracker.reading = Some(reading);
+        Some((sample, SessionSample { at: Some(self.at), sessions }))
+    }
+
+    async fn disk(&mut self, instance: &Instance) -> Disk {
+        if self.tracker.disk.as_ref().is_some_and(|look| !look.is_finished()) {
+            return Disk::default();
+        }
+        let config = instance.config();
+        let look = self.tracker.disk.insert(tokio::task::spawn_blocking(move || observe_disk(&config.data_dir)));
+        tokio::time::timeout(DISK_TIME_MAX, look).await.ok().and_then(Result::ok).unwrap_or_default()
+    }
+
+    async fn new_lines(&mut self) -> NewLines {
+        let (directory, sent) = (self.history.run_directory(self.subject.member), self.tracker.sent);
+        let read = move |_: &History| {
+            let last = |count| server_log::read(&directory, LogPart::Last { count, since: None });
+            let has_grown = Some(last(0)?.next_after) != sent;
+            Ok(if has_grown { NewLines::choose(last(SENT_LINES_MAX + 1)?.lines, sent) } else { NewLines::default() })
+        };
+        let new = self.history.read(read).await.unwrap_or_default();
+        self.tracker.sent = new.lines.last().map(|line| line.end).or(sent);
+        new
+    }
+}
+
+fn session_view(session: &OldSession) -> SampledSessionView {
+    let OldSession { pid, role, database, application, state, wait, transaction_age_ms, query } = session.clone();
+    let query = mask_passwords(&query).chars().take(500).collect();
+    SampledSessionView { pid, role, database, application, state, wait, transaction_age_ms, query }
+}
+
+/// A file system without a block device of its own, such as overlayfs or Btrfs, has no busy time.
+fn observe_disk(data_directory: &Path) -> Disk {
+    let busy_ms = || {
+        let device = pgstead_nofollow::metadata(data_directory).ok()?.dev();
+        let path = format!("/sys/dev/block/{}:{}/stat", rustix::fs::major(device), rustix::fs::minor(device));
+        // The tenth field is `io_ticks`.
+        std::fs::read_to_string(path).ok()?.split_whitespace().nth(9)?.parse::<f64>().ok()
+    };
+    let space = pgstead_nofollow::statvfs(data_directory).ok();
+    Disk { free_bytes: space.map(|space| space.f_bavail as f64 * space.f_frsize as f64), busy_ms: busy_ms() }
+}
