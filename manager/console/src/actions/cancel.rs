@@ -72,12 +72,8 @@ impl Action for Cancel {
 
     async fn act(visit: &Visit, name: &str, fields: &Fields) -> Part<String> {
         let path = fields.appended_to(&backend_path(name, fields)?, parameters(fields));
-        let answer: ChangedView = visit.send(Method::DELETE, &path, None, fields.once()?).await?;
-        let outcome = match (answer.changed, fields.is_ticked("end")) {
-            (false, _) => "gone",
-            (true, false) => "cancelled",
-            (true, true) => "ended",
-        };
+        let _: ChangedView = visit.send(Method::DELETE, &path, None, fields.once()?).await?;
+        let outcome = if fields.is_ticked("end") { "ended" } else { "cancelled" };
         let shown = [("member", fields.text("member")), ("outcome", outcome)];
         Ok(paths::with_query(&paths::cluster_page(name, "queries"), &shown))
     }

@@ -1,0 +1,143 @@
+//! A cluster's first page. It reads all parts at once, so that a slow part delays the page by one time limit at most.
+
+use super::leader_change::{self, KINDS, LeaderChange};
+use super::shell::{Shell, api_path, read_as_operator};
+use super::{backups, charts, logs, members, queries, verdict};
+use crate::frame::Page;
+use crate::visit::{Part, Visit};
+use crate::widgets::{Card, Tone, command, empty, finding, more, paths, units};
+use axum::extract::Path;
+use axum::response::Response;
+use http::StatusCode;
+use maud::{Markup, html};
+use pgstead_api::view::{ClusterView, EventsView, OldestSessionsView, Phase, QueriesView, StatusView};
+use pgstead_types::WallTime;
+
+const FINDINGS_SHOWN: usize = 6;
+/// More members do not fit beside the findings.
+const NARROW_MEMBERS_MAX: usize = 4;
+
+pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
+    let path = paths::with_query("/v1/events", &[("cluster", &name), ("kinds", KINDS), ("last", "60")]);
+    let (shell, events) = tokio::join!(Shell::read(&visit, &name), visit.get::<EventsView>(&path));
+    if shell.is_gone() {
+        return visit.show(gone(&visit, &shell));
+    }
+    let changes = recent_changes(&visit, &shell, events, &path).await;
+    let content = html! {
+        (verdict::card(&shell.name, &shell.cluster, &changes, visit.now))
+        @if let Ok(cluster) = &shell.cluster { (notes(cluster, visit.now)) }
+    };
+    let rest = match &shell.cluster {
+        Ok(cluster) => details(&visit, &shell, cluster, changes.last()).await,
+        // The controller may have died with the leader. The events are this node's own, and the next refresh asks again.
+        Err(_) => html! {},
+    };
+    visit.show(shell.live(&visit, "", html! { (content) (rest) }))
+}
+
+async fn recent_changes(visit: &Visit, shell: &Shell, events: Part<EventsView>, path: &str) -> Vec<LeaderChange> {
+    let cluster = shell.cluster.as_ref().ok();
+    let read = |events: Part<EventsView>| {
+        let mut events = events.map(|view| view.events).unwrap_or_default();
+        // A name also matches the cluster that a rollback has replaced.
+        events.retain(|event| cluster.is_none_or(|cluster| event.cluster == Some(cluster.id)));
+        leader_change::changes(&events)
+    };
+    let has_older = events.as_ref().is_ok_and(|view| view.next_before.is_some());
+    let mut changes = read(events);
+    // In a busy deployment, the events of the last hour may have left the record for the journal.
+    if changes.is_empty() && has_older && cluster.is_some_and(|cluster| cluster.epoch.0 > 1) {
+        changes = read(visit.get_slowly(&format!("{path}&since=1h")).await);
+    }
+    // This node's events may lag behind the controller's answer.
+    let is_confirmed = cluster.is_some_and(|cluster| cluster.phase == Phase::Confirmed);
+    changes.retain(|change| change.is_shown(visit.now) && (change.confirmed.is_some() || !is_confirmed));
+    changes
+}
+
+async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Option<&LeaderChange>) -> Markup {
+    let (name, failover) = (&shell.name, change.filter(|change| !change.is_planned()));
+    let former = failover.and_then(LeaderChange::old_leader);
+    let status_path = paths::with_query("/v1/status", &[("name", name), ("limit", "1")]);
+    let (status, series, sessions, logs, archives) = tokio::join!(
+        visit.get::<StatusView>(&status_path),
+        charts::read_main(visit, name, failover),
+        sessions_card(visit, shell, failover),
+        logs::read_last(visit, name, former),
+        backups::read(visit, shell)
+    );
+    html! {
+        div #state class=(if cluster.members.len() > NARROW_MEMBERS_MAX { "stack" } else { "split" }) {
+            (members::card(cluster, status.as_ref().ok(), change))
+            (findings_card(cluster, visit.now))
+        }
+        (charts::main_card(shell, &series, failover))
+        div.activity #activity { (sessions) (logs::summary_card(shell, &logs)) }
+        (backups::restorable_card(visit, shell, &archives))
+    }
+}
+
+/// After a failover it shows the old leader's last transactions, until that member is sampled again.
+async fn sessions_card(visit: &Visit, shell: &Shell, failover: Option<&LeaderChange>) -> Markup {
+    let sampled = async {
+        let failover = failover?;
+        let path = api_path(&shell.name, "/oldest-sessions", &[("member", failover.old_leader()?)]);
+        let sample: OldestSessionsView = read_as_operator(visit, &path).await.ok()?;
+        let at = units::parse(sample.sampled_at.as_deref()?)?;
+        (at <= failover.began.at).then_some(sample)
+    };
+    let path = api_path(&shell.name, "/queries", &[]);
+    match tokio::join!(sampled, read_as_operator::<QueriesView>(visit, &path)) {
+        (Some(sample), _) => queries::sampled_card(shell, &sample, visit.now),
+        (None, running) => queries::summary_card(shell, &running),
+    }
+}
+
+fn findings_card(cluster: &ClusterView, now: WallTime) -> Markup {
+    let left_out = cluster.findings.len().saturating_sub(FINDINGS_SHOWN);
+    Card::new("Findings").hint("with what to do").id("findings").body(html! {
+        @for one in cluster.findings.iter().take(FINDINGS_SHOWN) { (finding(one, now)) }
+        @if cluster.findings.is_empty() { div.calm.good { (Tone::Good.icon()) p { "pgstead has found nothing wrong." } } }
+        @if left_out > 0 {
+            footer { (more(&paths::with_query("/ui/findings", &[("cluster", &cluster.name)]), &format!("{left_out} more"))) }
+        }
+    })
+}
+
+/// Facts that are rare, and that change the meaning of the page.
+fn notes(cluster: &ClusterView, now: WallTime) -> Markup {
+    let link = |name: &str| html! { a href=(paths::cluster(name)) { (name) } };
+    html! {
+        @if let Some(operation) = cluster.operation {
+            p.note.info #operation { "An operation is under way. " a href={ "/ui/operations/" (operation) } { "Follow it" } "." }
+        }
+        @if let Some(scheduled) = &cluster.scheduled {
+            p.note.info #scheduled {
+                "A switchover to " (scheduled.to.as_deref().unwrap_or("the closest standby")) " is scheduled for "
+                (units::time(&scheduled.not_before, now)) " UTC."
+            }
+        }
+        @if let Some(other) = &cluster.kept_aside_by {
+            p.note.info #aside { (link(&other.name)) " has taken this cluster's place, and its clients." }
+        }
+        @if let Some(other) = &cluster.takes_place_of {
+            p.note.info #replaces { "This cluster will take the place of " (link(&other.name)) "." }
+        }
+        @if let Some(until) = &cluster.deleted_until {
+            section.card #deleted {
+                div.empty {
+                    p { "Its data is kept until " (units::time(until, now)) " UTC. This command brings it back:" }
+                    (command(&format!("pgstead cluster undelete {}", cluster.name)))
+                }
+            }
+        }
+    }
+}
+
+fn gone(visit: &Visit, shell: &Shell) -> Page {
+    let text = "The deployment has no cluster of this name, or your token does not see it. If the cluster was deleted, the tabs still \
+                show its charts, backups, logs and events.";
+    let content = Card::new("There is no such cluster").aside(more("/ui/clusters", "All clusters")).body(empty(text, None));
+    shell.live(visit, "", content).with_status(StatusCode::NOT_FOUND)
+}

@@ -1,0 +1,145 @@
+//! The first card of a cluster: what happens, whether to act, and the figures behind that. The present state outranks a past failover.
+
+use super::leader_change::{LeaderChange, Loss};
+use super::steps::{cause, steps};
+use crate::visit::Part;
+use crate::widgets::{Tone, figure, prose, units};
+use maud::{Markup, html};
+use pgstead_api::view::{ClusterView, Health, Phase, RpoState};
+use pgstead_types::{Severity, WallTime};
+
+/// A change of leader takes a few seconds. After this time the gateways have stopped holding clients, and an operator should look.
+const PATIENCE_MS: u64 = 15_000;
+
+/// `changes` are those of the last hour, oldest first.
+pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderChange], now: WallTime) -> Markup {
+    let (view, change) = (cluster.as_ref().ok(), changes.last());
+    let (tone, advice) = advice(view, changes, now);
+    let is_open = change.is_some_and(|change| change.confirmed.is_none());
+    html! {
+        section.card.outlook.(if is_open { tone.max(Tone::Warn) } else { tone }.class()) #verdict {
+            div.verdict {
+                div {
+                    h2 role="status" { (headline(name, view, change)) " " span.toned.(tone.class()) { (advice) } }
+                    p {
+                        @if let Some(change) = change { (recount(change, now)) " " }
+                        @match cluster {
+                            Ok(_) if is_open => "New connections wait at the gateways.",
+                            Ok(cluster) => { @if change.is_some() { "Now: " } (prose(&cluster.why)) "." }
+                            Err(unread) => { "The cluster cannot be read: " (unread.text()) "." }
+                        }
+                    }
+                }
+                dl.figures { (figures(view, change, now)) }
+            }
+            @if let Some(change) = change { (steps(change, view)) }
+            @if changes.len() > 1 {
+                footer {
+                    "Earlier in this hour:"
+                    @for earlier in changes.iter().rev().skip(1) {
+                        span {
+                            (earlier.noun()) " at " (units::clock(earlier.start(), now))
+                            @if let Some(leader) = earlier.new_leader() { " to " (leader) }
+                            @if let Loss::Possible(_) = earlier.loss { b.bad.toned { ", which may have lost commits" } }
+                        }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderChange>) -> String {
+    let leader = change.and_then(LeaderChange::new_leader);
+    if change.is_some_and(|change| change.confirmed.is_none()) {
+        return leader.map_or("A leader is being elected.".to_string(), |leader| format!("{leader} is taking over."));
+    }
+    let Some(cluster) = cluster else { return format!("{name} cannot be read.") };
+    match (cluster.health, leader) {
+        (Health::Healthy | Health::Degraded, _) if cluster.kept_aside_by.is_some() => format!("{name} is kept aside."),
+        (Health::Healthy | Health::Degraded, Some(leader)) if change.and_then(LeaderChange::old_leader) == Some(leader) => {
+            format!("{leader} leads again.")
+        }
+        (Health::Healthy | Health::Degraded, Some(leader)) => format!("{leader} has taken over."),
+        (Health::Healthy | Health::Degraded, None) => format!("{name} takes writes."),
+        (Health::WritesWait, _) => format!("{name} takes no writes."),
+        (Health::NoLeader, _) => format!("{name} has no leader."),
+        (Health::Creating, _) => format!("{name} is being created."),
+        (Health::Deleted, _) => format!("{name} is deleted."),
+        (Health::Deleting, _) => format!("{name} is being removed."),
+        (Health::Unknown, _) => format!("{name} is not observed."),
+    }
+}
+
+/// Whether to act.
+fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime) -> (Tone, String) {
+    let say = |tone, text: &str| (tone, text.to_string());
+    let Some(cluster) = cluster else { return say(Tone::Unknown, "Its state is unknown.") };
+    let count = |severity| cluster.findings.iter().filter(|finding| finding.severity == severity).count() as u64;
+    let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
+    let open = changes.last().filter(|change| change.confirmed.is_none());
+    match cluster.health {
+        _ if cluster.findings.iter().any(|finding| finding.code == "no_quorum") => say(Tone::Bad, "Restore the quorum."),
+        _ if !cluster.observed => say(Tone::Unknown, "Its state is unknown."),
+        Health::Deleted => say(Tone::Plain, "It can be undeleted."),
+        Health::Deleting => say(Tone::Plain, ""),
+        _ if open.is_some_and(|change| change.took_ms(now) > PATIENCE_MS) => say(Tone::Bad, "It is overdue: see the findings."),
+        _ if changes.iter().any(|change| matches!(change.loss, Loss::Possible(_))) => say(Tone::Bad, "Commits may be lost."),
+        _ if open.is_some() => say(Tone::Good, "No action is needed yet."),
+        Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
+        _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
+        _ if warnings > 0 => (Tone::Warn, format!("Check {}.", units::plural(warnings, "warning"))),
+        Health::Healthy => say(Tone::Good, "No action is needed."),
+        Health::Creating => say(Tone::Info, "No action is needed."),
+        Health::Degraded => say(Tone::Warn, "It is degraded."),
+        Health::Unknown => say(Tone::Unknown, "Its state is unknown."),
+    }
+}
+
+fn recount(change: &LeaderChange, now: WallTime) -> String {
+    let (noun, at) = (change.noun(), units::clock(change.start(), now));
+    match change.confirmed {
+        None => format!("The {noun} began at {at}. {}", cause(change).1),
+        Some(_) => format!("The {noun} was at {at}, {} ago.", units::age(units::ms_between(change.start(), now))),
+    }
+}
+
+fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: WallTime) -> Markup {
+    let serving = cluster.filter(|cluster| !matches!(cluster.health, Health::Deleted | Health::Deleting));
+    html! {
+        @if let Some(change) = change {
+            @let tone = if change.confirmed.is_some() { Tone::Plain } else { Tone::Warn };
+            (figure("No leader for", tone, units::duration(change.took_ms(now)), ""))
+            @let (tone, lost) = match change.loss {
+                Loss::None => (Tone::Good, "None"),
+                Loss::Possible(_) => (Tone::Bad, "Possibly"),
+                Loss::Unknown => (Tone::Unknown, "Unknown"),
+            };
+            (figure("Acknowledged commits lost", tone, lost, ""))
+        } @else if let Some(cluster) = serving {
+            (figure("Leader", Tone::Plain, cluster.leader.as_ref().map_or(units::UNKNOWN, |leader| leader.name.as_str()), ""))
+            @let (tone, at_risk) = at_risk(cluster);
+            (figure("Commits lost with the leader", tone, at_risk, ""))
+        }
+        @if let Some(cluster) = serving {
+            @let (all, healthy) = (cluster.members.len(), cluster.members.iter().filter(|member| member.is_well()).count());
+            @let rest = format!("of {all}");
+            @if cluster.observed {
+                (figure("Healthy members", if healthy == all { Tone::Plain } else { Tone::Warn }, healthy, &rest))
+            } @else {
+                (figure("Healthy members", Tone::Unknown, units::UNKNOWN, &rest))
+            }
+        }
+    }
+}
+
+fn at_risk(cluster: &ClusterView) -> (Tone, &'static str) {
+    match cluster.rpo.state {
+        _ if !cluster.observed || cluster.phase != Phase::Confirmed => (Tone::Unknown, "Unknown"),
+        RpoState::Zero | RpoState::WritesWait => (Tone::Good, "None"),
+        RpoState::Asynchronous => (Tone::Warn, "The newest"),
+        RpoState::SingleCopy => (Tone::Warn, "All"),
+        RpoState::Unbounded => (Tone::Bad, "Unbounded"),
+        RpoState::Unknown => (Tone::Unknown, "Unknown"),
+    }
+}
