@@ -3,8 +3,10 @@
 //! The console has no powers of its own. A `visit` calls the API with the visitor's token, `pages` turn the answers into HTML, and
 //! `frame` puts the header around them.
 
+mod actions;
 mod api;
 mod assets;
+mod buttons;
 mod console;
 mod frame;
 mod guard;
@@ -32,6 +34,7 @@ use visit::Visit;
 /// Everything under `/ui`. `api` is the router of the same node's API.
 pub fn router(api: Router, backend: Arc<dyn Backend>) -> Router {
     pages::routes()
+        .merge(actions::routes())
         .merge(login::routes())
         .merge(assets::routes())
         .route("/", get(async || Redirect::to("/ui")))

@@ -48,7 +48,7 @@ impl Progress {
         let verdict = format!("The {} {verb}", self.title.to_lowercase());
         let body = html! {
             div.heading { (self.subject.heading(self.title)) }
-            section.card.outlook.(tone.class()) #progress {
+            section.card.situation.(tone.class()) #progress {
                 div.verdict {
                     div { h2 role="status" { (verdict) } p { (prose(&sentence(&text))) } }
                     a.button href=(self.next.0) { (self.next.1) }

@@ -61,7 +61,7 @@ impl Action for Restore {
             // The route takes no If-Match. The epoch shows a change of leader, and unlike the revision it survives a first click.
             let cluster: ClusterView = visit.check(Method::GET, &source, None).await?;
             fields.check_typed(&cluster.name)?;
-            if (cluster.id, cluster.epoch.0) != (fields.pinned("cluster")?, fields.pinned("epoch")?) {
+            if (cluster.id, cluster.epoch.0) != (fields.pinned::<ClusterId>("cluster")?, fields.pinned::<u64>("epoch")?) {
                 return Err(refusal(Code::RevisionChanged, "the cluster has had a change of leader"));
             }
         }

@@ -2,6 +2,7 @@
 
 mod access;
 mod backups;
+mod cluster;
 mod clusters;
 mod events;
 mod findings;
@@ -19,6 +20,7 @@ pub(crate) fn routes() -> Router<Console> {
         .merge(overview::routes())
         .merge(findings::routes())
         .merge(clusters::routes())
+        .merge(cluster::routes())
         .merge(hosts::routes())
         .merge(host::routes())
         .merge(backups::routes())

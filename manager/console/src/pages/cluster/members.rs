@@ -21,7 +21,7 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
     let mut members = Vec::from_iter(&cluster.members);
     members.sort_by_key(|member| (Some(region(member)) != home, region(member), member.role != Role::Leader, &member.name));
     let drawing = html! {
-        div.regions.wired[home.is_some() && members.len() > 1] {
+        div.topology.wired[home.is_some() && members.len() > 1] {
             @for group in members.chunk_by(|one, other| region(one) == region(other)) {
                 div.region {
                     h3 { (region_label(region(group[0]), home, status)) }

@@ -16,8 +16,9 @@ pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderCha
     let (view, change) = (cluster.as_ref().ok(), changes.last());
     let (tone, advice) = advice(view, changes, now);
     let is_open = change.is_some_and(|change| change.confirmed.is_none());
+    let frame = if is_open { tone.max(Tone::Warn) } else { tone };
     html! {
-        section.card.outlook.(if is_open { tone.max(Tone::Warn) } else { tone }.class()) #verdict {
+        section.card.situation.(frame.class()) #situation {
             div.verdict {
                 div {
                     h2 role="status" { (headline(name, view, change)) " " span.toned.(tone.class()) { (advice) } }
