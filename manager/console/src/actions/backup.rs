@@ -113,7 +113,8 @@ async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Par
     let path = paths::with_query("/v1/events", &[("cluster", name), ("kinds", &kinds), ("last", "200")]);
     let audit: EventsView = visit.get(&path).await?;
     let mark = format!(", id {id}: ");
-    let about = audit.events.iter().filter(|event| event.message.starts_with("take backup") && event.message.contains(&mark));
+    let about =
+        audit.events.iter().filter(|event| event.message.starts_with("take backup") && event.message.contains(&mark));
     let Some(last) = about.max_by_key(|event| event.sequence) else {
         return Ok(Stage::Unknown("The recent events have no request for this backup".to_string()));
     };
@@ -122,7 +123,9 @@ async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Par
         _ if last.kind == ACTION_DONE => return Ok(Stage::Succeeded(format!("Backup {id} is in the repository"))),
         _ if last.kind == ACTION_FAILED => return Ok(Stage::Failed(last.message.clone())),
         Some(cluster) if is_own => cluster,
-        _ => return Ok(Stage::Unknown("Another token has requested this backup, and has not seen its end".to_string())),
+        _ => {
+            return Ok(Stage::Unknown("Another token has requested this backup, and has not seen its end".to_string()));
+        }
     };
     let path = format!("/v1/clusters/{cluster}/backups");
     match visit.check::<JobView>(Method::POST, &path, Some(&request(id, fields))).await {

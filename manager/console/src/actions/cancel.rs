@@ -31,7 +31,8 @@ impl Action for Cancel {
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let subject = Subject::cluster(name);
-        let mut proposal = Proposal { subject, obstacle: lacking_role(visit.role, Role::Operator), ..Proposal::default() };
+        let mut proposal =
+            Proposal { subject, obstacle: lacking_role(visit.role, Role::Operator), ..Proposal::default() };
         let ends = fields.is_ticked("end");
         fields.set("end", if ends { "true" } else { "" });
         if proposal.obstacle.is_none() && fields.given("pid").is_none() {
@@ -86,7 +87,8 @@ fn judge(proposal: &mut Proposal, check: &CancelCheckView) {
         None => proposal.say(Tone::Info, &check.effect),
     }
     if query.blocks > 0 {
-        proposal.say(Tone::Info, &format!("This session blocks {}", units::plural(query.blocks.into(), "other session")));
+        proposal
+            .say(Tone::Info, &format!("This session blocks {}", units::plural(query.blocks.into(), "other session")));
     }
     proposal.details = html! {
         dl.facts.pad {

@@ -24,7 +24,8 @@ pub(super) struct Drain;
 impl Action for Drain {
     const FORM: &'static str = "drain";
     const TITLE: &'static str = "Drain";
-    const ABOUT: &'static str = "Leaders hand over first. Each member leaves after its replacement on another host is ready.";
+    const ABOUT: &'static str =
+        "Leaders hand over first. Each member leaves after its replacement on another host is ready.";
     const OPTIONS: &'static [&'static str] = &[];
     const SECTION: Section = Section::Hosts;
 
@@ -64,7 +65,8 @@ impl Action for Drain {
             let (path, body) = (format!("/v1/nodes/{}/service", node.id), json!({ "service": "draining" }));
             let sent = visit.send::<NodeView>(Method::PUT, &path, Some(&body), guard).await;
             // The view of a host with many members is too long to be kept for a repetition.
-            sent.map(drop).or_else(|unread| if unread.code() == Some(Code::AlreadyDone) { Ok(()) } else { Err(unread) })?;
+            sent.map(drop)
+                .or_else(|unread| if unread.code() == Some(Code::AlreadyDone) { Ok(()) } else { Err(unread) })?;
         }
         Ok(progress_path(&node.name))
     }

@@ -45,7 +45,8 @@ impl Fields {
 
     /// A hidden field that the dry run has set. No action runs without it.
     pub fn pinned<T: FromStr>(&self, name: &str) -> Part<T> {
-        let why = || format!("the form lacks its field {name}, and nothing was done; check the dry run and confirm again");
+        let why =
+            || format!("the form lacks its field {name}, and nothing was done; check the dry run and confirm again");
         self.text(name).parse().map_err(|_| refusal(Code::Malformed, why()))
     }
 

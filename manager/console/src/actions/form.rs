@@ -44,7 +44,8 @@ fn target<A: Action>(subject: &Subject) -> String {
 }
 
 async fn open<A: Action>(visit: Visit, Path(name): Path<String>, Query(fields): Query<Fields>) -> Response {
-    let changed = "The options have changed since the dry run, so nothing was done. Check this dry run, and confirm again.";
+    let changed =
+        "The options have changed since the dry run, so nothing was done. Check this dry run, and confirm again.";
     let notice = fields.is_ticked("changed").then(|| alert(Tone::Warn, changed));
     show::<A>(&visit, &name, fields, notice, StatusCode::OK).await
 }
@@ -61,7 +62,9 @@ async fn submit<A: Action>(visit: Visit, Path(name): Path<String>, Form(mut fiel
         Err(unread) => unread,
     };
     let text = match unread.code() {
-        None | Some(Code::OutcomeUnknown | Code::Internal) => return offer_again::<A>(&visit, &subject, &fields, &unread),
+        None | Some(Code::OutcomeUnknown | Code::Internal) => {
+            return offer_again::<A>(&visit, &subject, &fields, &unread);
+        }
         Some(Code::RevisionChanged) => {
             format!("{name} has changed since the dry run, so nothing was done. Check this dry run, and confirm again.")
         }

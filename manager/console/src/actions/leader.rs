@@ -23,7 +23,8 @@ pub(super) struct Switchover;
 impl Action for Switchover {
     const FORM: &'static str = "switchover";
     const TITLE: &'static str = "Switch over";
-    const ABOUT: &'static str = "A standby becomes the leader. Clients wait at the gateways, and no acknowledged commit is lost.";
+    const ABOUT: &'static str =
+        "A standby becomes the leader. Clients wait at the gateways, and no acknowledged commit is lost.";
     const OPTIONS: &'static [&'static str] = &["to", "now"];
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
@@ -69,8 +70,7 @@ impl Action for Switchover {
 
     async fn act(visit: &Visit, _: &str, fields: &Fields) -> Part<String> {
         let path = format!("/v1/clusters/{}/switchover", fields.pinned::<ClusterId>("cluster")?);
-        let body =
-            json!({ "to": fields.given("to"), "overrule": fields.is_ticked("overrule"), "now": fields.is_ticked("now") });
+        let body = json!({ "to": fields.given("to"), "overrule": fields.is_ticked("overrule"), "now": fields.is_ticked("now") });
         let accepted: AcceptedView = visit.send(Method::POST, &path, Some(&body), fields.once_at_revision()?).await?;
         Ok(operation::path(accepted.operation))
     }
@@ -142,7 +142,13 @@ impl Action for Restart {
 }
 
 /// The forecast is advice. The action stays possible without it.
-async fn forecast_sessions(proposal: &mut Proposal, visit: &Visit, cluster: &ClusterView, query: &str, fields: &Fields) {
+async fn forecast_sessions(
+    proposal: &mut Proposal,
+    visit: &Visit,
+    cluster: &ClusterView,
+    query: &str,
+    fields: &Fields,
+) {
     let path = format!("/v1/clusters/{}/sessions?{query}", cluster.id);
     let ended = match visit.check::<GatewaySessionsView>(Method::GET, &path, None).await {
         Ok(ended) => ended,

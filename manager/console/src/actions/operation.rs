@@ -103,7 +103,8 @@ pub(super) async fn page(visit: Visit, Path(id): Path<String>, Query(fields): Qu
         }
         Err(unread) => html! { (unread) },
     };
-    let took = units::parse(&operation.started_at).map_or(0, |began| units::ms_between(began, ended.unwrap_or(visit.now)));
+    let took =
+        units::parse(&operation.started_at).map_or(0, |began| units::ms_between(began, ended.unwrap_or(visit.now)));
     let stage = match operation.state {
         OperationStateView::Running => {
             let step = operation.progress.as_deref().unwrap_or("it waits for its turn");

@@ -61,7 +61,8 @@ impl Action for Restore {
             // The route takes no If-Match. The epoch shows a change of leader, and unlike the revision it survives a first click.
             let cluster: ClusterView = visit.check(Method::GET, &source, None).await?;
             fields.check_typed(&cluster.name)?;
-            if (cluster.id, cluster.epoch.0) != (fields.pinned::<ClusterId>("cluster")?, fields.pinned::<u64>("epoch")?) {
+            if (cluster.id, cluster.epoch.0) != (fields.pinned::<ClusterId>("cluster")?, fields.pinned::<u64>("epoch")?)
+            {
                 return Err(refusal(Code::RevisionChanged, "the cluster has had a change of leader"));
             }
         }
@@ -126,7 +127,8 @@ fn describe(proposal: &mut Proposal, source: &str, fields: &Fields) {
 fn options(archives: &Part<Vec<ArchiveView>>, cluster: Option<&ClusterView>, fields: &Fields, now: WallTime) -> Markup {
     let listed = archives.as_deref().unwrap_or_default();
     let track = |archive: &ArchiveView| {
-        let reported = cluster.and_then(|cluster| cluster.backups.iter().find(|it| it.repository == archive.repository));
+        let reported =
+            cluster.and_then(|cluster| cluster.backups.iter().find(|it| it.repository == archive.repository));
         Track::new(html! { (archive.repository) }, Some(archive), reported, now)
     };
     let purpose = fields.text("purpose");
@@ -162,7 +164,8 @@ pub(super) struct Drill;
 impl Action for Drill {
     const FORM: &'static str = "drill";
     const TITLE: &'static str = "Restore drill";
-    const ABOUT: &'static str = "A drill restores a copy to a random moment, checks every table and index, and deletes the copy.";
+    const ABOUT: &'static str =
+        "A drill restores a copy to a random moment, checks every table and index, and deletes the copy.";
     const OPTIONS: &'static [&'static str] = &["repository"];
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
@@ -176,7 +179,8 @@ impl Action for Drill {
         if let Some(repository) = repositories.get(fields.text("repository")).or(repositories.first()) {
             fields.set("repository", repository);
             proposal.add_words(&["--repository", repository]);
-            proposal.options = Some(html! { div.pad { (select("Repository", "repository", None, repositories, repository)) } });
+            proposal.options =
+                Some(html! { div.pad { (select("Repository", "repository", None, repositories, repository)) } });
             dry_run(&mut proposal, visit, &path, drill_request(fields)).await;
             if proposal.obstacle.is_none() {
                 proposal.say(Tone::Info, "The drill draws its own moment. This plan is an example");
@@ -206,7 +210,8 @@ async fn dry_run(proposal: &mut Proposal, visit: &Visit, source: &str, mut body:
         Err(unread) => return proposal.refuse_unread(&unread),
     };
     let plan = &view.plan;
-    let moment = units::parse(&plan.moment).map_or_else(|| plan.moment.clone(), |at| units::formatted(at, "%F %T%.f UTC"));
+    let moment =
+        units::parse(&plan.moment).map_or_else(|| plan.moment.clone(), |at| units::formatted(at, "%F %T%.f UTC"));
     proposal.say(Tone::Good, &format!("Repository {} restores the data of {moment}", plan.repository));
     view.warnings.iter().for_each(|warning| proposal.say(Tone::Warn, warning));
     proposal.details = html! {

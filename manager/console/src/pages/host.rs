@@ -63,7 +63,7 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
             h1 { a href="/ui/hosts" { "Hosts" } span { " / " } (node.name) }
             (badge(tone, &state))
             p { (node.region) " · zone " (node.zone) }
-            div.buttons { a.button href={ (paths::host(&node.name)) "/drain" } { "Drain…" } }
+            div.buttons { (crate::buttons::drain(&visit, &node.name)) }
         }
         (outlook(node, visit.now))
         (finding_card(&findings, visit.now))

@@ -39,9 +39,11 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
     let (card, cluster) = (Card::new("What can be restored").id("restorable"), shell.cluster.as_ref().ok());
     let listed = archives.as_deref().unwrap_or_default();
     let reported = cluster.map(|cluster| cluster.backups.as_slice()).unwrap_or_default();
-    let names = BTreeSet::from_iter(listed.iter().map(|it| &it.repository).chain(reported.iter().map(|it| &it.repository)));
+    let names =
+        BTreeSet::from_iter(listed.iter().map(|it| &it.repository).chain(reported.iter().map(|it| &it.repository)));
     if names.is_empty() {
-        let first = format!("pgstead cluster update {} --repository NAME", pgstead_types::text::shell_word(&shell.name));
+        let first =
+            format!("pgstead cluster update {} --repository NAME", pgstead_types::text::shell_word(&shell.name));
         return card.body(match archives {
             Err(unread) => html! { (unread) },
             Ok(_) if cluster.is_none() => empty("No repository has backups of this cluster.", None),
@@ -77,7 +79,10 @@ fn archive_card(archive: &ArchiveView, now: WallTime) -> Markup {
     if let Some(why) = &archive.failure {
         return card.body(html! { p.note.bad { "The repository cannot be read: " (why) } });
     }
-    let verified = archive.verified_at.as_deref().map_or("never verified".to_string(), |at| format!("verified {}", units::ago(at, now)));
+    let verified = archive
+        .verified_at
+        .as_deref()
+        .map_or("never verified".to_string(), |at| format!("verified {}", units::ago(at, now)));
     let count = units::plural(archive.backups.len() as u64, "backup");
     let hint = format!("{count} · {} stored · {verified}", units::bytes(archive.stored_bytes));
     let table = html! {

@@ -13,7 +13,8 @@ use pgstead_types::WallTime;
 
 const MAIN: &str = "commits_per_second,disk_busy_percent,sessions_waiting_lock,lag_bytes";
 /// The label and the `since` of each range.
-const RANGES: [(&str, &str); 5] = [("15 min", "15m"), ("1 h", "1h"), ("6 h", "6h"), ("24 h", "24h"), ("14 days", "14d")];
+const RANGES: [(&str, &str); 5] =
+    [("15 min", "15m"), ("1 h", "1h"), ("6 h", "6h"), ("24 h", "24h"), ("14 days", "14d")];
 /// The charts of a failover show mostly the time before it, because its cause is there.
 const BEFORE_MS: u64 = 12 * MINUTE_MS;
 const AFTER_MS: u64 = 3 * MINUTE_MS;

@@ -85,7 +85,8 @@ fn commands(name: &str) -> Markup {
 
 fn strings(view: &ConnectionView) -> Markup {
     let named = view.named.as_ref();
-    let (read_write, read_only) = named.map_or((&view.read_write, &view.read_only), |named| (&named.read_write, &named.read_only));
+    let (read_write, read_only) =
+        named.map_or((&view.read_write, &view.read_only), |named| (&named.read_write, &named.read_only));
     html! {
         div.pad.fields #strings {
             (labelled("Read and write", &read_write.url))

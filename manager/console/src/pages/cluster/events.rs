@@ -19,8 +19,11 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
         before => before.to_string(),
     };
     let path = paths::with_query("/v1/events", &[("cluster", &shell.name), ("last", "100"), ("before", &before)]);
-    let events =
-        if before.is_empty() { visit.get::<EventsView>(&path).await } else { visit.check(Method::GET, &path, None).await };
+    let events = if before.is_empty() {
+        visit.get::<EventsView>(&path).await
+    } else {
+        visit.check(Method::GET, &path, None).await
+    };
     let list = Card::new("Events").hint("newest first, in UTC").body(html! {
         @match &events {
             Err(unread) => (unread),
@@ -38,7 +41,11 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
         Ok(cluster) => html! { div.split { (list) div.stack { (leaders(cluster)) } } },
         Err(_) => list,
     };
-    visit.show(if before.is_empty() { shell.live(&visit, "events", content) } else { shell.still(&visit, "events", content) })
+    visit.show(if before.is_empty() {
+        shell.live(&visit, "events", content)
+    } else {
+        shell.still(&visit, "events", content)
+    })
 }
 
 fn leaders(cluster: &ClusterView) -> Markup {
@@ -61,6 +68,10 @@ fn leaders(cluster: &ClusterView) -> Markup {
             }
         }
     };
-    let body = if cluster.history.is_empty() { empty("No member has been promoted yet.", None) } else { scrolling("Leaders", table) };
+    let body = if cluster.history.is_empty() {
+        empty("No member has been promoted yet.", None)
+    } else {
+        scrolling("Leaders", table)
+    };
     Card::new("Leaders").hint("one for each promotion").body(body)
 }

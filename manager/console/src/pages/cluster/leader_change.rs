@@ -135,9 +135,7 @@ mod tests {
     use serde_json::{Value, json};
 
     fn events(list: &[(i64, &str, Value)]) -> Vec<EventView> {
-        let event = |(at, kind, data): &(i64, &str, Value)| {
-            json!({ "sequence": at, "at": WallTime(*at).to_string(), "kind": kind, "message": "", "data": data })
-        };
+        let event = |(at, kind, data): &(i64, &str, Value)| json!({ "sequence": at, "at": WallTime(*at).to_string(), "kind": kind, "message": "", "data": data });
         list.iter().map(|line| serde_json::from_value(event(line)).unwrap()).collect()
     }
 
@@ -146,7 +144,11 @@ mod tests {
         let last_report_at = WallTime(400).to_string();
         let all = changes(&events(&[
             (10, "leader_confirmed", json!({ "member_name": "a" })),
-            (2000, "epoch_began", json!({ "reason": "node_silent", "member_name": "a", "last_report_at": last_report_at })),
+            (
+                2000,
+                "epoch_began",
+                json!({ "reason": "node_silent", "member_name": "a", "last_report_at": last_report_at }),
+            ),
             (2100, "leader_chosen", json!({ "member_name": "b", "may_have_lost": true, "lost_bytes": 512 })),
             (5000, "epoch_began", json!({ "reason": "promotion_failed", "member_name": "b" })),
             (5100, "leader_chosen", json!({ "member_name": "c", "may_have_lost": false })),

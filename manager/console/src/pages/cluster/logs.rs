@@ -24,11 +24,13 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     let path = api_path(&name, "/logs", &query);
     let (shell, log) = tokio::join!(Shell::read(&visit, &name), read_as_operator::<ServerLogView>(&visit, &path));
     let chosen = log.as_ref().map_or(member, |log| &log.member.name);
-    let mut members = Vec::from_iter(shell.cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &member.name));
+    let mut members =
+        Vec::from_iter(shell.cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &member.name));
     members.extend(log.iter().flat_map(|log| &log.members).map(|past| &past.member.name));
     members.sort();
     members.dedup();
-    let links = members.into_iter().map(|name| (name.clone(), shell.link("logs", &[("member", name), ("since", since)])));
+    let links =
+        members.into_iter().map(|name| (name.clone(), shell.link("logs", &[("member", name), ("since", since)])));
     let hint = log.as_ref().map(|log| format!("from {}", log.node)).unwrap_or_default();
     let content = Card::new("Server log").hint(&hint).aside(switch("Member", chosen, links)).body(html! {
         form.filters.pad action=(shell.link("logs", &[])) {
@@ -49,7 +51,8 @@ fn lines(shell: &Shell, log: &ServerLogView, is_tail: bool) -> Markup {
         bytes += line.0.len();
         bytes <= PAGE_BYTES_MAX
     };
-    let count = if is_tail { rendered.iter().rev().take_while(fits).count() } else { rendered.iter().take_while(fits).count() };
+    let count =
+        if is_tail { rendered.iter().rev().take_while(fits).count() } else { rendered.iter().take_while(fits).count() };
     let first = if is_tail { rendered.len() - count } else { 0 };
     let later = match log.lines.get(first + count).and_then(|line| units::parse(line.at.as_deref()?)) {
         Some(at) => Some(("since", units::formatted(at, "%Y-%m-%dT%H:%M:%S%.3f"))),
@@ -112,7 +115,9 @@ fn marked(severity: &str) -> Markup {
 pub(super) async fn read_last(visit: &Visit, name: &str, former: Option<&str>) -> Vec<Part<ServerLogView>> {
     let members = Vec::from_iter(former.into_iter().chain([""]));
     let tail = (LINES_ON_SUMMARY / members.len()).to_string();
-    let paths = Vec::from_iter(members.into_iter().map(|member| api_path(name, "/logs", &[("member", member), ("tail", &tail)])));
+    let paths = Vec::from_iter(
+        members.into_iter().map(|member| api_path(name, "/logs", &[("member", member), ("tail", &tail)])),
+    );
     let mut reads = Vec::new();
     for path in &paths {
         reads.push(read_as_operator::<ServerLogView>(visit, path));
@@ -123,7 +128,9 @@ pub(super) async fn read_last(visit: &Visit, name: &str, former: Option<&str>) -
 pub(super) fn summary_card(shell: &Shell, logs: &[Part<ServerLogView>]) -> Markup {
     let mut read = Vec::from_iter(logs.iter().flatten());
     read.dedup_by_key(|log| log.member.id);
-    let hint = Vec::from_iter(read.iter().map(|log| format!("{}{}", log.member.name, if log.copy { " (a copy)" } else { "" })));
+    let hint = Vec::from_iter(
+        read.iter().map(|log| format!("{}{}", log.member.name, if log.copy { " (a copy)" } else { "" })),
+    );
     let body = html! {
         @if read.iter().any(|log| !log.lines.is_empty()) {
             div.log {

@@ -19,7 +19,9 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
     let region = |member: &MemberView| host(member).map_or("", |node| node.region.as_str());
     let home = cluster.members.iter().find(|member| member.role == Role::Leader).map(region);
     let mut members = Vec::from_iter(&cluster.members);
-    members.sort_by_key(|member| (Some(region(member)) != home, region(member), member.role != Role::Leader, &member.name));
+    members.sort_by_key(|member| {
+        (Some(region(member)) != home, region(member), member.role != Role::Leader, &member.name)
+    });
     let drawing = html! {
         div.topology.wired[home.is_some() && members.len() > 1] {
             @for group in members.chunk_by(|one, other| region(one) == region(other)) {
@@ -106,7 +108,9 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
     let is_behind = seen.lag_bytes.max(seen.replay_lag_bytes).is_some_and(|lag| lag > BEHIND_BYTES);
     let (tone, doing) = match (seen.state, &seen.working) {
         _ if seen.stale => (Tone::Bad, format!("silent for {}", units::age(seen.age_ms))),
-        (_, _) if member.role == Role::Leader && cluster.phase == Phase::Chosen => (Tone::Info, "being promoted".into()),
+        (_, _) if member.role == Role::Leader && cluster.phase == Phase::Chosen => {
+            (Tone::Info, "being promoted".into())
+        }
         (MemberState::Primary, _) if is_changing => (Tone::Info, "waits for standbys".into()),
         (MemberState::Primary, _) => return (Tone::Info, role.to_string()),
         (MemberState::Streaming, _) if is_behind => {
@@ -117,7 +121,9 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
             let percent = working.percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
             (Tone::Warn, format!("{}{percent}", working.step.replace('_', " ")))
         }
-        (MemberState::Waiting, _) if is_changing && seen.promised_epoch >= cluster.epoch => (Tone::Plain, "has promised".into()),
+        (MemberState::Waiting, _) if is_changing && seen.promised_epoch >= cluster.epoch => {
+            (Tone::Plain, "has promised".into())
+        }
         (MemberState::Waiting, _) => (Tone::Warn, "not streaming".into()),
         (MemberState::Starting, _) => (Tone::Warn, "starting".into()),
         (MemberState::StrayPrimary, _) => (Tone::Bad, "still a primary".into()),

@@ -33,7 +33,10 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
         "ended" => Some("The session was ended."),
         _ => None,
     };
-    let hint = queries.as_ref().map(|view| format!("and {}", units::plural(view.idle.into(), "idle session"))).unwrap_or_default();
+    let hint = queries
+        .as_ref()
+        .map(|view| format!("and {}", units::plural(view.idle.into(), "idle session")))
+        .unwrap_or_default();
     let content = html! {
         @if let Some(outcome) = outcome { p.note.good role="status" { (outcome) } }
         (Card::new("Running and blocked").hint(&hint).aside(switch("Member", chosen, links)).body(list(&shell, &queries, true)))
@@ -68,8 +71,16 @@ pub(super) fn sampled_card(shell: &Shell, sample: &OldestSessionsView, now: Wall
             }
         }
     };
-    let body = if sample.sessions.is_empty() { empty("No transaction was open.", None) } else { scrolling("Oldest transactions", table) };
-    Card::new("Oldest transactions").hint(&hint).id("sampled").aside(more(&shell.link("queries", &[]), "Queries now")).body(body)
+    let body = if sample.sessions.is_empty() {
+        empty("No transaction was open.", None)
+    } else {
+        scrolling("Oldest transactions", table)
+    };
+    Card::new("Oldest transactions")
+        .hint(&hint)
+        .id("sampled")
+        .aside(more(&shell.link("queries", &[]), "Queries now"))
+        .body(body)
 }
 
 fn list(shell: &Shell, queries: &Part<QueriesView>, is_whole: bool) -> Markup {
@@ -148,37 +159,41 @@ fn statement(text: &str, is_cut: bool) -> Markup {
 
 fn top_statements(statements: &Part<StatementsView>, now: WallTime) -> Markup {
     let reset = statements.as_ref().ok().and_then(|view| view.reset_at.as_deref());
-    let hint = reset.map_or("by execution time".to_string(), |at| format!("by execution time; reset {}", units::ago(at, now)));
+    let hint =
+        reset.map_or("by execution time".to_string(), |at| format!("by execution time; reset {}", units::ago(at, now)));
     let time = |ms: f64| if ms < 1000.0 { format!("{} ms", units::number(ms)) } else { units::duration(ms as u64) };
     let body = match statements {
         Err(unread) => html! { (unread) },
         Ok(StatementsView { unavailable: Some(why), command, .. }) => empty(why, command.as_deref()),
         Ok(view) if view.statements.is_empty() => empty("No statement has run since the statistics were reset.", None),
-        Ok(view) => scrolling("Top statements", html! {
-            table.table.queries {
-                thead {
-                    tr {
-                        th { "Share of time" }
-                        @for title in ["Calls", "Mean", "Longest", "Rows", "Cached"] { th.number { (title) } }
-                        th { "Role" } th { "Statement" }
-                    }
-                }
-                tbody {
-                    @for one in view.statements.iter().take(STATEMENTS_SHOWN) {
+        Ok(view) => scrolling(
+            "Top statements",
+            html! {
+                table.table.queries {
+                    thead {
                         tr {
-                            td.share { (gauge(Tone::Info, one.time_percent as u64, &format!("{} %", units::number(one.time_percent)))) }
-                            td.number { (units::count(one.calls)) }
-                            td.number { (time(one.mean_ms)) }
-                            td.number { (time(one.max_ms)) }
-                            td.number { (units::count(one.rows)) }
-                            td.number { (one.cache_hit_percent.map_or(units::UNKNOWN.to_string(), |percent| format!("{percent:.1} %"))) }
-                            td.client { (one.role) small { "in " (one.database) } }
-                            td.text { (statement(&one.text, one.text_is_cut)) }
+                            th { "Share of time" }
+                            @for title in ["Calls", "Mean", "Longest", "Rows", "Cached"] { th.number { (title) } }
+                            th { "Role" } th { "Statement" }
+                        }
+                    }
+                    tbody {
+                        @for one in view.statements.iter().take(STATEMENTS_SHOWN) {
+                            tr {
+                                td.share { (gauge(Tone::Info, one.time_percent as u64, &format!("{} %", units::number(one.time_percent)))) }
+                                td.number { (units::count(one.calls)) }
+                                td.number { (time(one.mean_ms)) }
+                                td.number { (time(one.max_ms)) }
+                                td.number { (units::count(one.rows)) }
+                                td.number { (one.cache_hit_percent.map_or(units::UNKNOWN.to_string(), |percent| format!("{percent:.1} %"))) }
+                                td.client { (one.role) small { "in " (one.database) } }
+                                td.text { (statement(&one.text, one.text_is_cut)) }
+                            }
                         }
                     }
                 }
-            }
-        }),
+            },
+        ),
     };
     Card::new("Top statements").hint(&hint).id("statements").body(body)
 }

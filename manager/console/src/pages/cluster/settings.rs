@@ -77,7 +77,9 @@ fn flatten(key: &str, value: &Value, rows: &mut Vec<(String, String)>) {
                 flatten(&if key.is_empty() { name.clone() } else { format!("{key}.{name}") }, value, rows);
             }
         }
-        Value::String(text) if text.starts_with("-----BEGIN") => rows.push((key.to_string(), "(certificates)".to_string())),
+        Value::String(text) if text.starts_with("-----BEGIN") => {
+            rows.push((key.to_string(), "(certificates)".to_string()))
+        }
         Value::String(text) => rows.push((key.to_string(), text.clone())),
         Value::Array(items) if items.iter().any(Value::is_object) => {
             items.iter().zip(1..).for_each(|(item, number)| flatten(&format!("{key}[{number}]"), item, rows));
@@ -125,18 +127,21 @@ fn slots(slots: Option<&SlotsView>) -> Markup {
         Some(view) if view.slots.is_empty() => return empty("The leader has no slots.", None),
         Some(view) => view,
     };
-    scrolling("Replication slots", html! {
-        table.table {
-            thead { tr { th { "Slot" } th { "State" } th.number { "Retained WAL" } } }
-            tbody {
-                @for slot in &view.slots {
-                    tr {
-                        td { (slot.member.as_ref().unwrap_or(&slot.name)) @if let Some(plugin) = &slot.plugin { " " small { (plugin) } } }
-                        td { @if slot.lost { (badge(Tone::Bad, "Lost")) } @else if slot.active { "streaming" } @else { "inactive" } }
-                        td.number { (units::bytes(slot.retained_bytes.unwrap_or(0))) }
+    scrolling(
+        "Replication slots",
+        html! {
+            table.table {
+                thead { tr { th { "Slot" } th { "State" } th.number { "Retained WAL" } } }
+                tbody {
+                    @for slot in &view.slots {
+                        tr {
+                            td { (slot.member.as_ref().unwrap_or(&slot.name)) @if let Some(plugin) = &slot.plugin { " " small { (plugin) } } }
+                            td { @if slot.lost { (badge(Tone::Bad, "Lost")) } @else if slot.active { "streaming" } @else { "inactive" } }
+                            td.number { (units::bytes(slot.retained_bytes.unwrap_or(0))) }
+                        }
                     }
                 }
             }
-        }
-    })
+        },
+    )
 }

@@ -24,7 +24,9 @@ pub(super) fn cause(change: &LeaderChange) -> (&'static str, String) {
         "switchover" => ("Handed over", format!("{leader} stopped cleanly for a switchover.")),
         "restart" => ("Handed over", format!("{leader} stopped cleanly for a restart.")),
         "sync_set_change" => ("Sync set changed", "The change of the sync set needed an election.".to_string()),
-        "record_behind" => ("Record recovered", "The record was recovered, and the members may be ahead of it.".to_string()),
+        "record_behind" => {
+            ("Record recovered", "The record was recovered, and the members may be ahead of it.".to_string())
+        }
         _ => ("Began", format!("{}.", change.began.message)),
     }
 }
@@ -77,11 +79,15 @@ fn electing(change: &LeaderChange, election: &Step, cluster: Option<&ClusterView
     }
     match (&change.chosen, cluster.filter(|cluster| cluster.observed)) {
         (Some(chosen), _) if !chosen.data.promises.is_empty() => {
-            format!("{text}. {} promised to ignore the old leader.", units::plural(chosen.data.promises.len() as u64, "member"))
+            format!(
+                "{text}. {} promised to ignore the old leader.",
+                units::plural(chosen.data.promises.len() as u64, "member")
+            )
         }
         (None, Some(cluster)) => {
             let seen = cluster.members.iter().filter_map(|member| member.observed.as_ref());
-            let promised = seen.filter(|seen| Some(seen.promised_epoch.0) >= election.data.epoch.or(Some(cluster.epoch.0)));
+            let promised =
+                seen.filter(|seen| Some(seen.promised_epoch.0) >= election.data.epoch.or(Some(cluster.epoch.0)));
             format!("{text}. {} of {} members have promised.", promised.count(), cluster.members.len())
         }
         _ => format!("{text}."),
@@ -119,7 +125,9 @@ pub(super) fn why_this_leader(change: &LeaderChange) -> Option<Markup> {
         Some("only_candidate") => format!("Only {leader} had promised."),
         Some("most_wal") => format!("{leader} had the most WAL."),
         Some("equal_wal") => format!("No member that promised had more WAL than {leader}."),
-        Some("others_passed_over") => "The members with more WAL had failed, were unhealthy or were leaving.".to_string(),
+        Some("others_passed_over") => {
+            "The members with more WAL had failed, were unhealthy or were leaving.".to_string()
+        }
         _ => String::new(),
     };
     let safety = match change.loss {

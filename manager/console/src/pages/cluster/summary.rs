@@ -138,6 +138,7 @@ fn notes(cluster: &ClusterView, now: WallTime) -> Markup {
 fn gone(visit: &Visit, shell: &Shell) -> Page {
     let text = "The deployment has no cluster of this name, or your token does not see it. If the cluster was deleted, the tabs still \
                 show its charts, backups, logs and events.";
-    let content = Card::new("There is no such cluster").aside(more("/ui/clusters", "All clusters")).body(empty(text, None));
+    let content =
+        Card::new("There is no such cluster").aside(more("/ui/clusters", "All clusters")).body(empty(text, None));
     shell.live(visit, "", content).with_status(StatusCode::NOT_FOUND)
 }

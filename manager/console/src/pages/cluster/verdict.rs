@@ -58,7 +58,9 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
     let Some(cluster) = cluster else { return format!("{name} cannot be read.") };
     match (cluster.health, leader) {
         (Health::Healthy | Health::Degraded, _) if cluster.kept_aside_by.is_some() => format!("{name} is kept aside."),
-        (Health::Healthy | Health::Degraded, Some(leader)) if change.and_then(LeaderChange::old_leader) == Some(leader) => {
+        (Health::Healthy | Health::Degraded, Some(leader))
+            if change.and_then(LeaderChange::old_leader) == Some(leader) =>
+        {
             format!("{leader} leads again.")
         }
         (Health::Healthy | Health::Degraded, Some(leader)) => format!("{leader} has taken over."),
@@ -80,12 +82,18 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
     let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
     let open = changes.last().filter(|change| change.confirmed.is_none());
     match cluster.health {
-        _ if cluster.findings.iter().any(|finding| finding.code == "no_quorum") => say(Tone::Bad, "Restore the quorum."),
+        _ if cluster.findings.iter().any(|finding| finding.code == "no_quorum") => {
+            say(Tone::Bad, "Restore the quorum.")
+        }
         _ if !cluster.observed => say(Tone::Unknown, "Its state is unknown."),
         Health::Deleted => say(Tone::Plain, "It can be undeleted."),
         Health::Deleting => say(Tone::Plain, ""),
-        _ if open.is_some_and(|change| change.took_ms(now) > PATIENCE_MS) => say(Tone::Bad, "It is overdue: see the findings."),
-        _ if changes.iter().any(|change| matches!(change.loss, Loss::Possible(_))) => say(Tone::Bad, "Commits may be lost."),
+        _ if open.is_some_and(|change| change.took_ms(now) > PATIENCE_MS) => {
+            say(Tone::Bad, "It is overdue: see the findings.")
+        }
+        _ if changes.iter().any(|change| matches!(change.loss, Loss::Possible(_))) => {
+            say(Tone::Bad, "Commits may be lost.")
+        }
         _ if open.is_some() => say(Tone::Good, "No action is needed yet."),
         Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
         _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
