@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
 
 /// A TLS client certificate and its private key, in PEM.
 pub struct ClientCertificate {
@@ -23,14 +24,15 @@ pub struct Answer {
     pub text: String,
 }
 
-/// Sends `head` (request line and headers) and a body to a node's daemon. Reads the response until the daemon closes the connection.
-pub async fn send(
-    bed: &Bed,
-    number: usize,
-    certificate: Option<&ClientCertificate>,
-    head: &str,
-    body: &[u8],
-) -> anyhow::Result<Answer> {
+/// Opens TLS connections to one node's daemon.
+#[derive(Clone)]
+pub struct Dialer {
+    address: String,
+    config: Arc<ClientConfig>,
+}
+
+impl Dialer {
+    pub fn new(bed: &Bed, number: usize, certificate: Option<&ClientCertificate>) -> anyhow::Result<Self> {
     let profile: serde_json::Value = serde_json::from_slice(&std::fs::read(bed.profile())?)?;
     let ca = profile["ca_pem"].as_str().context("the profile has a CA")?;
     let server = profile["servers"][number - 1].as_str().context("the profile names the node")?;
@@ -50,10 +52,28 @@ pub async fn send(
             config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())?)?
         }
     };
-    let exchange = async {
-        let tcp = TcpStream::connect(address).await?;
+        Ok(Self { address: address.to_string(), config: Arc::new(config) })
+    }
+
+    pub async fn connect(&self) -> anyhow::Result<TlsStream<TcpStream>> {
+        let tcp = TcpStream::connect(&self.address).await?;
         let name = ServerName::from(tcp.peer_addr()?.ip());
-        let mut tls = tokio_rustls::TlsConnector::from(Arc::new(config)).connect(name, tcp).await?;
+        Ok(tokio_rustls::TlsConnector::from(Arc::clone(&self.config)).connect(name, tcp).await?)
+    }
+}
+
+/// Sends `head` (request line and headers) and a body to a node's daemon. Reads the response until the daemon closes the connection.
+pub async fn send(
+    bed: &Bed,
+    number: usize,
+    certificate: Option<&ClientCertificate>,
+    head: &str,
+    body: &[u8],
+) -> anyhow::Result<Answer> {
+    let dialer = Dialer::new(bed, number, certificate)?;
+    let address = &dialer.address;
+    let exchange = async {
+        let mut tls = dialer.connect().await?;
         let length = body.len();
         let text = format!("{head}\r\nHost: {address}\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n");
         tls.write_all(text.as_bytes()).await?;

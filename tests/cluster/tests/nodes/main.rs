@@ -12,6 +12,7 @@ mod client_drivers;
 mod console;
 mod data_of_releases;
 mod drills;
+mod events;
 mod failover;
 mod faults;
 mod forks;
