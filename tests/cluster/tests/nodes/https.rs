@@ -33,25 +33,26 @@ pub struct Dialer {
 
 impl Dialer {
     pub fn new(bed: &Bed, number: usize, certificate: Option<&ClientCertificate>) -> anyhow::Result<Self> {
-    let profile: serde_json::Value = serde_json::from_slice(&std::fs::read(bed.profile())?)?;
-    let ca = profile["ca_pem"].as_str().context("the profile has a CA")?;
-    let server = profile["servers"][number - 1].as_str().context("the profile names the node")?;
-    let address = server.trim_start_matches("https://");
-    let mut roots = RootCertStore::empty();
-    for cert in CertificateDer::pem_slice_iter(ca.as_bytes()) {
-        roots.add(cert?)?;
-    }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let config = ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .with_root_certificates(roots);
-    let config = match certificate {
-        None => config.with_no_client_auth(),
-        Some(certificate) => {
-            let chain = CertificateDer::pem_slice_iter(certificate.cert_pem.as_bytes()).collect::<Result<_, _>>()?;
-            config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())?)?
+        let profile: serde_json::Value = serde_json::from_slice(&std::fs::read(bed.profile())?)?;
+        let ca = profile["ca_pem"].as_str().context("the profile has a CA")?;
+        let server = profile["servers"][number - 1].as_str().context("the profile names the node")?;
+        let address = server.trim_start_matches("https://");
+        let mut roots = RootCertStore::empty();
+        for cert in CertificateDer::pem_slice_iter(ca.as_bytes()) {
+            roots.add(cert?)?;
         }
-    };
+        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .with_root_certificates(roots);
+        let config = match certificate {
+            None => config.with_no_client_auth(),
+            Some(certificate) => {
+                let chain =
+                    CertificateDer::pem_slice_iter(certificate.cert_pem.as_bytes()).collect::<Result<_, _>>()?;
+                config.with_client_auth_cert(chain, PrivateKeyDer::from_pem_slice(certificate.key_pem.as_bytes())?)?
+            }
+        };
         Ok(Self { address: address.to_string(), config: Arc::new(config) })
     }
 

@@ -31,7 +31,8 @@ async fn told_of_node(bed: &Bed, name: &str, last: [&str; 2]) -> anyhow::Result<
     };
     let mut count = 0;
     for (kinds, last) in ["node_unreachable,node_reachable", "finding_raised,finding_cleared"].into_iter().zip(last) {
-        let events = listed(bed, kinds, |all| all.iter().rfind(is_about).is_some_and(|event| event.kind == last)).await?;
+        let events =
+            listed(bed, kinds, |all| all.iter().rfind(is_about).is_some_and(|event| event.kind == last)).await?;
         count += events.iter().filter(is_about).count();
     }
     Ok(count)
@@ -72,10 +73,14 @@ async fn a_backup_a_failover_a_lost_quorum_and_a_returning_host_are_told() -> an
         (event.kind == "leader_confirmed").then(|| data(&event))
     };
     let confirmed = stream.until("a confirmed leader", confirmed).await?;
-    let step = |kind: &str| story.iter().rfind(|event| event.kind == kind).map(data).with_context(|| format!("{story:?}"));
+    let step =
+        |kind: &str| story.iter().rfind(|event| event.kind == kind).map(data).with_context(|| format!("{story:?}"));
     let (began, chosen) = (step("epoch_began")?, step("leader_chosen")?);
     ensure!((began.planned, began.previous_leader) == (Some(false), Some(old_leader)), "{began:?}");
-    ensure!(chosen.promises.iter().any(|one| Some(one.member) == chosen.member) && chosen.chosen_because.is_some(), "{chosen:?}");
+    ensure!(
+        chosen.promises.iter().any(|one| Some(one.member) == chosen.member) && chosen.chosen_because.is_some(),
+        "{chosen:?}"
+    );
     ensure!(chosen.member == confirmed.member && chosen.epoch == confirmed.epoch, "{story:?}");
     ensure!((confirmed.may_have_lost, confirmed.previous_leader) == (Some(false), Some(old_leader)), "{confirmed:?}");
     ensure!(confirmed.node_name.is_some_and(|name| name != lost_name), "{story:?}");

@@ -45,7 +45,8 @@ impl Source {
     /// `rest` is the request's HTTP version, and may go on with headers.
     pub async fn open(&self, rest: &str) -> anyhow::Result<Stream> {
         let mut tls = self.dialer.connect().await?;
-        let head = format!("GET /v1/events/stream {rest}\r\nHost: node\r\nAuthorization: Bearer {}\r\n\r\n", self.token);
+        let head =
+            format!("GET /v1/events/stream {rest}\r\nHost: node\r\nAuthorization: Bearer {}\r\n\r\n", self.token);
         tls.write_all(head.as_bytes()).await?;
         let mut stream = Stream { status: 0, lines: BufReader::new(tls).lines() };
         stream.status = stream.line().await?.split(' ').nth(1).context("a status line")?.parse()?;

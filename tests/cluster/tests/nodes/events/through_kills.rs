@@ -41,7 +41,9 @@ async fn follow(sources: Vec<Source>, followed: watch::Sender<Followed>) {
                     followed.events.push(*event);
                 }
                 Message::Beat(_) => followed.node = node,
-                Message::Event(event) => followed.fault = followed.fault.take().or(Some(format!("out of order: {event:?}"))),
+                Message::Event(event) => {
+                    followed.fault = followed.fault.take().or(Some(format!("out of order: {event:?}")))
+                }
                 Message::Other(text) => followed.fault = followed.fault.take().or(Some(text)),
             });
         }
@@ -70,7 +72,8 @@ async fn controller(bed: &Bed) -> anyhow::Result<usize> {
 
 /// Kills the reader's node and the controller in turn. The first victim stays down for more events than the record holds.
 async fn follow_through_kills(bed: &mut Bed, events: usize, kills: usize) -> anyhow::Result<()> {
-    let (sources, mut tasks) = ((1..=3).map(|number| Source::of(bed, number)).collect::<Result<_, _>>()?, JoinSet::new());
+    let (sources, mut tasks) =
+        ((1..=3).map(|number| Source::of(bed, number)).collect::<Result<_, _>>()?, JoinSet::new());
     let (sender, mut followed) = watch::channel(Followed { node: 1, ..Followed::default() });
     tasks.spawn(follow(sources, sender));
     for _ in 0..PRODUCERS {
