@@ -19,6 +19,7 @@ mod addresses;
 mod advice;
 mod apply;
 mod edges;
+mod events;
 mod findings;
 mod gateway_keys;
 mod history;
