@@ -40,7 +40,7 @@ gzip -9n "$root"/usr/share/man/man1/*.1
 } | put "$doc/copyright"
 printf 'pgstead (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$version" \
     "$maintainer" "$(date -uRd "@$SOURCE_DATE_EPOCH")" | gzip -9n | put "$doc/changelog.gz"
-cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/prometheus scripts/restore-backup.py "$root/$doc/"
+cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/grafana packaging/prometheus scripts/restore-backup.py "$root/$doc/"
 # Every other file that the manual links to.
 find README.md ARCHITECTURE.md CHANGELOG.md docs -name '*.md' | while read -r page; do
     { grep -oP '\]\(\K[^)#:]+(?=[)#])' "$page" || true; } | while read -r link; do

@@ -26,6 +26,7 @@ mod replication_slots;
 mod reserved_connections;
 mod roles_and_databases;
 mod session_memory;
+mod statistics;
 mod streaming;
 mod symlinks;
 mod timeline_start;

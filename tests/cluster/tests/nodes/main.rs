@@ -18,6 +18,7 @@ mod faults;
 mod forks;
 mod generated_client;
 mod health;
+mod history;
 mod hooks;
 mod http_api_page;
 mod https;
