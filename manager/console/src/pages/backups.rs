@@ -91,9 +91,9 @@ fn window_table(windows: &[Window<'_>], now: WallTime) -> Markup {
                         td { (protection.repository) }
                         td { (protection.wal_age_ms.map_or_else(|| "unknown".to_string(), units::age)) }
                         @match archive.as_ref().map(|archive| (archive, &archive.failure)) {
-                            None => td.muted colspan="3" { "not listed yet" },
-                            Some((_, Some(failure))) => td.wraps.bad.toned colspan="3" { (failure) },
-                            Some((archive, None)) => {
+                            Err(why) => td.wraps.muted colspan="3" { "Unknown: " (why) },
+                            Ok((_, Some(failure))) => td.wraps.bad.toned colspan="3" { (failure) },
+                            Ok((archive, None)) => {
                                 td {
                                     @match archive.backups.iter().rfind(|backup| backup.flaw.is_none()) {
                                         Some(backup) => (units::ago(&backup.finished_at, now)),

@@ -23,7 +23,7 @@ pub(crate) fn member_pill(member: &StatusMemberView, label: Label) -> Markup {
     let is_healthy = member.condition == Condition::Healthy;
     let is_obvious = is_healthy && (label == Label::Host || member.role == Role::Leader);
     html! {
-        span class={ "pill " (class) } title={ (member.name) ": " (role) } {
+        span class={ "pill " (class) } title={ (member.name) " on " (member.node.name) ": " (role) } {
             @match label {
                 Label::State => (state),
                 _ if is_obvious => (member.node.name),

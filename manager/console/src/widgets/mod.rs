@@ -23,5 +23,5 @@ pub(crate) use hosts::{fullest_pool, host_state, pool_state, region_lines, repla
 pub(crate) use icons::Icon;
 pub(crate) use members::{Label, member_legend, member_pill};
 pub(crate) use prose::prose;
-pub(crate) use states::{Tone, badge, gauge, health_badge, health_word};
+pub(crate) use states::{Tone, badge, gauge, health_word};
 pub(crate) use timeline::{Track, timeline, timeline_legend};

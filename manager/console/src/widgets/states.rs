@@ -96,10 +96,6 @@ pub(crate) fn badge(tone: Tone, text: &str) -> Markup {
     html! { span.badge.(tone.class()) { @if tone != Tone::Plain { (tone.icon()) } (text) } }
 }
 
-pub(crate) fn health_badge(health: Health) -> Markup {
-    badge(health.into(), health_word(health))
-}
-
 /// A bar that is filled to `percent`, followed by `text`. The text must give the figure too.
 pub(crate) fn gauge(tone: Tone, percent: u64, text: &str) -> Markup {
     html! {

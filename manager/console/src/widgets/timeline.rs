@@ -55,6 +55,9 @@ impl Track {
         }
         let sound = archive.iter().flat_map(|archive| &archive.backups).filter(|backup| backup.flaw.is_none());
         let (tone, note) = judge(&ranges, archive, protection, now);
+        if archive.is_some_and(|archive| archive.failure.is_some()) {
+            ranges.clear();
+        }
         Self {
             label,
             backups: sound.filter_map(|backup| parse(&backup.finished_at)).collect(),
@@ -154,7 +157,7 @@ impl Axis {
         let times = (1..=8).map(|index| WallTime((self.from.0.div_euclid(step_ms) + index) * step_ms));
         let ticks = times.map(|at| (self.place(at), units::formatted(at, pattern)));
         // The right end belongs to the label "now".
-        ticks.filter(|(place, _)| (30..=900).contains(place)).collect()
+        ticks.filter(|(place, _)| (30..=870).contains(place)).collect()
     }
 }
 
@@ -262,6 +265,13 @@ mod tests {
         assert_eq!(judged(None, &reported(Some(hours_ago(9, 3)), Some(500))).0, Tone::Plain);
         assert_eq!(judged(None, &reported(Some(hours_ago(9, 3)), None)).0, Tone::Warn);
         assert_eq!(judged(None, &reported(None, None)).0, Tone::Unknown);
+    }
+
+    #[test]
+    fn an_unreadable_repository_has_no_green_bar() {
+        let archive = ArchiveView { failure: Some("access denied".into()), ..ArchiveView::default() };
+        let track = Track::new(html! {}, Some(&archive), Some(&reported(Some(hours_ago(9, 0)), Some(0))), NOW);
+        assert_eq!((track.tone, track.ranges.len()), (Tone::Bad, 0));
     }
 
     #[test]

@@ -28,7 +28,9 @@ impl Grouping {
         let mut counted = Vec::from([Self::Host, Self::Zone, Self::Region].map(|by| (by, by.columns(status).len())));
         counted.retain(|(by, count)| *count <= COLUMNS_MAX || *by == Self::Region);
         counted.dedup_by_key(|(_, count)| *count);
-        counted.into_iter().map(|(by, _)| by).collect()
+        // A single column shows no more than a list, so it is the last resort.
+        let is_useful = |(index, (_, count)): &(usize, (Self, usize))| *index == 0 || *count > 1;
+        counted.into_iter().enumerate().filter(is_useful).map(|(_, (by, _))| by).collect()
     }
 
     pub(super) fn choose(status: &StatusView, asked: &str) -> Self {

@@ -1,6 +1,6 @@
 //! The restore windows of several clusters, on one timeline.
 
-use crate::visit::Visit;
+use crate::visit::{Unread, Visit};
 use crate::widgets::{Track, paths};
 use futures::future::join_all;
 use maud::html;
@@ -12,8 +12,8 @@ use pgstead_types::WallTime;
 pub(crate) struct Window<'a> {
     pub(crate) cluster: &'a StatusClusterView,
     pub(crate) protection: &'a ProtectionView,
-    /// `None` until the repository has been listed.
-    pub(crate) archive: Option<ArchiveView>,
+    /// The repository's listing, or the reason why there is none.
+    pub(crate) archive: Result<ArchiveView, String>,
 }
 
 impl Window<'_> {
@@ -22,7 +22,7 @@ impl Window<'_> {
             a href=(paths::cluster_page(&self.cluster.name, "backups")) { (self.cluster.name) }
             @if self.cluster.backups.len() > 1 { " " small { (self.protection.repository) } }
         };
-        Track::new(label, self.archive.as_ref(), Some(self.protection), now)
+        Track::new(label, self.archive.as_ref().ok(), Some(self.protection), now)
     }
 }
 
@@ -40,7 +40,8 @@ pub(crate) async fn read_windows<'a>(visit: &Visit, clusters: &[&'a StatusCluste
     for (cluster, archives) in clusters.into_iter().zip(join_all(reads).await) {
         for protection in &cluster.backups {
             let archive = archives.iter().flatten().find(|archive| archive.repository == protection.repository);
-            windows.push(Window { cluster, protection, archive: archive.cloned() });
+            let why = || archives.as_ref().err().map_or_else(|| "not listed yet".to_string(), Unread::text);
+            windows.push(Window { cluster, protection, archive: archive.cloned().ok_or_else(why) });
         }
     }
     windows
