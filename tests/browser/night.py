@@ -97,7 +97,7 @@ def cancel_a_query(tab):
 
 def look_around(tab):
     pages = ["clusters", "hosts", "hosts/n1", "backups", "events", "access"]
-    pages += [f"clusters/app{name}" for name in ["", "/backups", "/settings", "/events", "/connect"]]
+    pages += [f"clusters/app{name}" for name in ["", "/charts", "/backups", "/settings", "/events", "/connect"]]
     for number, path in enumerate(pages):
         assert tab.go(f"/ui/{path}").ok, path
         check(tab, path.replace("/", "-"), [LOOKS[number % 2]])
@@ -114,7 +114,8 @@ def watch_a_failover(browser, tab, urls, token):
     tab.page.evaluate("window.wasNeverReloaded = true")
 
     ask("kill 1")
-    expect(tab.page.locator("#failover")).to_contain_text(re.compile("no (acknowledged )?commit", re.I))
+    expect(tab.page.locator("h2").first).to_contain_text("has taken over")
+    expect(tab.page.locator("main")).to_contain_text(re.compile(r"Acknowledged commits lost\s*None"))
     expect(tab.page.locator("#live")).to_contain_text(re.compile("Live from n[23]"))
     assert tab.page.evaluate("window.wasNeverReloaded")
     expect(tab.page.locator("#go")).to_be_focused()
