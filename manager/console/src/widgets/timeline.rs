@@ -157,7 +157,7 @@ impl Axis {
         let times = (1..=8).map(|index| WallTime((self.from.0.div_euclid(step_ms) + index) * step_ms));
         let ticks = times.map(|at| (self.place(at), units::formatted(at, pattern)));
         // The right end belongs to the label "now".
-        ticks.filter(|(place, _)| (30..=870).contains(place)).collect()
+        ticks.filter(|(place, _)| (30..=895).contains(place)).collect()
     }
 }
 
