@@ -59,6 +59,11 @@ impl Fake {
         let revision = self.record().clusters[&APP].revision;
         self.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision, change })
     }
+    pub(super) fn first_standby(&self, cluster: ClusterId) -> Option<pgstead_types::MemberId> {
+        let record = self.record();
+        let held = &record.clusters[&cluster];
+        held.members.keys().copied().find(|id| Some(*id) != held.leadership.leader())
+    }
     pub(super) fn operation(
         &self,
         cluster: ClusterId,

@@ -377,14 +377,19 @@ impl Backend for Fake {
                 scheduled: ScheduledSwitchover { operation, to: asked.to, not_before, not_after },
             });
         }
-        let to = asked.to.unwrap_or(member(2));
+        let to = asked.to.or(self.first_standby(cluster)).unwrap_or(member(2));
         let record = self.record();
         self.operation(cluster, revision, |operation| record.clusters[&cluster].chosen_switchover(operation, to))
     }
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected> {
         let from = self.record().clusters[&cluster].leadership.leader();
         let findings = self.state().in_the_way.clone();
-        Ok(SwitchoverChecked { from, to: to.or(Some(member(2))), lag: Some(pgstead_types::Bytes(0)), findings })
+        Ok(SwitchoverChecked {
+            from,
+            to: to.or(self.first_standby(cluster)),
+            lag: Some(pgstead_types::Bytes(0)),
+            findings,
+        })
     }
     async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected> {
         let record = self.record();

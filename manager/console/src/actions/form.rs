@@ -1,11 +1,11 @@
 //! The course of every action: GET shows the dry run, and POST does exactly what that dry run has shown, once.
 
 use super::fields::Fields;
-use super::proposal::{Proposal, Subject, sentence};
+use super::proposal::{Proposal, Subject};
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Unread, Visit};
-use crate::widgets::{Tone, prose};
+use crate::widgets::{Tone, prose, sentence};
 use axum::Form;
 use axum::extract::{Path, Query};
 use axum::response::{IntoResponse, Redirect, Response};

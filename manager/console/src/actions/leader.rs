@@ -83,7 +83,9 @@ fn judge_switchover(proposal: &mut Proposal, check: &SwitchoverCheckView) {
         proposal.say(tone, &format!("{} hands over to {}{lag}, and becomes a standby", from.name, to.name));
     }
     proposal.say_findings(&check.findings);
-    if check.overrulable {
+    if check.to.is_none() {
+        proposal.refuse("No standby can take over");
+    } else if check.overrulable {
         proposal.consent = Some(("overrule", "Switch over despite the warnings"));
     } else if !check.clear {
         proposal.block();

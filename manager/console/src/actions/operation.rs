@@ -1,10 +1,10 @@
 //! The progress of an action that has begun. The page is live until the action ends.
 
 use super::fields::Fields;
-use super::proposal::{Subject, sentence};
+use super::proposal::Subject;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Visit};
-use crate::widgets::{Card, Tone, empty, event_list, paths, prose, units};
+use crate::widgets::{Card, Tone, empty, event_list, paths, prose, sentence, units};
 use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
@@ -50,7 +50,7 @@ impl Progress {
             div.heading { (self.subject.heading(self.title)) }
             section.card.situation.(tone.class()) #progress {
                 div.verdict {
-                    div { h2 role="status" { (verdict) } p { (prose(&sentence(&text))) } }
+                    div { div role="status" { h2 { (verdict) } } p { (prose(&sentence(&text))) } }
                     a.button href=(self.next.0) { (self.next.1) }
                 }
             }

@@ -1,7 +1,7 @@
 //! What a dry run has found, and the form that shows it.
 
 use crate::visit::Unread;
-use crate::widgets::{Card, Tone, command, paths, prose};
+use crate::widgets::{Card, Tone, command, paths, prose, sentence};
 use maud::{Markup, html};
 use pgstead_api::view::{ClusterView, FindingView};
 use pgstead_types::text::shell_word;
@@ -49,11 +49,6 @@ pub(super) struct Proposal {
     /// Describes the data that is lost. The subject's name must then be typed.
     pub loss: Option<String>,
     pub button: String,
-}
-
-/// Makes a sentence of one of the API's messages, which have no full stop. The first word may be a name, so its case stays.
-pub(super) fn sentence(text: &str) -> String {
-    format!("{}.", text.trim_end_matches('.'))
 }
 
 impl Proposal {

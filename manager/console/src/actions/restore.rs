@@ -132,6 +132,8 @@ fn options(archives: &Part<Vec<ArchiveView>>, cluster: Option<&ClusterView>, fie
         Track::new(html! { (archive.repository) }, Some(archive), reported, now)
     };
     let purpose = fields.text("purpose");
+    // A browser offers seconds for the step 1, but then refuses a fraction from the address.
+    let step = if fields.text("at").contains('.') { "any" } else { "1" };
     html! {
         @if let Err(unread) = archives { (unread) }
         @if !listed.is_empty() { (timeline(&Vec::from_iter(listed.iter().map(track)), now, Some("at"))) }
@@ -139,10 +141,11 @@ fn options(archives: &Part<Vec<ArchiveView>>, cluster: Option<&ClusterView>, fie
             div.row {
                 label.field {
                     "Moment, in UTC"
-                    input #at type="datetime-local" step="any" name="at" value=(fields.text("at"));
+                    input #at type="datetime-local" step=(step) name="at" value=(fields.text("at"));
                     small { "Click on a bar, or type. Empty means the newest state." }
                 }
-                (select("Repository", "repository", Some("any that reaches it"), listed.iter().map(|it| &it.repository), fields.text("repository")))
+                @let repositories = listed.iter().map(|archive| &archive.repository);
+                (select("Repository", "repository", Some("any that reaches it"), repositories, fields.text("repository")))
             }
             fieldset.choices {
                 legend { "Restore" }

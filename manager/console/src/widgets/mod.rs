@@ -22,6 +22,6 @@ pub(crate) use forecast::{Forecast, impact_badge};
 pub(crate) use hosts::{fullest_pool, host_state, pool_state, region_lines, replacement};
 pub(crate) use icons::Icon;
 pub(crate) use members::{Label, member_legend, member_pill};
-pub(crate) use prose::prose;
+pub(crate) use prose::{prose, sentence};
 pub(crate) use states::{Tone, badge, gauge, health_word};
 pub(crate) use timeline::{Track, timeline, timeline_legend};

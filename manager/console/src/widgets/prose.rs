@@ -30,6 +30,17 @@ fn with_times(text: &str) -> Markup {
     }
 }
 
+/// Makes a sentence of one of the API's messages. A first word that may be a name keeps its case.
+pub(crate) fn sentence(text: &str) -> String {
+    let text = text.trim_end_matches('.');
+    match text.split_once(' ') {
+        Some((word @ ("a" | "deleted," | "it" | "no" | "the" | "there" | "this" | "too"), rest)) => {
+            format!("{}{} {rest}.", word[..1].to_uppercase(), &word[1..])
+        }
+        _ => format!("{text}."),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

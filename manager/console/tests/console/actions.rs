@@ -13,6 +13,7 @@ use pgstead_types::record::{Command, NodeService};
 use pgstead_types::routes::session_list::Obstacle;
 use pgstead_types::{Finding, WallTime};
 use serde_json::json;
+use std::sync::Arc;
 
 /// A form as its page shows it.
 struct Form {
@@ -56,6 +57,13 @@ impl Form {
     }
 }
 
+/// The cluster `app` on three nodes, with a record that keeps the keys of requests.
+fn three_nodes() -> Arc<Fake> {
+    let fake = Fake::new(1);
+    fake.apply(&Command::BeginConsole { at: WallTime::now() }).unwrap();
+    fake
+}
+
 fn operations(fake: &Fake) -> usize {
     fake.record().operations.len()
 }
@@ -73,7 +81,7 @@ fn hours_ago(hours: i64) -> String {
 
 #[tokio::test]
 async fn a_switchover_shows_its_dry_run_and_two_clicks_start_one_operation() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     fake.state().sessions.listed.push((node(1), session(7, member(1), &[Obstacle::TemporaryObjects])));
     let browser = Browser::admin(&fake).await;
     let before = operations(&fake);
@@ -122,7 +130,7 @@ async fn a_form_that_is_confirmed_after_a_failover_is_refused() {
 
 #[tokio::test]
 async fn changed_options_get_their_own_dry_run_and_a_form_without_its_guards_does_nothing() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
     let (before, form) = (operations(&fake), Form::open(&browser, "/ui/clusters/app/switchover").await);
     let answer = form.confirm(&browser, &[("to", "app-3")]).await;
@@ -140,7 +148,7 @@ async fn changed_options_get_their_own_dry_run_and_a_form_without_its_guards_doe
 
 #[tokio::test]
 async fn an_error_blocks_a_switchover_and_a_warning_needs_consent() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
     fake.state().in_the_way = vec![Finding::warning("long_transaction", "a transaction has been open for 9 min")];
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
@@ -154,14 +162,14 @@ async fn an_error_blocks_a_switchover_and_a_warning_needs_consent() {
 
 #[tokio::test]
 async fn a_restart_names_its_order_and_a_second_one_is_refused_in_the_dry_run() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
     let form = Form::open(&browser, "/ui/clusters/app/restart?now=true").await;
     assert_says(&form.page, &["app-2, then app-3, then app-1", "pgstead cluster restart app --now"]);
     let progress = form.click_twice(&browser, &[]).await;
     assert_eq!(Some(progress), fake.state().without_patience.map(|operation| format!("/ui/operations/{operation}")));
     let second = Form::open(&browser, "/ui/clusters/app/restart").await;
-    assert!(!second.can_be_confirmed() && second.page.contains("a restart is under way"), "{}", second.page);
+    assert!(!second.can_be_confirmed() && second.page.contains("restart is under way"), "{}", second.page);
 }
 
 #[tokio::test]
@@ -195,7 +203,7 @@ async fn a_restore_goes_to_the_picked_moment_and_a_rollback_needs_the_name() {
     let browser = Browser::admin(&fake).await;
     let path = |query: &str| format!("/ui/clusters/analytics/restore?{query}");
     for (query, why) in [
-        (format!("at={}", hours_ago(70)), "no backup and WAL reach that time"),
+        (format!("at={}", hours_ago(70)), "No backup and WAL reach that time"),
         ("at=yesterday".to_string(), "The moment is not a time"),
         ("purpose=in_place".to_string(), "A rollback needs a moment"),
     ] {
@@ -225,7 +233,7 @@ async fn a_restore_goes_to_the_picked_moment_and_a_rollback_needs_the_name() {
 
 #[tokio::test]
 async fn a_drain_that_deletes_snapshots_needs_the_name() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
     let service = || fake.record().nodes[&node(1)].service;
     let earlier = Form::open(&browser, "/ui/hosts/n1/drain").await;
@@ -244,7 +252,7 @@ async fn a_drain_that_deletes_snapshots_needs_the_name() {
 
 #[tokio::test]
 async fn a_query_is_cancelled_by_its_pid_and_start_and_a_waiting_commit_is_not() {
-    let fake = Fake::new(1);
+    let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
     let page = browser.get("/ui/clusters/app/queries").await.text;
     let link = |pid: u32| attribute(between(&page, &format!("id=\"query-{pid}\""), "</tr>"), "href").unwrap();

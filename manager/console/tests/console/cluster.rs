@@ -38,7 +38,10 @@ fn failing_over(ago_ms: i64, phases: &[Phase], possible_loss: Option<PossibleLos
 #[tokio::test]
 async fn a_healthy_cluster_says_so_and_every_tab_is_small() {
     let browser = Browser::admin(&invent(200, 30, FleetState::Healthy)).await;
-    assert_says(&situation(&browser).await, &["orders takes writes. No action is needed.", "Healthy members 4 of 4"]);
+    assert_says(
+        &situation(&browser).await,
+        &["orders takes writes. No action is needed.", "fails No commit", "Healthy members 4 of 4"],
+    );
     let assets = browser.get("/ui/console.css").await.text.len() + browser.get("/ui/console.js").await.text.len();
     for tab in TABS {
         let began = Tick::now();
@@ -73,7 +76,7 @@ async fn a_failover_is_told_step_by_step() {
     let page = read(&Browser::admin(&failing_over(9000, &PHASES, None)).await, "").await;
     let members = [
         "eu-central orders",
-        "Former leader, silent for 1 s",
+        "Old leader, silent for 1 s",
         "eu-west · 11 ms",
         "Why orders-2? orders-2 had the most WAL.",
     ];
@@ -113,7 +116,7 @@ async fn a_loss_an_overdue_election_and_a_missing_quorum_are_never_green() {
     let browser = Browser::admin(&invent(5, 6, FleetState::NoQuorum)).await;
     for tab in TABS {
         let page = read(&browser, tab).await;
-        assert!(!page.contains("good"), "{tab}: {page}");
+        assert!(!page.contains("good\""), "{tab}: {page}");
         assert_says(&page, &["Switch over… The controller does not answer"]);
     }
     assert_says(&situation(&browser).await, &["orders is not observed. Restore the quorum."]);

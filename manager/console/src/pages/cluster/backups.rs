@@ -66,7 +66,7 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
             } @else {
                 form.buttons action=(shell.link("restore", &[])) {
                     label for="moment" { "Moment, in UTC" }
-                    input #moment type="datetime-local" step="any" name="at";
+                    input #moment type="datetime-local" step="1" name="at";
                     button { "Restore…" }
                 }
             }
@@ -117,7 +117,9 @@ fn archive_card(archive: &ArchiveView, now: WallTime) -> Markup {
         }
         @if archive.backups.is_empty() { (empty("The first backup has not ended yet.", None)) }
         @else { (scrolling(&format!("Backups in {}", archive.repository), table)) }
-        @if archive.backups.len() > BACKUPS_SHOWN { footer { span { "These are the newest. " code { "pgstead backup list" } " shows all." } } }
+        @if archive.backups.len() > BACKUPS_SHOWN {
+            footer { span { "These are the newest. " code { "pgstead backup list" } " shows all." } }
+        }
     })
 }
 

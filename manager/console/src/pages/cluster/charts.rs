@@ -18,6 +18,8 @@ const RANGES: [(&str, &str); 5] =
 /// The charts of a failover show mostly the time before it, because its cause is there.
 const BEFORE_MS: u64 = 12 * MINUTE_MS;
 const AFTER_MS: u64 = 3 * MINUTE_MS;
+/// The newest steps may lack their samples without a fault.
+const MISSING_STEPS_MAX: u64 = 3;
 
 pub(super) async fn read_main(visit: &Visit, name: &str, failover: Option<&LeaderChange>) -> Part<SeriesView> {
     let (since, until) = match failover.map(LeaderChange::start) {
@@ -69,12 +71,21 @@ fn draw(series: &Part<SeriesView>, mark: Option<WallTime>) -> Markup {
         let span_ms = figure.values.len() as u64 * u64::from(view.step_seconds) * 1000;
         let until = WallTime(from.0.saturating_add_unsigned(span_ms));
         let (format, tone) = (format_of(&figure.unit), Tone::Plain);
-        html! { (Chart { title: &figure.title, values: &figure.values, from, until, format, tone, mark }) }
+        // The chart's figure is its last value. The title gives its age if the series has stopped.
+        let missing = figure.values.iter().rev().position(Option::is_some).unwrap_or(0) as u64;
+        let mut title = figure.title.clone();
+        if missing > MISSING_STEPS_MAX {
+            let last = WallTime(until.0.saturating_sub_unsigned(missing * u64::from(view.step_seconds) * 1000));
+            title += &format!(", until {}", units::clock(last, until));
+        }
+        html! { (Chart { title: &title, values: &figure.values, from, until, format, tone, mark }) }
     };
     html! {
         div.charts { @for figure in &view.series { (chart(figure)) } }
         @if !view.incomplete_nodes.is_empty() {
-            footer { "No answer from " (view.incomplete_nodes.join(", ")) ". A leader's samples come from the copies on its standbys' hosts." }
+            footer {
+                "No answer from " (view.incomplete_nodes.join(", ")) ". A leader's samples come from the copies on its standbys' hosts."
+            }
         }
     }
 }

@@ -39,7 +39,8 @@ fn show(visit: &Visit, shell: &Shell, asked: &Asked, answer: Markup, status: Sta
                 div.buttons { button type="button" aria-disabled="true" aria-describedby="obstacle" { "Show the strings" } }
             } @else {
                 div.filters {
-                    @for (label, name, default) in [("Role", "role", &cluster.spec.owner), ("Database", "database", &cluster.spec.database)] {
+                    @let spec = &cluster.spec;
+                    @for (label, name, default) in [("Role", "role", &spec.owner), ("Database", "database", &spec.database)] {
                         label.field { (label) input name=(name) value=(parameter(asked, name)) placeholder=(default) autocomplete="off"; }
                     }
                     button.primary { "Show the strings" }

@@ -135,7 +135,10 @@ mod tests {
     use serde_json::{Value, json};
 
     fn events(list: &[(i64, &str, Value)]) -> Vec<EventView> {
-        let event = |(at, kind, data): &(i64, &str, Value)| json!({ "sequence": at, "at": WallTime(*at).to_string(), "kind": kind, "message": "", "data": data });
+        let event = |(at_ms, kind, data): &(i64, &str, Value)| {
+            let at = WallTime(*at_ms).to_string();
+            json!({ "sequence": at_ms, "at": at, "kind": kind, "message": "", "data": data })
+        };
         list.iter().map(|line| serde_json::from_value(event(line)).unwrap()).collect()
     }
 

@@ -35,7 +35,9 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     let content = Card::new("Server log").hint(&hint).aside(switch("Member", chosen, links)).body(html! {
         form.filters.pad action=(shell.link("logs", &[])) {
             input type="hidden" name="member" value=(chosen);
-            label.field { "From, in UTC" input #since type="datetime-local" step="any" name="since" value=(since); }
+            label.field {
+                "From, in UTC" input #since type="datetime-local" step=(if since.contains('.') { "any" } else { "1" }) name="since" value=(since);
+            }
             button { "Show" }
             @if !is_tail { a.button href=(shell.link("logs", &[("member", chosen)])) { "Follow the end" } }
         }
@@ -131,18 +133,18 @@ pub(super) fn summary_card(shell: &Shell, logs: &[Part<ServerLogView>]) -> Marku
     let hint = Vec::from_iter(
         read.iter().map(|log| format!("{}{}", log.member.name, if log.copy { " (a copy)" } else { "" })),
     );
+    let mut lines = Vec::from_iter(read.iter().flat_map(|log| log.lines.iter().map(|line| (&log.member.name, line))));
+    lines.sort_by_key(|(_, line)| line.at.as_deref().and_then(units::parse));
     let body = html! {
-        @if read.iter().any(|log| !log.lines.is_empty()) {
+        @if !lines.is_empty() {
             div.log {
-                @for log in &read {
-                    @for line in &log.lines {
-                        @let (_, severity, message) = split(line);
-                        @let at = line.at.as_deref().and_then(units::parse).map(|at| units::formatted(at, "%H:%M:%S "));
-                        div {
-                            span.muted { (at.unwrap_or_default()) (log.member.name) " " }
-                            @if !matches!(severity, "" | "LOG:") { (marked(severity)) " " }
-                            (message.trim_start().chars().take(SUMMARY_CHARS).collect::<String>())
-                        }
+                @for (member, line) in &lines {
+                    @let (_, severity, message) = split(line);
+                    @let at = line.at.as_deref().and_then(units::parse).map(|at| units::formatted(at, "%H:%M:%S "));
+                    div {
+                        span.muted { (at.unwrap_or_default()) (member) " " }
+                        @if !matches!(severity, "" | "LOG:") { (marked(severity)) " " }
+                        (message.trim_start().chars().take(SUMMARY_CHARS).collect::<String>())
                     }
                 }
             }

@@ -4,9 +4,7 @@ use super::leader_change::LeaderChange;
 use super::steps::why_this_leader;
 use crate::widgets::{Card, Tone, paths, scrolling, units};
 use maud::{Markup, html};
-use pgstead_api::view::{
-    ClusterView, LineStateView, LossView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView,
-};
+use pgstead_api::view::{ClusterView, LineStateView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView};
 use pgstead_types::record::Standing;
 use pgstead_types::survival::LossEffect;
 
@@ -23,7 +21,7 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
         (Some(region(member)) != home, region(member), member.role != Role::Leader, &member.name)
     });
     let drawing = html! {
-        div.topology.wired[home.is_some() && members.len() > 1] {
+        div.topology.wired[home.is_some() && members.len() > 1].unobserved[!cluster.observed] {
             @for group in members.chunk_by(|one, other| region(one) == region(other)) {
                 div.region {
                     h3 { (region_label(region(group[0]), home, status)) }
@@ -36,8 +34,8 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
     Card::new("Members").hint("by region").id("members").body(html! {
         (scrolling("Members by region", drawing))
         div.reasons {
-            @if let Some(why) = why { (why) } @else { (durability(cluster)) }
-            (forecast(&cluster.losses))
+            @if let Some(why) = why { (why) }
+            (durability(cluster))
         }
     })
 }
@@ -98,7 +96,7 @@ fn slot(
 fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, String) {
     let role = match (member.role, member.standing) {
         (Role::Leader, _) => "Leader",
-        _ if is_former && !member.is_well() => "Former leader",
+        _ if is_former && !member.is_well() => "Old leader",
         (_, Standing::Joining) => "Joining",
         (_, Standing::Leaving) => "Leaving",
         (_, Standing::Settled) => "Standby",
@@ -158,34 +156,35 @@ fn durability(cluster: &ClusterView) -> Markup {
             p {
                 @if set.needed > 0 { "A commit waits for " (set.needed) " of " (set.members.join(", ")) ". " }
                 @if let Some(becoming) = &set.becoming { "That is changing to " (becoming) ". " }
-                "The loss with the leader is " (cluster.rpo.text) "."
+                @if cluster.phase == Phase::Confirmed { "The possible loss if the leader fails is " (cluster.rpo.text) "." }
             }
         }
     }
 }
 
-/// Places with the same effect share a line, and the worst comes first.
-fn forecast(losses: &[LossView]) -> Markup {
-    let mut losses = Vec::from_iter(losses.iter().filter(|loss| loss.zone.is_none() || loss.node.is_some()));
-    losses.retain(|loss| loss.effect != LossEffect::WritesGoOn || loss.node.is_some());
-    losses.sort_by_key(|loss| std::cmp::Reverse(loss.effect));
+/// Places with the same effect share a line, and the worst comes first. A place without a member is listed only if its loss matters.
+pub(super) fn forecast_card(cluster: &ClusterView) -> Markup {
+    let spans_regions = cluster.losses.iter().any(|loss| loss.region != cluster.losses[0].region);
+    let mut losses = Vec::from_iter(cluster.losses.iter().filter(|loss| match &loss.node {
+        Some(node) => loss.effect != LossEffect::WritesGoOn || cluster.members.iter().any(|it| it.node.name == *node),
+        None => spans_regions && loss.zone.is_none(),
+    }));
+    if losses.is_empty() {
+        return html! {};
+    }
+    losses.sort_by_key(|loss| (std::cmp::Reverse(loss.effect), loss.node.is_none()));
     let tone = |effect| match effect {
         LossEffect::WritesGoOn | LossEffect::Failover => Tone::Good,
         LossEffect::FailoverWithLoss | LossEffect::EveryMember => Tone::Bad,
         _ => Tone::Warn,
     };
-    html! {
-        @if !losses.is_empty() {
-            div {
-                h3 { "If a host or a region fails now" }
-                ul.effects {
-                    @for group in losses.chunk_by(|one, other| one.effect == other.effect) {
-                        @let places = Vec::from_iter(group.iter().map(|loss| loss.node.as_ref().unwrap_or(&loss.region).as_str()));
-                        @let tone = tone(group[0].effect);
-                        li.(tone.class()) { (tone.icon()) p { b { (places.join(", ")) } ": " (group[0].text) } }
-                    }
-                }
+    Card::new("If a host or a region fails now").id("forecast").body(html! {
+        ul.effects.pad {
+            @for group in losses.chunk_by(|one, other| one.effect == other.effect) {
+                @let places = Vec::from_iter(group.iter().map(|loss| loss.node.as_ref().unwrap_or(&loss.region).as_str()));
+                @let tone = tone(group[0].effect);
+                li.(tone.class()) { (tone.icon()) p { b { (places.join(", ")) } ": " (group[0].text) } }
             }
         }
-    }
+    })
 }

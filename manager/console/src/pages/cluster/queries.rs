@@ -124,7 +124,9 @@ fn row(shell: &Shell, member: &str, query: &QueryView, is_whole: bool) -> Markup
         tr id={ "query-" (pid) } {
             td.{ "depth-" (query.depth.min(DEPTH_MAX)) } {
                 (pid)
-                @if query.depth > 0 { span.unseen { ", blocked by " (Vec::from_iter(query.blocked_by.iter().take(3).map(u32::to_string)).join(", ")) } }
+                @if query.depth > 0 {
+                    span.unseen { ", blocked by " (Vec::from_iter(query.blocked_by.iter().take(3).map(u32::to_string)).join(", ")) }
+                }
                 @if query.blocks > 0 { " " (badge(Tone::Warn, &format!("blocks {}", query.blocks))) }
             }
             td.client { (query.application) @if let (true, Some(client)) = (is_whole, &query.client) { small { (client) } } }
@@ -136,7 +138,9 @@ fn row(shell: &Shell, member: &str, query: &QueryView, is_whole: bool) -> Markup
             td.number { (query.transaction_age_ms.or(query.query_age_ms).map_or(units::UNKNOWN.to_string(), units::duration)) }
             td.text { (statement(&query.text, query.text_is_cut)) }
             @if is_whole {
-                td.number { a.button href=(shell.link("cancel", &target)) { @if ends { "End…" } @else { "Cancel…" } span.unseen { " session " (pid) } } }
+                td.number {
+                    a.button href=(shell.link("cancel", &target)) { @if ends { "End…" } @else { "Cancel…" } span.unseen { " session " (pid) } }
+                }
             }
         }
     }
@@ -185,7 +189,9 @@ fn top_statements(statements: &Part<StatementsView>, now: WallTime) -> Markup {
                                 td.number { (time(one.mean_ms)) }
                                 td.number { (time(one.max_ms)) }
                                 td.number { (units::count(one.rows)) }
-                                td.number { (one.cache_hit_percent.map_or(units::UNKNOWN.to_string(), |percent| format!("{percent:.1} %"))) }
+                                td.number {
+                                    (one.cache_hit_percent.map_or(units::UNKNOWN.to_string(), |percent| format!("{percent:.1} %")))
+                                }
                                 td.client { (one.role) small { "in " (one.database) } }
                                 td.text { (statement(&one.text, one.text_is_cut)) }
                             }

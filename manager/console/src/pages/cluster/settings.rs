@@ -135,7 +135,9 @@ fn slots(slots: Option<&SlotsView>) -> Markup {
                 tbody {
                     @for slot in &view.slots {
                         tr {
-                            td { (slot.member.as_ref().unwrap_or(&slot.name)) @if let Some(plugin) = &slot.plugin { " " small { (plugin) } } }
+                            td {
+                                (slot.member.as_ref().unwrap_or(&slot.name)) @if let Some(plugin) = &slot.plugin { " " small { (plugin) } }
+                            }
                             td { @if slot.lost { (badge(Tone::Bad, "Lost")) } @else if slot.active { "streaming" } @else { "inactive" } }
                             td.number { (units::bytes(slot.retained_bytes.unwrap_or(0))) }
                         }

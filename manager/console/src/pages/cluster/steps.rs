@@ -7,7 +7,7 @@ use pgstead_api::view::ClusterView;
 use pgstead_types::WallTime;
 
 /// The title of the first step, and the cause as a sentence.
-pub(super) fn cause(change: &LeaderChange) -> (&'static str, String) {
+fn cause(change: &LeaderChange) -> (&'static str, String) {
     let leader = change.old_leader().unwrap_or("the leader");
     let host = change.began.data.node_name.as_deref().unwrap_or("Its host");
     match change.reason() {

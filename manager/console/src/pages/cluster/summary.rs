@@ -67,10 +67,12 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
         logs::read_last(visit, name, former),
         backups::read(visit, shell)
     );
+    // The forecast goes into the shorter column.
+    let (forecast, has_many) = (members::forecast_card(cluster), cluster.findings.len() > 1);
     html! {
         div #state class=(if cluster.members.len() > NARROW_MEMBERS_MAX { "stack" } else { "split" }) {
-            (members::card(cluster, status.as_ref().ok(), change))
-            (findings_card(cluster, visit.now))
+            div.pile { (members::card(cluster, status.as_ref().ok(), change)) @if has_many { (forecast) } }
+            div.pile.first[!cluster.findings.is_empty()] { (findings_card(cluster, visit.now)) @if !has_many { (forecast) } }
         }
         (charts::main_card(shell, &series, failover))
         div.activity #activity { (sessions) (logs::summary_card(shell, &logs)) }

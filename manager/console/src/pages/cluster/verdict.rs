@@ -1,9 +1,9 @@
 //! The first card of a cluster: what happens, whether to act, and the figures behind that. The present state outranks a past failover.
 
 use super::leader_change::{LeaderChange, Loss};
-use super::steps::{cause, steps};
+use super::steps::steps;
 use crate::visit::Part;
-use crate::widgets::{Tone, figure, prose, units};
+use crate::widgets::{Tone, figure, prose, sentence, units};
 use maud::{Markup, html};
 use pgstead_api::view::{ClusterView, Health, Phase, RpoState};
 use pgstead_types::{Severity, WallTime};
@@ -21,12 +21,12 @@ pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderCha
         section.card.situation.(frame.class()) #situation {
             div.verdict {
                 div {
-                    h2 role="status" { (headline(name, view, change)) " " span.toned.(tone.class()) { (advice) } }
+                    div role="status" { h2 { (headline(name, view, change)) " " span.toned.(tone.class()) { (advice) } } }
                     p {
                         @if let Some(change) = change { (recount(change, now)) " " }
                         @match cluster {
-                            Ok(_) if is_open => "New connections wait at the gateways.",
-                            Ok(cluster) => { @if change.is_some() { "Now: " } (prose(&cluster.why)) "." }
+                            Ok(_) if is_open => "New connections wait at the gateways, for up to 15 s.",
+                            Ok(cluster) => (prose(&sentence(&cluster.why))),
                             Err(unread) => { "The cluster cannot be read: " (unread.text()) "." }
                         }
                     }
@@ -108,7 +108,7 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
 fn recount(change: &LeaderChange, now: WallTime) -> String {
     let (noun, at) = (change.noun(), units::clock(change.start(), now));
     match change.confirmed {
-        None => format!("The {noun} began at {at}. {}", cause(change).1),
+        None => format!("The {noun} began at {at}."),
         Some(_) => format!("The {noun} was at {at}, {} ago.", units::age(units::ms_between(change.start(), now))),
     }
 }
@@ -128,7 +128,7 @@ fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: Wa
         } @else if let Some(cluster) = serving {
             (figure("Leader", Tone::Plain, cluster.leader.as_ref().map_or(units::UNKNOWN, |leader| leader.name.as_str()), ""))
             @let (tone, at_risk) = at_risk(cluster);
-            (figure("Commits lost with the leader", tone, at_risk, ""))
+            (figure("At risk if the leader fails", tone, at_risk, ""))
         }
         @if let Some(cluster) = serving {
             @let (all, healthy) = (cluster.members.len(), cluster.members.iter().filter(|member| member.is_well()).count());
@@ -145,9 +145,9 @@ fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: Wa
 fn at_risk(cluster: &ClusterView) -> (Tone, &'static str) {
     match cluster.rpo.state {
         _ if !cluster.observed || cluster.phase != Phase::Confirmed => (Tone::Unknown, "Unknown"),
-        RpoState::Zero | RpoState::WritesWait => (Tone::Good, "None"),
-        RpoState::Asynchronous => (Tone::Warn, "The newest"),
-        RpoState::SingleCopy => (Tone::Warn, "All"),
+        RpoState::Zero | RpoState::WritesWait => (Tone::Good, "No commit"),
+        RpoState::Asynchronous => (Tone::Warn, "New commits"),
+        RpoState::SingleCopy => (Tone::Warn, "The only copy"),
         RpoState::Unbounded => (Tone::Bad, "Unbounded"),
         RpoState::Unknown => (Tone::Unknown, "Unknown"),
     }
