@@ -44,6 +44,7 @@ struct Target {
     cluster: String,
     reach: Reach,
     may_be_new: bool,
+    may_be_removed: bool,
 }
 
 /// Admits a request whose token is valid and has the route's role, and gives it the extension [`Caller`].
@@ -110,7 +111,9 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     // A name that cannot be decoded becomes the empty name, which no cluster has.
     let names_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
     let may_be_new = permissions::takes_new_name(&parts.method, path);
-    let target = names_cluster.then(|| Target { cluster: cluster.unwrap_or_default(), reach, may_be_new });
+    let may_be_removed = permissions::finds_removed_cluster(path) && caller.role >= role;
+    let target =
+        names_cluster.then(|| Target { cluster: cluster.unwrap_or_default(), reach, may_be_new, may_be_removed });
     if caller.role < role {
         let why = format!(
             "{route} needs the role {role}, and token {} has the role {}; use another token",
@@ -197,6 +200,7 @@ fn outside_scope(record: &Record, caller: &Caller, target: &Target) -> Option<De
             Some(Denied(not_found(), Some(caller.refused(why))))
         }
         None if target.may_be_new && caller.may_create() => None,
+        None if target.may_be_removed => None,
         None if !caller.sees_all() => Some(Denied(not_found(), None)),
         None if target.reach == Reach::Archive && caller.role < Role::Admin => {
             let why = format!(

@@ -181,6 +181,11 @@ pub fn of_route(method: &http::Method, path: &str) -> Option<(Role, Reach)> {
     ROUTES.iter().find(|line| (line.0, line.1) == (method, path)).map(|line| (line.2, line.3))
 }
 
+/// Whether the route finds a removed cluster in the nodes' history. It then checks the scope itself.
+pub(crate) fn finds_removed_cluster(path: &str) -> bool {
+    matches!(path.strip_prefix("/v1/clusters/{cluster}/"), Some("series" | "logs" | "oldest-sessions"))
+}
+
 /// Whether the `{cluster}` of a route may name a cluster that the route creates, or plans to create.
 pub(crate) fn takes_new_name(method: &http::Method, path: &str) -> bool {
     matches!((method.as_str(), path), ("PUT", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters/{cluster}/plan"))

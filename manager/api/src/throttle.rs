@@ -62,7 +62,7 @@ fn counted_as(parts: &Parts, record: &Record) -> Option<RequestKind> {
     }
     let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
     match effect_of(&parts.method, route) {
-        // A page makes several reads each second, and must stay live while a script uses up the same token.
+        // A page makes several reads each second. Only its check of the token counts.
         Effect::Nothing if parts.extensions.get::<FromConsole>().is_some() => None,
         Effect::Nothing => Some(RequestKind::Read),
         Effect::Recorded | Effect::Outside(_) | Effect::Job(_) => Some(RequestKind::Change),

@@ -44,11 +44,14 @@ impl Search {
         for (node, answer) in answers {
             holdings.extend(answer.holdings.into_iter().map(|holding| (node, holding)));
         }
+        // Another project may have used the name later.
+        let caller = caller.at(&record);
+        holdings.retain(|(_, holding)| caller.sees(holding.subject.cluster));
         holdings.sort_by_key(|(_, holding)| (holding.copy, Reverse(holding.last_sample)));
         let newest =
             holdings.iter().map(|(_, holding)| holding).max_by_key(|one| (one.last_sample, one.subject.cluster));
         let former = newest.map(|one| ClusterRef { id: one.subject.cluster, name: one.subject.cluster_name.clone() });
-        let cluster = present.or(former).filter(|cluster| caller.at(&record).sees(cluster.id));
+        let cluster = present.or(former).filter(|cluster| caller.sees(cluster.id));
         let cluster = cluster.ok_or_else(|| Problem::not_found("cluster", asked))?;
         holdings.retain(|(_, holding)| holding.subject.cluster == cluster.id);
         Ok(Self { app: app.clone(), record, cluster, holdings, silent })

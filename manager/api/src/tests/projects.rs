@@ -5,10 +5,11 @@ use super::{Answer, get, post, router, send_as};
 use crate::Backend;
 use crate::events::{EventFilter, read_after};
 use crate::fake::{APP, Fake, TOKEN};
+use crate::history::messages::{Holding, Subject};
 use crate::permissions::{ROUTES, Reach};
 use axum::Router;
-use pgstead_types::Finding;
 use pgstead_types::access::tokens::{Role, Scope};
+use pgstead_types::{ClusterId, Finding, MemberId, WallTime};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -98,14 +99,14 @@ async fn a_projects_token_reaches_no_other_project() {
     }
     let start = shop.fake.record();
     let operations = crate::openapi::description();
-    for (method, path, role, reach) in ROUTES {
+    for (method, path, _, reach) in ROUTES {
         shop.fake.reset_to(&start);
         let name = operations["paths"][*path][method.to_lowercase()]["operationId"].as_str().unwrap();
         let answer = shop.ask(&format!("{method} {}", filled(path)), right_body(name)).await;
         if *reach == Reach::Deployment {
             assert_eq!(answer.status, 403, "{name}: {}", answer.text);
         } else if path.contains("{cluster}") {
-            assert!([404, 409].contains(&answer.status.as_u16()), "{name} for {role}: {}", answer.text);
+            assert_eq!(answer.status, 404, "{name}: {}", answer.text);
         }
         assert!(shop.fake.record().clusters[&APP] == start.clusters[&APP], "{name}");
     }
@@ -138,6 +139,29 @@ async fn a_reader_with_an_older_scope_gets_the_first_event_of_a_new_cluster() {
     shop.ask_as(TOKEN, "POST /v1/clusters", json!({ "name": "theirs" })).await;
     let events = read_after(&*shop.fake, &filter, before.next_event - 1, 10).await.unwrap().events;
     assert_eq!(Vec::from_iter(events.iter().map(|event| event.cluster_name.as_deref())), [Some("ours")]);
+}
+
+#[tokio::test]
+async fn a_removed_cluster_keeps_its_events_and_logs_for_its_project_only() {
+    let shop = Shop::with(json!({})).await;
+    let rival = shop.fake.add_token("rival-ci", Role::Operator, Scope::of_project("rival"), None);
+    let mut record = (*shop.fake.record()).clone();
+    let cart = record.cluster_named("cart").unwrap().id;
+    record.clusters.remove(&cart);
+    shop.fake.reset_to(&Arc::new(record));
+    // A cluster outside the project had the name later.
+    for (n, cluster) in [(1, cart), (2, ClusterId::from_u128(71))] {
+        let (member, member_name) = (MemberId::from_u128(n), "cart-1".to_string());
+        let subject = Subject { cluster, cluster_name: "cart".into(), member, member_name, node_name: "n1".into() };
+        let at = Some(WallTime(n as i64));
+        let holding = Holding { subject, copy: false, last_sample: at, last_led: at };
+        shop.fake.state().retired.push((crate::fake::node(1), holding));
+    }
+    for line in ["GET /v1/events?cluster=cart", "GET /v1/clusters/cart/logs", "GET /v1/clusters/cart/series"] {
+        let own = shop.ask(line, Value::Null).await;
+        assert!(own.status == 200 && own.text.contains(&cart.to_string()), "{line}: {}", own.text);
+        assert_eq!(shop.ask_as(&rival, line, Value::Null).await.problem(), "not_found", "{line}");
+    }
 }
 
 #[tokio::test]
