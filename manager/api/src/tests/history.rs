@@ -49,7 +49,7 @@ async fn a_copy_stands_in_for_a_node_that_does_not_answer() {
 }
 
 #[tokio::test]
-async fn a_deleted_cluster_is_found_by_name_and_only_with_a_token_for_the_deployment() {
+async fn a_deleted_cluster_is_found_by_name_and_only_within_the_scope() {
     let fake = Fake::new(1);
     let api = router(&fake);
     for (id, hours_ago) in [(71, 5), (70, 1)] {
