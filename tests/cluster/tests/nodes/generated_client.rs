@@ -6,7 +6,7 @@ use pgstead_cluster_tests::run;
 use std::path::PathBuf;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_generated_python_client_creates_changes_and_reads_a_cluster() -> anyhow::Result<()> {
+async fn a_generated_python_client_tours_the_api() -> anyhow::Result<()> {
     let bed = Bed::start(1).await?;
     let checkout = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
     let python = checkout.join("target/python/bin/python");
