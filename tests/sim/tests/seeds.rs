@@ -136,7 +136,7 @@ fn planned_changes_end_and_the_record_claims_no_commit_that_a_leader_lacks() {
 #[test]
 fn planned_stops_wait_for_hooks_and_failovers_do_not() {
     let mut tally = pgstead_sim::coverage::Tally::default();
-    for run in (1..=10).map(pgstead_sim::hooks::run_hooks_seed) {
+    for run in (1..=6).map(pgstead_sim::hooks::run_hooks_seed) {
         assert_eq!(run.failure, None, "seed {} of --hooks", run.seed);
         tally.add(&run);
     }

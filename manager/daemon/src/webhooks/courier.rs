@@ -64,6 +64,8 @@ impl Courier {
         let (record, webhook) = self.await_sending().await?;
         let deployment = record.deployment.as_ref().map(|deployment| deployment.id).unwrap_or_default();
         let scope = record.access_tokens().by_id.get(&webhook.token).ok_or(End::Dismissed)?.scope.clone();
+        // The page may come from a newer record, whose events can be of a cluster that this scope still lacks.
+        let scope_valid_before = record.next_event;
         // A held copy would make Raft clone the record for its next entry.
         drop(record);
         let filter = EventFilter { cluster: webhook.cluster, kinds: webhook.kinds, ..EventFilter::of(scope) };
@@ -76,11 +78,11 @@ impl Courier {
                 return Ok(());
             }
         };
-        let end = page.next_after.unwrap_or(after).saturating_add(1);
+        let end = page.next_after.unwrap_or(after).saturating_add(1).min(scope_valid_before);
         if page.missed > 0 {
             self.deliver(&Message::of_gap(deployment, after, end, page.missed, self.outside.now())).await?;
         }
-        for event in &page.events {
+        for event in page.events.iter().filter(|event| event.sequence < end) {
             if !self.is_about_own_failure(event) {
                 self.deliver(&Message::of_event(deployment, event)).await?;
             }

@@ -183,3 +183,49 @@ async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_th
     }
     Ok(())
 }
+
+mod long {
+    use super::*;
+    use pgstead_cluster_tests::Setup;
+
+    /// The kinds of the delivered events about the finding `webhook_failing`.
+    fn told(receiver: &Receiver) -> Vec<String> {
+        let delivered = receiver.all().into_iter().filter(|one| one.answered == 204);
+        let bodies = delivered.filter_map(|one| serde_json::from_str::<Value>(&one.body).ok());
+        let about = bodies.filter(|body| body["data"]["data"]["code"] == "webhook_failing");
+        about.filter_map(|body| body["type"].as_str().map(str::to_string)).collect()
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "waits for a webhook's retries, and for its finding"]
+    async fn a_failing_webhook_is_told_to_the_others_and_a_silent_one_holds_up_none() -> anyhow::Result<()> {
+        let bed = Bed::start_with(Setup { nodes: 1, ..Setup::default() }.with_short_waits()).await?;
+        let ((failing, failing_url), (healthy, healthy_url)) = (Receiver::start().await?, Receiver::start().await?);
+        // The kernel accepts its connections, and no task reads them.
+        let silent = TcpListener::bind("127.0.0.1:0").await?;
+        let silent_url = format!("http://{}/", silent.local_addr()?);
+        failing.answer(503);
+        for (name, url) in [("failing", &failing_url), ("healthy", &healthy_url), ("silent", &silent_url)] {
+            bed.pgstead_with(&["webhook", "add", name, "--private", "--url-file", "-"], url).await?.output()?;
+        }
+        let event = make_event(&bed).await?;
+        healthy.wait_for(&bed, 0, event, 204).await?;
+        let tested = bed.pgstead(&["webhook", "test", "silent"]).await?;
+        ensure!(!tested.succeeded() && tested.stderr.contains("did not answer within 15 s"), "{tested:?}");
+        bed.pgstead(&["webhook", "remove", "silent"]).await?.output()?;
+
+        let is_told = async |kinds: &[&str]| {
+            let has_them = async || if told(&healthy) == kinds { Ok(()) } else { Err(format!("{:?}", told(&healthy))) };
+            bed.wait_for(&format!("the healthy webhook gets {kinds:?}"), SOON, has_them).await
+        };
+        is_told(&["finding_raised"]).await?;
+        failing.answer(204);
+        is_told(&["finding_raised", "finding_cleared"]).await?;
+        let last = make_event(&bed).await?;
+        for sequence in [event, last] {
+            failing.wait_for(&bed, 0, sequence, 204).await?;
+        }
+        ensure!(told(&failing).is_empty(), "{:?}", told(&failing));
+        Ok(())
+    }
+}
