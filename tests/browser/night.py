@@ -160,7 +160,9 @@ def log_in_without_a_quorum(browser, urls, token):
     expect(tab.page.locator("main")).to_contain_text("app")
     check(tab, "overview-no-quorum")
     tab.go("/ui/clusters/app")
-    expect(tab.page.locator("main .good")).to_have_count(0)
+    expect(tab.page.locator("main .badge").first).to_have_text("Unknown")
+    # Only the recorded steps and the result of the past failover stay green.
+    expect(tab.page.locator("main .good:not(li.done)")).to_have_text([re.compile("None")])
     check(tab, "cluster-no-quorum")
 
 
