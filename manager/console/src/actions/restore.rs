@@ -58,9 +58,9 @@ impl Action for Restore {
     async fn act(visit: &Visit, name: &str, fields: &Fields) -> Part<String> {
         let source = format!("/v1/clusters/{}", encode(fields.given("cluster").unwrap_or(name)));
         if is_in_place(fields) {
+            fields.check_typed(name)?;
             // The route takes no If-Match. The epoch shows a change of leader, and unlike the revision it survives a first click.
             let cluster: ClusterView = visit.check(Method::GET, &source, None).await?;
-            fields.check_typed(&cluster.name)?;
             if (cluster.id, cluster.epoch.0) != (fields.pinned::<ClusterId>("cluster")?, fields.pinned::<u64>("epoch")?)
             {
                 return Err(refusal(Code::RevisionChanged, "the cluster has had a change of leader"));

@@ -42,6 +42,8 @@ async fn a_healthy_cluster_says_so_and_every_tab_is_small() {
         &situation(&browser).await,
         &["orders takes writes. No action is needed.", "fails No commit", "Healthy members 4 of 4"],
     );
+    let forecast = ["If a host or a region fails now", "db1 : automatic failover; no commit is lost"];
+    assert_says(&read(&browser, "").await, &forecast);
     let assets = browser.get("/ui/console.css").await.text.len() + browser.get("/ui/console.js").await.text.len();
     for tab in TABS {
         let began = Tick::now();

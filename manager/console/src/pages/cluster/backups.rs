@@ -2,7 +2,7 @@
 
 use super::shell::{Shell, api_path};
 use crate::buttons::Button;
-use crate::visit::{Part, Visit};
+use crate::visit::{Part, Unread, Visit};
 use crate::widgets::{Card, Tone, Track, badge, empty, scrolling, timeline, timeline_legend, units};
 use axum::extract::Path;
 use axum::response::Response;
@@ -10,15 +10,20 @@ use maud::{Markup, html};
 use pgstead_api::view::{ArchiveView, ClusterView};
 use pgstead_types::WallTime;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 const BACKUPS_SHOWN: usize = 30;
+/// A listing asks the leader, so it hangs during a failover. It must not slow each refresh then. A later refresh gets its answer.
+const PATIENCE: Duration = Duration::from_millis(300);
+const READING: &str = "The repositories have not answered yet.";
 
 /// A cluster without a repository is not looked for in any.
 pub(super) async fn read(visit: &Visit, shell: &Shell) -> Part<Vec<ArchiveView>> {
     if shell.cluster.as_ref().is_ok_and(|cluster| cluster.spec.repositories.is_empty()) {
         return Ok(Vec::new());
     }
-    visit.get_slowly(&api_path(&shell.name, "/backups", &[])).await
+    let path = api_path(&shell.name, "/backups", &[]);
+    tokio::time::timeout(PATIENCE, visit.get_slowly(&path)).await.unwrap_or(Err(Unread::Late(PATIENCE)))
 }
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
@@ -45,6 +50,7 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
         let first =
             format!("pgstead cluster update {} --repository NAME", pgstead_types::text::shell_word(&shell.name));
         return card.body(match archives {
+            Err(Unread::Late(_)) => empty(READING, None),
             Err(unread) => html! { (unread) },
             Ok(_) if cluster.is_none() => empty("No repository has backups of this cluster.", None),
             Ok(_) => empty("Nothing: the cluster has no repository. This command gives it one:", Some(&first)),
@@ -59,7 +65,11 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
     let hint = if obstacle.is_none() { "click on a bar to pick a moment" } else { "" };
     card.hint(hint).aside(timeline_legend()).body(html! {
         (timeline(&tracks, visit.now, obstacle.is_none().then_some("moment")))
-        @if let Err(unread) = archives { (unread) }
+        @match archives {
+            Ok(_) => {}
+            Err(Unread::Late(_)) => p.unread { (READING) " The bars show only the newest range." },
+            Err(unread) => (unread),
+        }
         footer {
             @if let (Some(cluster), Some(_)) = (cluster, &obstacle) {
                 div.buttons { (Button::Restore.show(visit, cluster)) }

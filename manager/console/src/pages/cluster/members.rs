@@ -4,7 +4,9 @@ use super::leader_change::LeaderChange;
 use super::steps::why_this_leader;
 use crate::widgets::{Card, Tone, paths, scrolling, units};
 use maud::{Markup, html};
-use pgstead_api::view::{ClusterView, LineStateView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView};
+use pgstead_api::view::{
+    ClusterView, LineStateView, LossView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView,
+};
 use pgstead_types::record::Standing;
 use pgstead_types::survival::LossEffect;
 
@@ -165,20 +167,22 @@ fn durability(cluster: &ClusterView) -> Markup {
 /// Places with the same effect share a line, and the worst comes first. A place without a member is listed only if its loss matters.
 pub(super) fn forecast_card(cluster: &ClusterView) -> Markup {
     let spans_regions = cluster.losses.iter().any(|loss| loss.region != cluster.losses[0].region);
-    let mut losses = Vec::from_iter(cluster.losses.iter().filter(|loss| match &loss.node {
-        Some(node) => loss.effect != LossEffect::WritesGoOn || cluster.members.iter().any(|it| it.node.name == *node),
-        None => spans_regions && loss.zone.is_none(),
-    }));
+    let regions = cluster.losses.iter().filter(|loss| spans_regions && loss.zone.is_none());
+    let has_member =
+        |loss: &LossView| cluster.members.iter().any(|member| Some(&member.node.name) == loss.node.as_ref());
+    let hosts = cluster.host_losses.iter().filter(|loss| loss.effect != LossEffect::WritesGoOn || has_member(loss));
+    let mut losses = Vec::from_iter(hosts.chain(regions));
     if losses.is_empty() {
         return html! {};
     }
-    losses.sort_by_key(|loss| (std::cmp::Reverse(loss.effect), loss.node.is_none()));
+    losses.sort_by_key(|loss| std::cmp::Reverse(loss.effect));
     let tone = |effect| match effect {
         LossEffect::WritesGoOn | LossEffect::Failover => Tone::Good,
         LossEffect::FailoverWithLoss | LossEffect::EveryMember => Tone::Bad,
         _ => Tone::Warn,
     };
-    Card::new("If a host or a region fails now").id("forecast").body(html! {
+    let title = if spans_regions { "If a host or a region fails now" } else { "If a host fails now" };
+    Card::new(title).id("forecast").body(html! {
         ul.effects.pad {
             @for group in losses.chunk_by(|one, other| one.effect == other.effect) {
                 @let places = Vec::from_iter(group.iter().map(|loss| loss.node.as_ref().unwrap_or(&loss.region).as_str()));
