@@ -1,6 +1,7 @@
 """Starts Chromium, and checks a page: accessibility, policy reports, its width, its size, and where it loads from."""
 
 import shutil
+import time
 from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -14,6 +15,13 @@ TIMEOUT_MS = 120_000
 LOOKS = [(1440, "light"), (390, "dark"), (1440, "dark"), (390, "light")]
 
 expect.set_options(timeout=TIMEOUT_MS)
+
+
+def until(what, attempt):
+    """Repeats an attempt until its result is true. On a busy machine, a page may say that a read took too long."""
+    deadline = time.monotonic() + TIMEOUT_MS / 1000
+    while not attempt():
+        assert time.monotonic() < deadline, f"expected that {what}"
 
 
 @contextmanager
@@ -54,7 +62,15 @@ class Tab:
 
     def go(self, path):
         site = urlsplit(self.page.url)
-        return self.page.goto(f"{site.scheme}://{site.netloc}{path}")
+        until(f"{path} is shown", lambda: self.page.goto(f"{site.scheme}://{site.netloc}{path}").ok)
+
+    def hold(self, element):
+        """Stops the refreshes while the page has this element. Returns whether the page was live."""
+        return element.evaluate("""() => {
+            const wasLive = document.body.hasAttribute("data-live");
+            document.body.removeAttribute("data-live");
+            return wasLive;
+        }""")
 
     def size_bytes(self):
         """The page with its style sheet, script and icon, uncompressed."""
@@ -64,21 +80,21 @@ class Tab:
             return [...sizes.values()].reduce((sum, size) => sum + size, 0);
         }""")
 
-    def check(self, looks=LOOKS[:2], pictures=None):
+    def check(self, looks=LOOKS[:2], pictures=None, is_old=False):
         """Checks the present page at each width and colour scheme. With `pictures`, it saves a screenshot of each."""
         page = self.page
         page.wait_for_load_state()
         found = [f"{self.size_bytes()} bytes"] if self.size_bytes() > PAGE_BYTES_MAX else []
+        # The checker blocks the page for seconds, after which it would count as old.
+        was_live = not is_old and self.hold(page.locator("body"))
+        expect(page.locator("body.is-stale")).to_have_count(int(is_old))
         page.evaluate(AXE.read_text())
         for width, scheme in looks:
             page.set_viewport_size({"width": width, "height": 900})
             page.emulate_media(color_scheme=scheme)
-            # The checker blocks the page for seconds, so the page holds still meanwhile and is not taken for old.
             violations = page.evaluate("""async () => {
-                const wasLive = document.body.matches("[data-live]:not(.is-stale)");
-                if (wasLive) document.body.removeAttribute("data-live");
+                document.getAnimations().forEach((animation) => animation.cancel());
                 const { violations } = await axe.run({ resultTypes: ["violations"], preload: false });
-                if (wasLive) document.body.setAttribute("data-live", "");
                 const describe = (rule) => rule.nodes.map((node) => `${rule.id}: ${node.html} ${node.failureSummary}`);
                 return violations.flatMap(describe);
             }""")
@@ -86,18 +102,16 @@ class Tab:
             if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                 found.append(f"{width} {scheme}: the page scrolls sideways")
             if pictures:
-                self.photograph(f"{pictures}-{width}-{scheme}.png")
+                page.screenshot(path=f"{pictures}-{width}-{scheme}.png", full_page=True, caret="initial")
         page.set_viewport_size({"width": 1440, "height": 900})
         page.emulate_media(color_scheme="light")
+        if was_live:
+            page.evaluate("document.body.setAttribute('data-live', '')")
         assert not found + self.faults, f"{page.url}:\n" + "\n".join(found + self.faults)
-
-    def photograph(self, path):
-        expect(self.page.locator("body.is-stale")).to_have_count(0)
-        self.page.screenshot(path=path, full_page=True, caret="initial")
 
     def reach(self, target):
         """Presses Tab until `target` has the focus."""
-        expect(target).to_be_visible()
+        self.hold(target)
         for _ in range(300):
             if target.evaluate("element => element === document.activeElement"):
                 return

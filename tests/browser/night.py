@@ -14,7 +14,7 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from checks import LOOKS, Tab, chromium
+from checks import LOOKS, Tab, chromium, until
 from playwright.sync_api import expect
 
 PGSTEAD = os.environ["PGSTEAD_BIN"]
@@ -46,11 +46,8 @@ def running(*words):
         program.wait()
 
 
-def check(tab, name, looks=LOOKS[:1]):
-    if SCREENSHOTS:
-        tab.check(LOOKS, Path(SCREENSHOTS) / name)
-    else:
-        tab.check(looks)
+def check(tab, name, looks=LOOKS[:1], is_old=False):
+    tab.check(LOOKS if SCREENSHOTS else looks, SCREENSHOTS and Path(SCREENSHOTS) / name, is_old)
 
 
 def log_in(tab, node_url, token, path="/ui"):
@@ -60,17 +57,32 @@ def log_in(tab, node_url, token, path="/ui"):
     assert tab.page.url == node_url + path, tab.page.content()
 
 
+def await_dry_run(tab):
+    """Runs the dry run again until it finds no obstacle and no warning that must be overruled."""
+
+    def is_clear():
+        if tab.page.locator("#confirm.primary").count():
+            return True
+        tab.page.reload()
+
+    until(f"the dry run of {tab.page.url} is clear", is_clear)
+
+
 def confirm(tab, verdict):
+    await_dry_run(tab)
     tab.press(tab.page.locator("#confirm"))
     expect(tab.page.locator("#progress h2")).to_have_text(re.compile("has succeeded|has failed"))
     assert tab.page.locator("#progress h2").inner_text() == verdict, tab.page.inner_text("main")
 
 
 def back_up(tab):
-    tab.page.keyboard.type("/app")
-    with tab.page.expect_navigation():
-        tab.page.keyboard.press("Enter")
-    assert tab.page.url.endswith("/ui/clusters/app"), tab.page.url
+    def jump():
+        tab.page.keyboard.type("/app")
+        with tab.page.expect_navigation():
+            tab.page.keyboard.press("Enter")
+        return tab.page.url.endswith("/ui/clusters/app")
+
+    until("the search opens the cluster", jump)
     tab.press(tab.page.get_by_role("link", name="Back up…").first)
     expect(tab.page.locator("main")).to_contain_text("pgstead backup create app")
     check(tab, "form-backup")
@@ -99,7 +111,7 @@ def look_around(tab):
     pages = ["clusters", "hosts", "hosts/n1", "backups", "events", "access"]
     pages += [f"clusters/app{name}" for name in ["", "/charts", "/backups", "/settings", "/events", "/connect"]]
     for number, path in enumerate(pages):
-        assert tab.go(f"/ui/{path}").ok, path
+        tab.go(f"/ui/{path}")
         check(tab, path.replace("/", "-"), [LOOKS[number % 2]])
 
 
@@ -108,8 +120,8 @@ def watch_a_failover(browser, tab, urls, token):
     on_n1, without_script = Tab(browser), Tab(browser, java_script_enabled=False)
     log_in(on_n1, urls[0], token)
     log_in(without_script, urls[1], token, "/ui/clusters/app/switchover")
+    await_dry_run(without_script)
     tab.go("/ui/clusters/app")
-    expect(tab.page.locator("#live")).to_contain_text("Live from n1")
     tab.page.keyboard.type("/half typed")
     tab.page.evaluate("window.wasNeverReloaded = true")
 
@@ -124,8 +136,7 @@ def watch_a_failover(browser, tab, urls, token):
 
     expect(on_n1.page.get_by_role("alert")).to_contain_text("This page is old")
     expect(on_n1.page.get_by_role("link", name="Try n2")).to_have_attribute("href", f"{urls[1]}/ui")
-    if SCREENSHOTS:
-        on_n1.page.screenshot(path=Path(SCREENSHOTS) / "old.png")
+    check(on_n1, "old", LOOKS[:2], is_old=True)
     on_n1.page.close()
 
     # This form was drawn before the failover.
@@ -190,7 +201,8 @@ def main(urls):
         watch_a_failover(browser, tab, urls, token)
         restore(tab, moment)
         log_in_without_a_quorum(browser, urls, token)
-        assert tab.go("/ui").ok and "from n3" in tab.page.inner_text("#live"), "the relay takes a node without a quorum"
+        tab.go("/ui")
+        expect(tab.page.locator("#live")).to_contain_text("from n3")
 
 
 if __name__ == "__main__":

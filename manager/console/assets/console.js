@@ -112,7 +112,7 @@ async function refresh() {
     const isUpgraded = hasFrame && next.documentElement.dataset.assets !== document.documentElement.dataset.assets;
     if (answer.redirected || answer.status === 401 || isUpgraded) {
       location.reload();
-    } else if (hasFrame && !isPaused) {
+    } else if (hasFrame && isLive() && !isPaused) {
       patchPage(next);
       answeredAtMs = Date.now();
     }

@@ -99,7 +99,10 @@ fn top(header: &Header<'_>, page: &Page) -> Markup {
                 span #liveness { "Read" } " from " (header.node_name) " · " (clock(header.now))
             }
             button.pause #pause type="button" hidden { "Pause" }
-            span.who { b { (header.who.name) } " " (header.who.role.as_str()) }
+            span.who {
+                b { (header.who.name) }
+                @if header.who.name != header.who.role.as_str() { " " (header.who.role.as_str()) }
+            }
             @if header.other_nodes.is_some() {
                 form.logout method="post" action="/ui/logout" { button { "Log out" } }
             }

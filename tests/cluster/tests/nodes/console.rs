@@ -12,6 +12,7 @@ async fn a_browser_watches_a_failover_restores_a_moment_and_logs_in_without_a_qu
     std::fs::write(&key, bed.pgstead(&["repository", "new-key"]).await?.output()?)?;
     bed.pgstead(&["repository", "add", "near", "--url", &url, "--recovery-key-file", &key]).await?.output()?;
     bed.pgstead(&["cluster", "update", "app", "--repository", "near"]).await?.output()?;
+    bed.pgstead(&["backup", "create", "app"]).await?.output()?;
     bed.lead_from(1).await?;
 
     let checkout = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
