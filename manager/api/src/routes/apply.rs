@@ -104,10 +104,9 @@ async fn list_specs(
 ) -> Result<Json<Page<ExportedView>>, Problem> {
     let record = app.record();
     let is_declared = |cluster: &&ClusterRecord| {
-        cluster.check_active().is_ok()
-            && !cluster.is_drill()
-            && cluster.aside.is_none()
-            && cluster.takes_place.is_none()
+        // Until a rollback is complete, the cluster that it replaces still has the name.
+        let is_kept_aside = cluster.aside.is_some() && record.pending_rollback_of(cluster.id).is_none();
+        cluster.check_active().is_ok() && !cluster.is_drill() && !is_kept_aside && cluster.takes_place.is_none()
     };
     let all = record.clusters.values().filter(is_declared).filter(|cluster| caller.sees(cluster.id));
     let view = |cluster: &ClusterRecord| {

@@ -126,3 +126,14 @@ async fn a_token_creates_only_within_its_project_and_its_role() {
     }
     assert_eq!(fake.record().cluster_named("cart").unwrap().spec.project_name(), "shop");
 }
+
+#[tokio::test]
+async fn a_cluster_is_exported_once_while_a_rollback_replaces_it() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    let snapshot = post(&api, "/v1/clusters/app/snapshots", "{}").await.json()["id"].clone();
+    let begun = post(&api, "/v1/clusters/app/rollback", &json!({ "snapshot": snapshot }).to_string()).await;
+    assert_eq!((begun.status.as_u16(), fake.record().clusters.len()), (202, 2), "{}", begun.text);
+    let items = get(&api, "/v1/specs").await.json()["items"].clone();
+    assert_eq!((items.as_array().unwrap().len(), &items[0]["spec"]["name"]), (1, &json!("app")));
+}

@@ -13,7 +13,15 @@ async fn blockers_are_listed_and_a_query_is_cancelled_only_where_no_commit_is_at
     bed.create_cluster(&ClusterSpec { members: 2, settings, ..ClusterSpec::named("app") }).await?;
     let client = bed.client_of(bed.others(bed.leader_node("app").await?)[0])?;
     let gateway = bed.read_write("app").await?;
-    let (holder, waiter) = (session(&gateway).await?, session(&gateway).await?);
+    // A cluster that is made just after the founding may need a moment until its gateways log in with their certificates.
+    let with_subject = async || {
+        let session = gateway.connect().await.map_err(|error| error.to_string())?;
+        let subject = "SELECT FROM pg_stat_ssl WHERE pid = pg_backend_pid() AND client_dn IS NOT NULL";
+        session.query_one(subject, &[]).await.map_err(|error| error.to_string())?;
+        Ok::<_, String>(session)
+    };
+    let waiter = bed.wait_for("the member knows a gateway's session", SOON, with_subject).await?;
+    let holder = session(&gateway).await?;
     let direct = session(&bed.direct("app").await?).await?;
     holder.batch_execute("CREATE TABLE orders (id int)").await?;
     holder.batch_execute("BEGIN; LOCK orders").await?;
