@@ -158,29 +158,32 @@ fn durability(cluster: &ClusterView) -> Markup {
             p {
                 @if set.needed > 0 { "A commit waits for " (set.needed) " of " (set.members.join(", ")) ". " }
                 @if let Some(becoming) = &set.becoming { "That is changing to " (becoming) ". " }
-                @if cluster.phase == Phase::Confirmed { "The possible loss if the leader fails is " (cluster.rpo.text) "." }
+                @if cluster.phase == Phase::Confirmed { "Possible loss: " (cluster.rpo.text) "." }
             }
         }
     }
 }
 
-/// Places with the same effect share a line, and the worst comes first. A place without a member is listed only if its loss matters.
+/// Places with the same effect share a line, and the worst comes first. A host without a running member is listed only if its loss matters.
 pub(super) fn forecast_card(cluster: &ClusterView) -> Markup {
     let spans_regions = cluster.losses.iter().any(|loss| loss.region != cluster.losses[0].region);
     let regions = cluster.losses.iter().filter(|loss| spans_regions && loss.zone.is_none());
-    let has_member =
-        |loss: &LossView| cluster.members.iter().any(|member| Some(&member.node.name) == loss.node.as_ref());
-    let hosts = cluster.host_losses.iter().filter(|loss| loss.effect != LossEffect::WritesGoOn || has_member(loss));
-    let mut losses = Vec::from_iter(hosts.chain(regions));
-    if losses.is_empty() {
+    let is_listed = |loss: &&LossView| {
+        let member = cluster.members.iter().find(|member| Some(&member.node.name) == loss.node.as_ref());
+        let is_up = member.is_some_and(|member| member.observed.as_ref().is_some_and(|seen| !seen.stale));
+        is_up || loss.effect != LossEffect::WritesGoOn
+    };
+    let mut losses = Vec::from_iter(cluster.host_losses.iter().filter(is_listed).chain(regions));
+    // The forecast assumes a leader that takes writes.
+    if losses.is_empty() || cluster.phase != Phase::Confirmed {
         return html! {};
     }
-    losses.sort_by_key(|loss| std::cmp::Reverse(loss.effect));
     let tone = |effect| match effect {
         LossEffect::WritesGoOn | LossEffect::Failover => Tone::Good,
         LossEffect::FailoverWithLoss | LossEffect::EveryMember => Tone::Bad,
         _ => Tone::Warn,
     };
+    losses.sort_by_key(|loss| std::cmp::Reverse((tone(loss.effect), loss.effect)));
     let title = if spans_regions { "If a host or a region fails now" } else { "If a host fails now" };
     Card::new(title).id("forecast").body(html! {
         ul.effects.pad {

@@ -56,7 +56,7 @@ pub(super) fn sampled_card(shell: &Shell, sample: &OldestSessionsView, now: Wall
     let at = sample.sampled_at.as_deref().and_then(units::parse).map(|at| units::clock(at, now)).unwrap_or_default();
     let hint = format!("on {} at {at}, its last sample", sample.member.name);
     let table = html! {
-        table.table.queries.brief {
+        table.table.queries.running.brief {
             thead { tr { th { "Session" } th { "Application" } th { "Waits for" } th.number { "Time" } th { "Query" } } }
             tbody {
                 @for session in sample.sessions.iter().take(ON_SUMMARY) {
@@ -92,7 +92,7 @@ fn list(shell: &Shell, queries: &Part<QueriesView>, is_whole: bool) -> Markup {
     let shown = if is_whole { QUERIES_SHOWN } else { ON_SUMMARY };
     let left_out = view.queries.len().saturating_sub(shown) as u64 + u64::from(view.left_out);
     let table = html! {
-        table.table.queries.brief[!is_whole] {
+        table.table.queries.running.brief[!is_whole] {
             thead {
                 tr {
                     th { "Session" } th { "Application" }
