@@ -48,7 +48,8 @@ fn list_query() -> String {
          blockers AS MATERIALIZED (SELECT DISTINCT unnest(blocked_by) AS pid FROM waits), \
          busy AS (SELECT *, pid IN (SELECT pid FROM blockers) AS blocks FROM clients LEFT JOIN waits USING (pid) \
            WHERE state <> 'idle' OR pid IN (SELECT pid FROM blockers)), \
-         listed AS (SELECT * FROM busy ORDER BY blocks DESC, blocked_by IS NULL, xact_start, pid LIMIT {LISTED_MAX}) \
+         listed AS (SELECT * FROM busy ORDER BY blocks DESC, (blocks AND wait_event_type = 'Lock') IS TRUE, blocked_by IS NULL, \
+           xact_start, pid LIMIT {LISTED_MAX}) \
          SELECT json_build_object('at_us', (extract(epoch FROM clock_timestamp()) * 1000000)::bigint, \
            'idle', (SELECT count(*) FROM clients) - (SELECT count(*) FROM busy), \
            'left_out', (SELECT count(*) FROM busy) - (SELECT count(*) FROM listed), \
