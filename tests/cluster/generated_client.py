@@ -130,7 +130,7 @@ def apply_the_export(client: AuthenticatedClient) -> None:
     (exported,) = list_specs.sync(client=client).items
     spec = models.ClusterSpec.from_dict(exported.spec.to_dict())
     plan = plan_cluster.sync("shop", client=client, body=spec)
-    assert plan.action == models.PlanAction.NONE, plan
+    assert plan.action == "none", plan
     assert put_cluster.sync("shop", client=client, body=spec, spec_sha256=plan.spec_sha256).changed is False
 
 

@@ -145,8 +145,10 @@ async fn times_in_answers_are_described_as_times() {
     let mut times = 0;
     for (path, item) in json["paths"].as_object().unwrap() {
         let answer = super::get(&api, &super::agreement::filled(path)).await;
-        if answer.status.is_success() {
-            let schema = &item["get"]["responses"]["200"]["content"]["application/json"]["schema"];
+        let content = &item["get"]["responses"]["200"]["content"];
+        // A stream is not one JSON value. Its events are those of `/v1/events`.
+        if answer.status.is_success() && content["text/event-stream"].is_null() {
+            let schema = &content["application/json"]["schema"];
             times += check_times(&json["components"]["schemas"], schema, &answer.json(), path);
         }
     }
