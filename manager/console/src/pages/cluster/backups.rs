@@ -10,11 +10,8 @@ use maud::{Markup, html};
 use pgstead_api::view::{ArchiveView, ClusterView};
 use pgstead_types::WallTime;
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 const BACKUPS_SHOWN: usize = 30;
-/// A listing asks the leader, so it hangs during a failover. It must not slow each refresh then. A later refresh gets its answer.
-const PATIENCE: Duration = Duration::from_millis(300);
 const READING: &str = "The repositories have not answered yet.";
 
 /// A cluster without a repository is not looked for in any.
@@ -22,8 +19,7 @@ pub(super) async fn read(visit: &Visit, shell: &Shell) -> Part<Vec<ArchiveView>>
     if shell.cluster.as_ref().is_ok_and(|cluster| cluster.spec.repositories.is_empty()) {
         return Ok(Vec::new());
     }
-    let path = api_path(&shell.name, "/backups", &[]);
-    tokio::time::timeout(PATIENCE, visit.get_slowly(&path)).await.unwrap_or(Err(Unread::Late(PATIENCE)))
+    visit.get_slowly(&api_path(&shell.name, "/backups", &[])).await
 }
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
