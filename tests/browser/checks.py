@@ -66,11 +66,14 @@ class Tab:
 
     def hold(self, element):
         """Stops the refreshes while the page has this element. Returns whether the page was live."""
-        return element.evaluate("""() => {
+        was_live = element.evaluate("""(element) => {
+            if (!element.isConnected) return null;
             const wasLive = document.body.hasAttribute("data-live");
             document.body.removeAttribute("data-live");
             return wasLive;
         }""")
+        # A refresh may have removed the element since it was found.
+        return self.hold(element) if was_live is None else was_live
 
     def size_bytes(self):
         """The page with its style sheet, script and icon, uncompressed."""

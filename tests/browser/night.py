@@ -36,6 +36,11 @@ def sql(cluster, text):
     return pgstead("psql", cluster, "--", "-qAtc", text)
 
 
+def count_switchovers():
+    """The set-up may have needed one to make n1 the leader."""
+    return pgstead("operation", "list", "--output", "json").count('"switchover"')
+
+
 @contextmanager
 def running(*words):
     program = subprocess.Popen([PGSTEAD, *words], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, text=True)
@@ -96,6 +101,7 @@ def cancel_a_query(tab):
         expect(row).to_be_visible()
         check(tab, "queries")
         tab.press(row.get_by_role("link", name=re.compile("Cancel")))
+        await_dry_run(tab)
         expect(tab.page.locator("#dry-run")).to_contain_text(MARKUP)
         check(tab, "form-cancel")
         tab.press(tab.page.locator("#confirm"))
@@ -125,6 +131,7 @@ def watch_a_failover(browser, tab, urls, token):
     tab.page.keyboard.type("/half typed")
     tab.page.evaluate("window.wasNeverReloaded = true")
 
+    switchovers = count_switchovers()
     ask("kill 1")
     expect(tab.page.locator("h2").first).to_contain_text("has taken over")
     expect(tab.page.locator("main")).to_contain_text(re.compile(r"Acknowledged commits lost\s*None"))
@@ -142,7 +149,7 @@ def watch_a_failover(browser, tab, urls, token):
     # This form was drawn before the failover.
     without_script.press(without_script.page.locator("#confirm"))
     expect(without_script.page.get_by_role("alert")).to_contain_text("has changed since the dry run")
-    assert "switchover" not in pgstead("operation", "list", "--output", "json")
+    assert count_switchovers() == switchovers
     without_script.page.close()
 
     tab.go("/ui")

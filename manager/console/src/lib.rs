@@ -28,11 +28,20 @@ use http::StatusCode;
 use pgstead_api::Backend;
 use pgstead_api::console::{FORM_BYTES_MAX, READY_PATH};
 use std::sync::Arc;
+use std::time::Duration;
 use tower_http::catch_panic::CatchPanicLayer;
 use visit::Visit;
 
+/// A part that takes longer says so, and the rest of the page is shown.
+const PATIENCE: Duration = Duration::from_secs(1);
+
 /// Everything under `/ui`. `api` is the router of the same node's API.
 pub fn router(api: Router, backend: Arc<dyn Backend>) -> Router {
+    router_with_patience(api, backend, PATIENCE)
+}
+
+/// Like [`router`], with another time limit for each part of a page. Tests need every part, also on a busy machine.
+pub fn router_with_patience(api: Router, backend: Arc<dyn Backend>, patience: Duration) -> Router {
     pages::routes()
         .merge(actions::routes())
         .merge(login::routes())
@@ -44,7 +53,7 @@ pub fn router(api: Router, backend: Arc<dyn Backend>) -> Router {
         .layer(DefaultBodyLimit::max(FORM_BYTES_MAX))
         .layer(CatchPanicLayer::new())
         .layer(from_fn(guard::protect))
-        .with_state(Console::new(api, backend))
+        .with_state(Console::new(api, backend, patience))
 }
 
 /// Tells `pgstead console` that this node has the console, and whether the node's view is current.

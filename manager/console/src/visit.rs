@@ -21,8 +21,6 @@ use std::time::Duration;
 
 pub(crate) use crate::api::{Guard, Part, Unread};
 
-/// A part that takes longer says so, and the rest of the page is shown.
-const READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// A dry run may read a repository or ask Postgres.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(30);
 /// Longer than the API's own limit, so that the API says whether the outcome is known.
@@ -43,12 +41,12 @@ pub(crate) struct Visit {
 
 impl Visit {
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
-        parse(&self.api.read(path, READ_TIMEOUT).await?)
+        parse(&self.api.read(path, self.console.patience).await?)
     }
 
     /// Like [`Self::get`], but the read goes on after the page is drawn, and later pages reuse its answer for some seconds.
     pub async fn get_slowly<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
-        parse(&self.console.slow_reads.read(&self.api, self.who.id, path, READ_TIMEOUT).await?)
+        parse(&self.console.slow_reads.read(&self.api, self.who.id, path, self.console.patience).await?)
     }
 
     /// Runs a dry run.

@@ -5,6 +5,7 @@ use axum::body::Body;
 use http::{HeaderMap, Request, StatusCode, header};
 use pgstead_api::fake::{Fake, TOKEN};
 use std::sync::Arc;
+use std::time::Duration;
 use tower::ServiceExt;
 
 pub const SITE: &str = "db1.example:7480";
@@ -30,7 +31,8 @@ impl Browser {
     /// The console and the API on one port, as the daemon serves them.
     pub fn stranger(fake: &Arc<Fake>) -> Self {
         let api = pgstead_api::router(fake.clone());
-        Self { site: api.clone().merge(pgstead_console::router(api, fake.clone())), cookie: String::new() }
+        let console = pgstead_console::router_with_patience(api.clone(), fake.clone(), Duration::from_secs(30));
+        Self { site: api.merge(console), cookie: String::new() }
     }
 
     pub async fn logged_in(fake: &Arc<Fake>, token: &str) -> Self {

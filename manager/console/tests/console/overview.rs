@@ -2,6 +2,7 @@
 
 use crate::browser::Browser;
 use crate::deployment::invent;
+use crate::html::{assert_says, between, words};
 use http::StatusCode;
 use pgstead_api::Backend;
 use pgstead_api::fake::FleetState;
@@ -16,36 +17,10 @@ const PAGES: [&str; 8] =
 
 /// The page's HTML. Every part of it must have been read.
 async fn read(browser: &Browser, path: &str) -> String {
-    let mut answer = browser.get(path).await;
-    // On a busy machine a part may miss the page's time limit. The script would fetch the page again too.
-    for _ in 0..30 {
-        if !answer.text.contains("no answer came within") {
-            break;
-        }
-        answer = browser.get(path).await;
-    }
+    let answer = browser.get(path).await;
     assert_eq!(answer.status, StatusCode::OK, "{path}: {}", answer.text);
     assert!(!answer.text.contains("<b>Unknown: </b>"), "{path}: {}", answer.text);
     answer.text
-}
-
-/// The text from the first `start` to the next `end`.
-fn between<'a>(html: &'a str, start: &str, end: &str) -> &'a str {
-    let (_, rest) = html.split_once(start).unwrap_or_else(|| panic!("no {start} in {html}"));
-    rest.split_once(end).unwrap_or_else(|| panic!("no {end} after {start} in {html}")).0
-}
-
-/// The words that a visitor reads.
-fn words(html: &str) -> String {
-    let texts = html.split('<').map(|part| part.split_once('>').map_or(part, |(_, text)| text));
-    texts.flat_map(str::split_whitespace).collect::<Vec<_>>().join(" ")
-}
-
-fn assert_says(html: &str, expected: &[&str]) {
-    let words = words(html);
-    for text in expected {
-        assert!(words.contains(text), "no {text:?} in: {words}");
-    }
 }
 
 fn rows(html: &str) -> Vec<&str> {
