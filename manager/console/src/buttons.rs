@@ -1,6 +1,6 @@
 //! The buttons that open the forms of actions. A disabled button says why.
 
-use crate::visit::Visit;
+use crate::visit::{Visit, lacking_role};
 use crate::widgets::{Icon, paths};
 use maud::{Markup, html};
 use pgstead_api::view::{ClusterView, Health, Phase};
@@ -50,10 +50,6 @@ impl Button {
         let href = paths::cluster_page(&cluster.name, form);
         button(label, &href, self.obstacle(visit.role, cluster), visit.role < role)
     }
-}
-
-pub(crate) fn lacking_role(role: Role, needed: Role) -> Option<String> {
-    (role < needed).then(|| format!("This needs the role {}, and your token has {}.", needed.as_str(), role.as_str()))
 }
 
 /// Why this visitor may not drain a host.

@@ -12,7 +12,7 @@ use maud::html;
 use pgstead_api::client::Server;
 use pgstead_api::origin::Origin;
 use pgstead_api::view::AccessTokenView;
-use pgstead_api::{Code, percent};
+use pgstead_api::{Code, Problem, percent};
 use pgstead_types::access::tokens::Role;
 use pgstead_types::{Secret, WallTime};
 use serde::de::DeserializeOwned;
@@ -42,6 +42,14 @@ pub(crate) struct Visit {
 impl Visit {
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
         parse(&self.api.read(path, self.console.patience).await?)
+    }
+
+    /// Reads a resource that needs a role. A weaker token's request is not sent, because the audit would record a refusal each minute.
+    pub async fn get_as<T: DeserializeOwned>(&self, needed: Role, path: &str) -> Part<T> {
+        match lacking_role(self.role, needed) {
+            Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
+            None => self.get(path).await,
+        }
     }
 
     /// Like [`Self::get`], but the read goes on after the page is drawn, and later pages reuse its answer for some seconds.
@@ -80,6 +88,10 @@ impl Visit {
         let url = |host: &str, port: u16| format!("{}/ui", Server { host: host.to_string(), port });
         others.map(|node| (node.name.clone(), url(&node.host, node.port))).collect()
     }
+}
+
+pub(crate) fn lacking_role(role: Role, needed: Role) -> Option<String> {
+    (role < needed).then(|| format!("This needs the role {}, and your token has {}.", needed.as_str(), role.as_str()))
 }
 
 /// Asks the API whose token this is. Every node answers that from its own record.

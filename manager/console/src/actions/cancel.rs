@@ -3,8 +3,7 @@
 use super::fields::Fields;
 use super::form::Action;
 use super::proposal::{Proposal, Subject, radio};
-use crate::buttons::lacking_role;
-use crate::visit::{Part, Visit};
+use crate::visit::{Part, Visit, lacking_role};
 use crate::widgets::{Tone, paths, units};
 use http::Method;
 use maud::html;

@@ -216,12 +216,14 @@ async fn a_viewer_of_one_cluster_sees_no_other() {
     let fake = invent(5, 6, FleetState::Trouble);
     let ids = [fake.record().cluster_named("billing").unwrap().id].into();
     let browser = Browser::logged_in(&fake, &fake.add_token("guest", Role::Viewer, Scope::Cluster { ids }, None)).await;
+    let events_before = fake.record().next_event;
     for path in PAGES.into_iter().chain(["/ui/hosts/db5", "/ui/go?q=ord"]) {
         let page = read(&browser, path).await;
         assert!(["orders", "analytics", "on-call"].iter().all(|other| !page.contains(other)), "{path}: {page}");
     }
     assert_eq!(rows(&read(&browser, "/ui").await), ["billing"]);
     assert_says(&read(&browser, "/ui/access").await, &["Not shown:", "viewer for billing"]);
+    assert_eq!(fake.record().next_event, events_before, "an open page fills the audit with refusals");
 }
 
 #[tokio::test]

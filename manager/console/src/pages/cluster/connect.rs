@@ -1,8 +1,7 @@
 //! How clients connect. Reading a password is audited, so only a POST reads one: no link, reload or refresh does.
 
 use super::shell::{Asked, Shell, api_path, parameter};
-use crate::buttons::lacking_role;
-use crate::visit::Visit;
+use crate::visit::{Visit, lacking_role};
 use crate::widgets::{Card, command};
 use axum::Form;
 use axum::extract::Path;

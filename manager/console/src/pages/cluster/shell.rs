@@ -1,14 +1,14 @@
 //! The heading and the tabs of a cluster. They are drawn also for a cluster that is gone or cannot be read, because its events, logs
 //! and backups have other sources.
 
-use crate::buttons::{Button, lacking_role};
+use crate::buttons::Button;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Unread, Visit};
 use crate::widgets::{Tone, badge, health_word, paths, units};
 use maud::{Markup, html};
 use pgstead_api::percent::encode;
 use pgstead_api::view::{ClusterView, Health, Phase};
-use pgstead_api::{Code, Problem};
+use pgstead_api::Code;
 use pgstead_types::access::tokens::Role;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -37,12 +37,9 @@ pub(super) fn api_path(name: &str, resource: &str, query: &[(&str, &str)]) -> St
     paths::with_query(&format!("/v1/clusters/{}{resource}", encode(name)), query)
 }
 
-/// Reads a resource that holds clients' texts. A viewer's request is not sent, because the audit would record a refusal each minute.
+/// Reads a resource that holds clients' texts.
 pub(super) async fn read_as_operator<T: DeserializeOwned>(visit: &Visit, path: &str) -> Part<T> {
-    match lacking_role(visit.role, Role::Operator) {
-        Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
-        None => visit.get(path).await,
-    }
+    visit.get_as(Role::Operator, path).await
 }
 
 /// Links of which one is chosen, such as the members. Each has its label and its address.
