@@ -66,14 +66,15 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
             div.buttons { (crate::buttons::drain(&visit, &node.name)) }
         }
         (outlook(node, visit.now))
-        (finding_card(&findings, visit.now))
+        (finding_card(&node.name, &findings, visit.now))
         div.split id="parts" { (pools(node)) (facts(&view, visit.now)) }
         (Card::new("Clusters with a member here").id("clusters").hint("worst first").aside(member_legend()).body(clusters))
     };
     visit.show(Page::live(&node.name, Section::Hosts, body))
 }
 
-fn finding_card(findings: &Part<FindingsView>, now: WallTime) -> Markup {
+fn finding_card(node: &str, findings: &Part<FindingsView>, now: WallTime) -> Markup {
+    let all = paths::with_query("/ui/findings", &[("node", node)]);
     let card = Card::new("Findings").id("findings");
     match findings {
         Err(unread) => card.body(html! { (unread) }),
@@ -81,7 +82,7 @@ fn finding_card(findings: &Part<FindingsView>, now: WallTime) -> Markup {
         Ok(findings) => card.body(html! {
             @for item in &findings.items { (finding(item, now)) }
             @if findings.matching as usize > findings.items.len() {
-                footer { span { "The first " (findings.items.len()) " of " (findings.matching) } (more("/ui/findings", "All findings")) }
+                footer { span { "The first " (findings.items.len()) " of " (findings.matching) } (more(&all, "All its findings")) }
             }
         }),
     }

@@ -133,6 +133,14 @@ async fn a_host_shows_its_clusters_its_pool_and_the_effect_of_its_loss() {
 }
 
 #[tokio::test]
+async fn the_findings_of_one_cluster_leave_out_the_others() {
+    let browser = Browser::admin(&invent(5, 6, FleetState::Trouble)).await;
+    assert_says(&read(&browser, "/ui/findings").await, &["backup drill analytics"]);
+    let page = words(&read(&browser, "/ui/findings?cluster=orders").await);
+    assert!(page.contains("Findings of orders") && !page.contains("backup drill analytics"), "{page}");
+}
+
+#[tokio::test]
 async fn backups_name_the_clusters_without_any_and_a_repository_that_fails() {
     let fake = invent(6, 6, FleetState::Healthy);
     let orders = fake.record().cluster_named("orders").unwrap().id;
