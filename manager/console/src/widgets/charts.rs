@@ -15,13 +15,18 @@ struct Canvas {
 }
 
 const SPARKLINE: Canvas = Canvas { width: 90, height: 48, points_max: 19 };
+/// Fewer points show no course. Two of them look like a slash.
+const SPARKLINE_POINTS_MIN: usize = 4;
 const CHART: Canvas = Canvas { width: 600, height: 200, points_max: 120 };
 
 /// A small line without axes. The figure beside it must give the present value.
 pub(crate) fn sparkline(values: &[Option<f64>]) -> Markup {
     let top = greatest(values).unwrap_or(0.0);
+    let points = thinned(values, SPARKLINE.points_max).into_iter().flatten().count();
     html! {
-        svg.sparkline viewBox="0 0 90 48" preserveAspectRatio="none" aria-hidden="true" { (SPARKLINE.draw(values, top)) }
+        svg.sparkline viewBox="0 0 90 48" preserveAspectRatio="none" aria-hidden="true" {
+            @if points >= SPARKLINE_POINTS_MIN { (SPARKLINE.draw(values, top)) }
+        }
     }
 }
 
@@ -139,6 +144,15 @@ mod tests {
         assert_eq!(line, "M0 48 30 0M90 24h0");
         assert_eq!(area, "M0 48 30 0V48H0zM90 24V48H90z");
         assert_eq!(SPARKLINE.paths(&[None, Some(f64::NAN)], 0.0), (String::new(), String::new()));
+    }
+
+    #[test]
+    fn a_sparkline_stays_empty_until_it_shows_a_course() {
+        let is_drawn = |samples| {
+            let values = [vec![None; 90 - samples], vec![Some(1.0); samples]].concat();
+            sparkline(&values).into_string().contains("<path")
+        };
+        assert_eq!([2, 10, 20].map(is_drawn), [false, false, true]);
     }
 
     #[test]

@@ -3,35 +3,39 @@
 use super::icons::Icon;
 use super::prose::prose;
 use super::states::Tone;
-use super::{paths, units};
+use super::{brief, paths, units};
 use maud::{Markup, html};
 use pgstead_api::view::EventView;
 use pgstead_types::WallTime;
 
 /// Lists the events in the given order.
 pub(crate) fn event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, now: WallTime) -> Markup {
-    html! {
-        ol.events {
-            @for event in events {
-                @let (tone, icon) = event_sign(event);
-                li.(tone.class()) id={ "event-" (event.sequence) } {
-                    (units::time(&event.at, now))
-                    (icon)
-                    p {
-                        (message(event))
-                        @if let Some(by) = &event.by { " " small { "by " (by.name) } }
-                    }
-                }
-            }
-        }
-    }
+    html! { ol.events { @for event in events { (item(event, with_sender(event, &event.message), now)) } } }
+}
+
+/// Like [`event_list`], with short sentences that have no ids.
+pub(crate) fn brief_event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, now: WallTime) -> Markup {
+    let text = |event: &EventView| match brief::action(event) {
+        Some(sentence) => message(event, &sentence),
+        None => with_sender(event, &brief::without_ids(event)),
+    };
+    html! { ol.events { @for event in events { (item(event, text(event), now)) } } }
+}
+
+fn item(event: &EventView, text: Markup, now: WallTime) -> Markup {
+    let (tone, icon) = event_sign(event);
+    html! { li.(tone.class()) id={ "event-" (event.sequence) } { (units::time(&event.at, now)) (icon) p { (text) } } }
+}
+
+fn with_sender(event: &EventView, text: &str) -> Markup {
+    html! { (message(event, text)) @if let Some(by) = &event.by { " " small { "by " (by.name) } } }
 }
 
 /// The message with a link to its cluster. The link is the first name of the cluster or a member, if the message has one.
-fn message(event: &EventView) -> Markup {
+fn message(event: &EventView, text: &str) -> Markup {
     // The message of a raised finding begins with its code, which the page of events shows.
     let code = event.data.as_ref().and_then(|data| data.code.as_deref()).filter(|_| event.kind == "finding_raised");
-    let text = code.and_then(|code| event.message.strip_prefix(code)?.strip_prefix(": ")).unwrap_or(&event.message);
+    let text = code.and_then(|code| text.strip_prefix(code)?.strip_prefix(": ")).unwrap_or(text);
     let Some(cluster) = event.cluster_name.as_deref() else { return prose(text) };
     let link = |name: &str| html! { a href=(paths::cluster(cluster)) { (name) } };
     match around_name(text, cluster) {

@@ -1,5 +1,6 @@
 //! The pieces that several pages share. Each is a pure function from views to markup, and `assets/base.css` styles it.
 
+mod brief;
 mod cards;
 mod charts;
 mod events;
@@ -16,7 +17,7 @@ pub(crate) mod units;
 
 pub(crate) use cards::{Card, command, empty, figure, more, scrolling};
 pub(crate) use charts::{Chart, sparkline};
-pub(crate) use events::{event_list, event_sign};
+pub(crate) use events::{brief_event_list, event_list, event_sign};
 pub(crate) use findings::finding;
 pub(crate) use forecast::{Forecast, impact_badge};
 pub(crate) use hosts::{fullest_pool, host_state, pool_state, region_lines, replacement};

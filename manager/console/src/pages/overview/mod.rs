@@ -1,6 +1,7 @@
 //! The first page: whether to act, the findings, the map of clusters and hosts, the restore windows, and the last events.
 
 mod columns;
+mod happened;
 mod map;
 mod verdict;
 
@@ -9,8 +10,8 @@ use super::shared::listing::{Asked, unread_page};
 use super::shared::windows::{Window, read_windows};
 use crate::console::Console;
 use crate::frame::{Page, Section};
-use crate::visit::{Part, Visit};
-use crate::widgets::{Card, empty, event_list, finding, more, timeline, timeline_legend, units};
+use crate::visit::Visit;
+use crate::widgets::{Card, empty, finding, more, timeline, timeline_legend, units};
 use axum::Router;
 use axum::response::Response;
 use axum::routing::get;
@@ -18,15 +19,10 @@ use columns::Grouping;
 use maud::{Markup, html};
 use pgstead_api::view::{Condition, EventsView, FindingView, Level, StatusClusterView, StatusView};
 use pgstead_types::{Severity, WallTime};
-use std::cmp::Reverse;
 
 const FINDINGS_MAX: usize = 3;
 /// Each window costs a listing of a repository. The page Backups has all of them.
 const WINDOWS_MAX: usize = 6;
-const EVENTS_MAX: usize = 6;
-/// These events are steps of a change that has an event of its own, or routine entries of the audit.
-const MINOR_EVENTS: [&str; 6] =
-    ["leader_chosen", "leader_promoted", "sync_set_changed", "sync_set_grew", "sync_set_shrank", "password_read"];
 
 pub(crate) fn routes() -> Router<Console> {
     Router::new().route("/ui", get(show))
@@ -34,7 +30,7 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn show(visit: Visit, asked: Asked) -> Response {
     let (status, events) =
-        tokio::join!(visit.get::<StatusView>("/v1/status?limit=50"), visit.get::<EventsView>("/v1/events?last=40"));
+        tokio::join!(visit.get::<StatusView>("/v1/status?limit=50"), visit.get::<EventsView>("/v1/events?last=100"));
     let status = match status {
         Ok(status) => status,
         Err(unread) => return visit.show(unread_page("The state is unknown", Section::Overview, &unread)),
@@ -47,7 +43,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         (verdict::verdict(&status, &commits, visit.now))
         (findings(&status, visit.now))
         (map::map(&status, grouping, &commits, visit.now))
-        div.split id="past" { (restorable(&status, &windows, visit.now)) (last_events(&events, visit.now)) }
+        div.split id="past" { (restorable(&status, &windows, visit.now)) (happened::card(&events, visit.now)) }
     };
     visit.show(Page::live(verdict::title(&status), Section::Overview, body))
 }
@@ -119,19 +115,5 @@ fn restorable(status: &StatusView, windows: &[Window<'_>], now: WallTime) -> Mar
                 (more("/ui/backups", "All backups"))
             }
         }
-    })
-}
-
-fn last_events(events: &Part<EventsView>, now: WallTime) -> Markup {
-    Card::new("What happened").aside(more("/ui/events", "All events")).body(match events {
-        Ok(page) if page.events.is_empty() => empty("Nothing yet.", None),
-        Ok(page) => {
-            let mut shown: Vec<_> = page.events.iter().collect();
-            shown.sort_by_key(|event| (MINOR_EVENTS.contains(&event.kind.as_str()), Reverse(event.sequence)));
-            shown.truncate(EVENTS_MAX);
-            shown.sort_by_key(|event| Reverse(event.sequence));
-            event_list(shown, now)
-        }
-        Err(unread) => html! { (unread) },
     })
 }

@@ -1,0 +1,77 @@
+//! The last few events that an operator would want to hear of.
+
+use crate::visit::Part;
+use crate::widgets::{Card, brief_event_list, empty, more};
+use maud::{Markup, html};
+use pgstead_api::view::{EventView, EventsView};
+use pgstead_types::WallTime;
+use std::cmp::Reverse;
+
+const EVENTS_MAX: usize = 6;
+/// These are steps of a change that has an event of its own. They are shown only if there is room.
+const STEPS: [&str; 5] = ["leader_chosen", "leader_promoted", "sync_set_changed", "sync_set_grew", "sync_set_shrank"];
+
+pub(super) fn card(events: &Part<EventsView>, now: WallTime) -> Markup {
+    Card::new("What happened").aside(more("/ui/events", "All events")).body(match events {
+        Ok(page) if page.events.is_empty() => empty("Nothing yet.", None),
+        Ok(page) => match notable(&page.events) {
+            shown if shown.is_empty() => empty("The last events are routine entries of the audit.", None),
+            shown => brief_event_list(shown, now),
+        },
+        Err(unread) => html! { (unread) },
+    })
+}
+
+/// Newest first.
+fn notable(events: &[EventView]) -> Vec<&EventView> {
+    let mut shown: Vec<_> = events.iter().filter(|event| !is_skipped(event, events)).collect();
+    shown.sort_by_key(|event| (STEPS.contains(&event.kind.as_str()), Reverse(event.sequence)));
+    shown.truncate(EVENTS_MAX);
+    shown.sort_by_key(|event| Reverse(event.sequence));
+    shown
+}
+
+/// An action has a second event with its result. A host's absence is recorded both as a finding and as an event of the host.
+fn is_skipped(event: &EventView, all: &[EventView]) -> bool {
+    let is_absence = event.data.as_ref().is_some_and(|data| data.code.as_deref() == Some("node_unreachable"));
+    let has_twin = |kind: &str| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
+    match event.kind.as_str() {
+        "action_began" | "password_read" => true,
+        "finding_raised" => has_twin("node_unreachable"),
+        "finding_cleared" => has_twin("node_reachable"),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_types::NodeId;
+    use serde_json::json;
+
+    #[test]
+    fn each_fact_is_told_once_and_briefly() {
+        let event = |(sequence, (kind, node, message)): (usize, (&str, u128, &str))| {
+            let by = kind.starts_with("action").then(|| json!({ "name": "ann", "request_id": "" }));
+            let (node, data) = (NodeId::from_u128(node), json!({ "code": "node_unreachable" }));
+            let cluster_name = by.as_ref().map(|_| "app");
+            let event = json!({
+                "sequence": sequence, "at": "", "kind": kind, "message": message,
+                "node": node, "cluster_name": cluster_name, "by": by, "data": data,
+            });
+            serde_json::from_value::<EventView>(event).unwrap()
+        };
+        let events = [
+            ("node_unreachable", 1, ""),
+            ("finding_raised", 1, ""),
+            ("finding_raised", 2, ""),
+            ("password_read", 0, ""),
+            ("action_began", 0, "cancel query 7 in app (member=app-1): requested"),
+            ("action_done", 0, "cancel query 7 in app (member=app-1): done"),
+        ];
+        let events: Vec<EventView> = events.into_iter().enumerate().map(event).collect();
+        assert_eq!(Vec::from_iter(notable(&events).iter().map(|event| event.sequence)), [5, 2, 0]);
+        let shown = brief_event_list(notable(&events), WallTime(0)).into_string();
+        assert!(shown.contains("<p>ann cancelled a query of <a href=\"/ui/clusters/app\">app</a></p>"), "{shown}");
+    }
+}
