@@ -210,6 +210,10 @@ def main(urls):
         log_in_without_a_quorum(browser, urls, token)
         tab.go("/ui")
         expect(tab.page.locator("#live")).to_contain_text("from n3")
+        # A forgotten selection does not keep its text old.
+        clock = tab.page.locator("#live time")
+        selected = clock.evaluate("time => (getSelection().selectAllChildren(time), time.textContent)")
+        expect(clock).not_to_have_text(selected)
 
 
 if __name__ == "__main__":

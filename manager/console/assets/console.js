@@ -5,11 +5,14 @@ const REFRESH_MS = 1000;
 // A page without an answer for this long turns grey.
 const STALE_MS = 3000;
 const FETCH_TIMEOUT_MS = 8000;
+// Enough to copy a text. A forgotten selection must not keep old text on a live page.
+const SELECTION_HELD_MS = 5000;
 
 const byId = (id) => document.getElementById(id);
 const isLive = () => document.body.hasAttribute("data-live");
 
 let answeredAtMs = Date.now();
+let selectedAtMs = 0;
 let isPaused = false;
 let isFetching = false;
 
@@ -61,7 +64,8 @@ function patch(old, next) {
   if (old.nodeType !== Node.ELEMENT_NODE) {
     // Text that is being copied holds still.
     const selection = getSelection();
-    if (selection.isCollapsed || !selection.containsNode(old, true)) old.nodeValue = next.nodeValue;
+    const isHeld = !selection.isCollapsed && Date.now() - selectedAtMs < SELECTION_HELD_MS;
+    if (!isHeld || !selection.containsNode(old, true)) old.nodeValue = next.nodeValue;
     return;
   }
   if (isField(old) && (old === document.activeElement || "edited" in old.dataset)) return;
@@ -166,6 +170,10 @@ document.addEventListener("click", (click) => {
 
 document.addEventListener("input", (input) => {
   input.target.dataset.edited = "";
+});
+
+document.addEventListener("selectionchange", () => {
+  selectedAtMs = Date.now();
 });
 
 document.addEventListener("keydown", (key) => {
