@@ -76,10 +76,17 @@ impl ConsoleRelay {
                     Ok(answer) => return Ok(answer),
                     Err(why) => why,
                 },
-                _ = chosen.changed() => "another node was chosen meanwhile".to_string(),
+                _ = chosen.changed() => {
+                    tried.push((server.to_string(), "another node was chosen meanwhile".to_string()));
+                    continue;
+                }
             };
             tried.push((server.to_string(), why));
-            self.choose(PROBE_TIMEOUT).await?;
+            // A slow node is better than an error page, which does not refresh itself.
+            tokio::select! {
+                outcome = self.choose(super::ANSWER_TIMEOUT) => outcome?,
+                _ = chosen.changed() => {}
+            }
         }
         Err(ClientError::Unreachable { tried })
     }
