@@ -3,6 +3,7 @@
 use pgstead_api::history::figures::{FIGURE_COUNT, FIGURES};
 use pgstead_replication::instance::Statistics;
 use pgstead_types::Tick;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A rate over a longer time would pass for the rate of the last step.
@@ -73,6 +74,16 @@ pub fn calc_figures(before: Option<&Reading>, now: &Reading) -> [Option<f64>; FI
     FIGURES.map(|one| figure(one.name))
 }
 
+/// Updates `counters`, and returns those that have grown with their growth. A counter that is missing from `now` keeps its value, so it is
+/// not counted twice when its process answers again. A smaller value is that of a new process.
+pub fn take_growth<K: Ord + Copy>(counters: &mut BTreeMap<K, u64>, now: BTreeMap<K, u64>) -> Vec<(K, u64)> {
+    let growth = |(key, count): (K, u64)| {
+        let before = counters.insert(key, count).unwrap_or(0);
+        (key, count.checked_sub(before).unwrap_or(count))
+    };
+    now.into_iter().map(growth).filter(|(_, growth)| *growth > 0).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -97,6 +108,13 @@ mod tests {
         };
         let disk = Disk { free_bytes: counter, busy_ms: counter };
         Reading { at: Tick::from_millis(second * 1000), postgres, disk, size_bytes: counter, waiting_clients: 0.0 }
+    }
+
+    #[test]
+    fn a_gateways_waits_are_counted_once() {
+        let mut counters = BTreeMap::from([('a', 5), ('b', 7)]);
+        assert_eq!(take_growth(&mut counters, [('a', 6), ('c', 2)].into()), [('a', 1), ('c', 2)]);
+        assert_eq!(take_growth(&mut counters, [('a', 3), ('b', 7), ('c', 2)].into()), [('a', 3)]);
     }
 
     #[test]

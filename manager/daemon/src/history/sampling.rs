@@ -4,7 +4,7 @@ use super::handle::{History, subject_of};
 use super::log_copy::{NewLines, SENT_LINES_MAX};
 use super::log_lines::mask_passwords;
 use super::parcels::Parcel;
-use super::rates::{Disk, Reading, calc_figures};
+use super::rates::{Disk, Reading, calc_figures, take_growth};
 use super::ring::Sample;
 use super::server_log;
 use crate::gateway::health::GatewayHealth;
@@ -113,19 +113,14 @@ impl Sampler {
         }
         let record = self.history.consensus.record();
         let mut parcels: BTreeMap<NodeId, BTreeMap<ClusterId, u64>> = BTreeMap::new();
-        let Some(earlier) = before.replace(now.clone()) else { return };
-        for ((slot, id), count) in now {
-            // A smaller count is that of a new process.
-            let new = count.checked_sub(earlier.get(&(slot, id)).copied().unwrap_or(0)).unwrap_or(count);
-            let Some(cluster) = record.clusters.get(&id).filter(|_| new > 0) else { continue };
-            for member in cluster.members.values() {
+        let is_first = before.is_none();
+        let counters = before.get_or_insert_default();
+        for ((_, id), new) in take_growth(counters, now).into_iter().filter(|_| !is_first) {
+            for member in record.clusters.get(&id).into_iter().flat_map(|cluster| cluster.members.values()) {
                 *parcels.entry(member.node).or_default().entry(id).or_default() += new;
             }
         }
-        // A process that did not answer in this round must not count twice in the next.
-        for (key, count) in earlier.into_iter().filter(|((_, id), _)| record.clusters.contains_key(id)) {
-            before.get_or_insert_default().entry(key).or_insert(count);
-        }
+        counters.retain(|(_, id), _| record.clusters.contains_key(id));
         for (node, waits) in parcels {
             self.history.send(node, Parcel::Waits(waits));
         }

@@ -67,7 +67,7 @@ fn as_base64(text: &str) -> String {
     format!(r"encode(substring(replace(coalesce({text}::text, ''), '\', '\\')::bytea FOR 1000), 'base64')")
 }
 
-/// It calls the functions behind the views where it can, because a new backend spends most of its time on loading catalogs.
+/// It calls the functions behind most views, because a new backend spends most of its time on loading catalogs.
 fn query() -> String {
     let [role, database, query] =
         ["pg_get_userbyid(usesysid)", "(SELECT datname FROM pg_database WHERE oid = datid)", "query"].map(as_base64);
@@ -92,8 +92,9 @@ fn query() -> String {
              count(*) FILTER (WHERE wait_event_type = 'Lock') AS waiting_lock, count(*) FILTER (WHERE wait_event_type = 'IO') AS waiting_io, \
              count(*) FILTER (WHERE wait_event = 'SyncRep') AS waiting_standby FROM clients) sessions, \
            (SELECT count(*) AS standbys, max(lsn - replay_lsn) AS standbys_lag_bytes, \
-             max(coalesce(extract(epoch FROM replay_lag), 0)) AS standbys_lag_seconds FROM pg_stat_replication, wal \
-             WHERE usename = '{REPLICATION_ROLE}' AND application_name ~ '{MEMBER_NAME}') senders) reading"
+             max(coalesce(extract(epoch FROM replay_lag), 0)) AS standbys_lag_seconds \
+             FROM pg_stat_get_wal_senders() sender, pg_stat_get_activity(sender.pid), wal \
+             WHERE pg_get_userbyid(usesysid) = '{REPLICATION_ROLE}' AND application_name ~ '{MEMBER_NAME}') senders) reading"
     )
 }
 
