@@ -199,3 +199,17 @@ async fn a_token_for_one_cluster_learns_nothing_of_the_others() {
     assert_eq!((seen.counts.members, host(&seen, "db6").members, seen.lines.len()), (3, 0, 0));
     assert_eq!(host(&seen, "db6").if_lost.as_ref().unwrap().impact, Impact::Nothing);
 }
+
+#[tokio::test]
+async fn a_change_of_leader_whose_confirmation_admits_a_loss_may_have_lost_commits() {
+    let fake = fleet(5, 6, FleetState::Trouble);
+    let mut record = pgstead_types::record::Record::clone(&fake.record());
+    for event in record.events.iter_mut().filter(|event| event.kind == "leader_confirmed") {
+        let event = Arc::make_mut(event);
+        let mut data = event.data.as_deref().cloned().unwrap_or_default();
+        data.may_have_lost = Some(true);
+        event.data = Some(data.into());
+    }
+    fake.reset_to(&Arc::new(record));
+    assert!(row(&status(&fake, "").await, "orders").last_change.as_ref().unwrap().may_have_lost);
+}

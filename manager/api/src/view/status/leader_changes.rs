@@ -36,6 +36,10 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
                 open.entry(cluster).and_modify(|change| change.may_have_lost = true);
             }
             "leader_confirmed" => {
+                // After a recovery of the quorum, only this field tells that the election has proved nothing.
+                if event.data.as_ref().is_some_and(|data| data.may_have_lost == Some(true)) {
+                    open.entry(cluster).and_modify(|change| change.may_have_lost = true);
+                }
                 last.extend(
                     open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })),
                 );
