@@ -44,6 +44,7 @@ pub use lifecycle::initdb::Bootstrap;
 pub use lifecycle::start_stop::{StartAs, Started};
 pub use observe::collations::CollationScan;
 pub use observe::health::RecoveryProgress;
+pub use observe::query_text::password_start;
 pub use observe::statistics::{OldSession, Statistics};
 pub use restore::prepared_transactions::PreparedTransaction;
 pub use restore::replay::Replayed;

@@ -1,10 +1,12 @@
 //! Reads the time and the severity from a line of a server log, and masks passwords. Any client can put text into a line.
 
 use pgstead_api::history::messages::LogLine;
+use pgstead_replication::instance::password_start;
 use pgstead_types::WallTime;
 
 pub const LINE_BYTES_MAX: usize = 4000;
 
+const PASSWORD: &[u8] = b"password";
 const SEVERITIES: &str = "DEBUG LOG INFO NOTICE WARNING ERROR FATAL PANIC DETAIL HINT QUERY CONTEXT LOCATION STATEMENT";
 
 /// `at_before` is the time of the previous line. Postgres starts the further lines of a message with a tab.
@@ -31,16 +33,20 @@ fn severity_of(text: &str) -> Option<String> {
 /// Cuts the text where a password or a SCRAM verifier begins. An operator may read logs, but not passwords. The rest of the text goes
 /// too, because quoting can be nested.
 pub fn mask_passwords(text: &str) -> String {
-    let lower = text.to_ascii_lowercase();
-    let begins_value = |end: &usize| {
-        let rest = lower[*end..].trim_start();
-        rest.starts_with(['\'', '=', '$']) || rest.starts_with("e'")
-    };
-    let password = lower.match_indices("password").map(|(at, word)| at + word.len()).find(begins_value);
-    match password.into_iter().chain(lower.find("scram-sha-256$")).min() {
+    match password_start(text.as_bytes()) {
         Some(end) => format!("{} [masked]", text[..end].trim_end()),
         None => text.to_string(),
     }
+}
+
+/// Whether a further line of a message is a password, if the message so far ends with the word `password`.
+pub fn may_be_password(line: &[u8]) -> bool {
+    line.starts_with(b"\t") && password_start(&[PASSWORD, line].concat()) == Some(PASSWORD.len())
+}
+
+pub fn ends_before_password(text: &[u8]) -> bool {
+    let text = text.trim_ascii_end();
+    text.strip_suffix(b"=").unwrap_or(text).trim_ascii_end().to_ascii_lowercase().ends_with(PASSWORD)
 }
 
 #[cfg(test)]
@@ -68,6 +74,8 @@ mod tests {
             ("ALTER ROLE größe PASSWORD 'it''s secret' LOGIN", "ALTER ROLE größe PASSWORD [masked]"),
             ("password failed; password\n E'secret'", "password failed; password [masked]"),
             ("CONNECTION 'host=a password=secret'", "CONNECTION 'host=a password [masked]"),
+            ("PASSWORD /* new */ U&'secret'", "PASSWORD [masked]"),
+            ("CONNECTION 'postgresql://app:secret@db/app'", "CONNECTION 'postgresql://app [masked]"),
             ("$1 = 'SCRAM-SHA-256$4096:c2FsdA=='", "$1 = ' [masked]"),
             ("password authentication failed for user \"app\"", "password authentication failed for user \"app\""),
         ] {

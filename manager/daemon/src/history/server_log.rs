@@ -17,6 +17,8 @@ pub const FILES: [&str; 2] = ["postgres.log.1", "postgres.log"];
 
 const OFFSET_BITS: u32 = 34;
 const BLOCK_BYTES: u64 = 16 << 10;
+/// Enough for the word `password` and the blank lines after it.
+const LOOK_BACK_BYTES: u64 = 256;
 /// The most that one search reads of a file. A file is normally rotated at a quarter of this.
 const SCAN_BYTES_MAX: u64 = 64 << 20;
 
@@ -41,11 +43,27 @@ impl Segment {
         Ok((head.len() == 64 || head.ends_with(b"\n")).then_some(Self { file, base: id << OFFSET_BITS, length }))
     }
 
+    /// The last bytes before `offset`.
+    fn before(&self, offset: u64) -> io::Result<Vec<u8>> {
+        let mut bytes = vec![0; offset.min(LOOK_BACK_BYTES) as usize];
+        let start = offset - bytes.len() as u64;
+        // The guard may have truncated the file meanwhile.
+        let count = self.file.read_at(&mut bytes, start)?;
+        bytes.truncate(count);
+        Ok(bytes)
+    }
+
+    /// The offset of a position, if a line begins there. A reader who could begin inside a line would get past the mask of its password.
+    fn offset_of(&self, position: u64) -> Option<u64> {
+        let offset = position.checked_sub(self.base).filter(|offset| *offset <= self.length)?;
+        (offset == 0 || self.before(offset).ok()?.ends_with(b"\n")).then_some(offset)
+    }
+
     /// Appends the complete lines from `offset` on, until `lines` has `most`.
     fn read(&self, mut offset: u64, most: usize, lines: &mut Vec<LogLine>) -> io::Result<()> {
         (&self.file).seek(SeekFrom::Start(offset))?;
         let mut reader = BufReader::new((&self.file).take(self.length.saturating_sub(offset).min(SCAN_BYTES_MAX)));
-        let mut line = Vec::new();
+        let (mut line, mut line_start) = (Vec::new(), offset);
         while lines.len() < most {
             let buffer = reader.fill_buf()?;
             if buffer.is_empty() {
@@ -57,6 +75,10 @@ impl Segment {
             reader.consume(used);
             offset += used as u64;
             if newline.is_some() {
+                if log_lines::may_be_password(&line) && log_lines::ends_before_password(&self.before(line_start)?) {
+                    line = b"\t[masked]".to_vec();
+                }
+                line_start = offset;
                 lines.push(log_lines::parse(&line, self.base + offset, lines.last().and_then(|last| last.at)));
                 line.clear();
             }
@@ -157,10 +179,9 @@ pub fn read(directory: &Path, part: LogPart) -> io::Result<LogPage> {
         }
         LogPart::Since(since) => start_of_time(&segments, since)?,
         LogPart::After(after) => {
-            let holds = |segment: &Segment| (segment.base..=segment.base + segment.length).contains(&after);
-            let index = segments.iter().position(holds);
-            is_gap = index.is_none() && after != 0;
-            index.map_or((0, 0), |index| (index, after - segments[index].base))
+            let found = segments.iter().enumerate().find_map(|(index, one)| Some((index, one.offset_of(after)?)));
+            is_gap = found.is_none() && after != 0;
+            found.unwrap_or((0, 0))
         }
     };
     let mut lines = Vec::new();
@@ -261,6 +282,18 @@ mod tests {
             assert_eq!(get(LogPart::Since(time(since)))[0], since);
         }
         assert!(get(LogPart::Since(time(4000))).is_empty());
+    }
+
+    #[test]
+    fn no_position_and_no_line_break_uncovers_a_password() {
+        let directory = tempfile::tempdir().unwrap();
+        let text = "LOG:  ALTER ROLE a PASSWORD 'hunter2'\nLOG:  ALTER ROLE b PASSWORD\n\t\n\t  'hunter2'\nLOG:  SELECT\n\t'shown'\n";
+        append(directory.path(), text);
+        let end = read(directory.path(), LogPart::After(0)).unwrap().next_after;
+        for after in end - text.len() as u64..end {
+            let shown = format!("{:?}", read(directory.path(), LogPart::After(after)).unwrap().lines);
+            assert!(!shown.contains("unter2") && shown.contains("'shown'"), "{shown}");
+        }
     }
 
     #[test]

@@ -6,7 +6,7 @@ pub mod collations;
 pub mod health;
 pub mod probe;
 pub mod queries;
-mod query_text;
+pub mod query_text;
 pub mod sessions;
 pub mod software_used;
 pub mod statements;

@@ -4,6 +4,7 @@ use serde::Deserialize;
 
 /// The most bytes of a statement that are shown.
 const TEXT_BYTES_MAX: usize = 2000;
+const SCRAM: &[u8] = b"SCRAM-SHA-256$";
 
 /// Begins a query, so that `textsend` neither converts nor checks a text.
 pub(super) const RAW_BYTES: &str = "SET client_encoding = SQL_ASCII";
@@ -40,9 +41,9 @@ impl Raw {
     }
 }
 
-/// Finds a value after the word `password`, as in `ALTER ROLE`, a user mapping or a connection string, and a password in a URL. The role
-/// `operator` reads queries, and must not learn passwords.
-fn password_start(text: &[u8]) -> Option<usize> {
+/// Finds a value after the word `password`, as in `ALTER ROLE`, a user mapping or a connection string, a password in a URL, and a SCRAM
+/// verifier. The role `operator` reads queries and logs, and must not learn passwords. The offset is at the edge of an ASCII character.
+pub fn password_start(text: &[u8]) -> Option<usize> {
     let ends_of = |word: &'static [u8]| {
         (word.len()..=text.len()).filter(move |end| text[end - word.len()..*end].eq_ignore_ascii_case(word))
     };
@@ -61,7 +62,8 @@ fn password_start(text: &[u8]) -> Option<usize> {
         let colon = login.iter().position(|byte| *byte == b':')?;
         login[colon..].contains(&b'@').then_some(start + colon)
     };
-    ends_of(b"password").filter(is_value).chain(ends_of(b"://").filter_map(in_url)).min()
+    let verifiers = ends_of(SCRAM).map(|end| end - SCRAM.len());
+    ends_of(b"password").filter(is_value).chain(ends_of(b"://").filter_map(in_url)).chain(verifiers).min()
 }
 
 #[cfg(test)]
@@ -81,6 +83,7 @@ mod tests {
             "ALTER ROLE app PASSWORD /* new */ 'hunter2'",
             "CREATE SUBSCRIPTION s CONNECTION 'host=a password = hunter2' PUBLICATION p",
             "SELECT dblink_connect('postgresql://app:hunter2@db/app')",
+            "SELECT add_user('app', 'SCRAM-SHA-256$4096:hunter2')",
         ] {
             let (rest, is_cut) = shown(text.as_bytes());
             assert!(is_cut && text.starts_with(&rest) && rest.len() > 15 && !rest.contains("hunter2"), "{rest}");
