@@ -1,5 +1,6 @@
 //! The copy of a leader's server log on a standby's node: which lines the leader's node sends, and the two small files that keep them.
 
+use super::server_log;
 use pgstead_api::history::messages::{LINES_MAX, LogLine, LogPage, LogPart};
 use serde::{Deserialize, Serialize};
 use std::fs::OpenOptions;
@@ -75,8 +76,15 @@ pub fn read(directory: &Path, part: LogPart) -> LogPage {
         LogPart::After(0) => 0,
         LogPart::After(after) => match lines.iter().rposition(|line| line.end == after) {
             Some(known) => known + 1,
-            // The reader has had the original, which is ahead of the copy.
-            None => return LogPage { lines: Vec::new(), next_after: after, more: false },
+            // The reader has had the original. Its last line is in a gap of the copy, or ahead of the copy.
+            None => {
+                let follows = |line: &LogLine| line.end > after && server_log::is_same_file(line.end, after);
+                let Some(next) = lines.iter().position(follows) else {
+                    return LogPage { lines: Vec::new(), next_after: after, more: false };
+                };
+                lines[next].gap_before = true;
+                next
+            }
         },
     };
     let mut lines = lines.split_off(start);
@@ -117,6 +125,8 @@ mod tests {
         for part in [LogPart::After(998), LogPart::Since(WallTime(999)), LogPart::Last { count: 2, since: None }] {
             assert_eq!(ends(part), [999, 1000], "{part:?}");
         }
+        let after_gap = read(directory.path(), LogPart::After(500)).lines;
+        assert_eq!((after_gap.len(), after_gap[0].end, after_gap[0].gap_before), (200, 801, true));
         assert_eq!(read(directory.path(), LogPart::After(1001)), LogPage { next_after: 1001, ..LogPage::default() });
     }
 

@@ -22,6 +22,11 @@ const LOOK_BACK_BYTES: u64 = 256;
 /// The most that one search reads of a file. A file is normally rotated at a quarter of this.
 const SCAN_BYTES_MAX: u64 = 64 << 20;
 
+/// Only the positions in one file have an order.
+pub fn is_same_file(position: u64, other: u64) -> bool {
+    position >> OFFSET_BITS == other >> OFFSET_BITS
+}
+
 struct Segment {
     file: File,
     /// The position of its first byte.
