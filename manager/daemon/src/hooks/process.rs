@@ -102,6 +102,13 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_hook_does_not_inherit_the_daemons_protection_from_the_oom_killer() {
+        // An unprivileged process can only raise its value.
+        assert!(["-900", "100"].iter().any(|score| std::fs::write("/proc/self/oom_score_adj", score).is_ok()));
+        assert_eq!(run_script(r#"[ "$(cat /proc/self/oom_score_adj)" = 0 ]"#, LONG).await, Ok(()));
+    }
+
+    #[tokio::test]
     async fn a_failure_has_the_status_and_a_bounded_part_of_the_output() {
         let failure = run_script("yes | head -c 200000 >&2; exit 3", LONG).await.unwrap_err();
         assert_eq!(failure.why, "ended with exit status: 3");

@@ -179,7 +179,10 @@ pub fn spawn_hook(program: &std::path::Path, environment: &[(String, String)]) -
     let script = "trap '' HUP INT TERM; read -r line; kill -s KILL 0";
     let watchdog = clean("/bin/sh".as_ref()).args(["-c", script]).process_group(0).spawn()?;
     let group = pid_of(&watchdog).ok_or_else(|| io::Error::other("its watchdog has exited"))?;
-    let mut command = clean(program);
+    // The unit protects the daemon from the OOM killer. If a hook inherited that, the kernel would kill Postgres' backends in its place.
+    let unprotected = r#"echo 0 2>/dev/null >/proc/self/oom_score_adj; unset PWD; exec "$0""#;
+    let mut command = clean("/bin/sh".as_ref());
+    command.args(["-c", unprotected]).arg(program);
     command.envs(environment.iter().cloned()).stderr(Stdio::piped()).process_group(group.as_raw_nonzero().get());
     let hook = command.spawn()?;
     // Only root could lower a niceness that is higher already.
