@@ -7,15 +7,18 @@ use pgstead_types::record::Record;
 use pgstead_types::webhooks::destination::{Allowed, OwnHosts, check_address, check_url};
 use pgstead_types::webhooks::url::WebhookUrl;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs, UdpSocket};
 use std::time::Duration;
-use tokio::net::lookup_host;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Semaphore};
 
 /// How long the addresses of the nodes' own names are reused.
 const NAMES_KEPT: Duration = Duration::from_secs(60);
 const NAME_TIMEOUT: Duration = Duration::from_secs(2);
 const LOOKUPS_MAX: usize = 16;
+/// One for each webhook, test and node's name at a time. The members' work needs the rest of the 512 blocking threads.
+const THREADS_MAX: usize = 128;
+
+static THREADS: Semaphore = Semaphore::const_new(THREADS_MAX);
 
 #[derive(Default)]
 pub(super) struct Resolver {
@@ -32,9 +35,10 @@ impl Resolver {
     ) -> Result<Vec<SocketAddr>, String> {
         let mut own = self.own_hosts(record).await;
         check_url(url, allowed, &own).map_err(|forbidden| forbidden.to_string())?;
-        let found = lookup_host((url.host.as_str(), url.port)).await;
-        let addresses: Vec<SocketAddr> =
-            found.map_err(|_| "the URL's host name does not resolve".to_string())?.collect();
+        let addresses = match url.address() {
+            Some(address) => vec![SocketAddr::new(address, url.port)],
+            None => addresses_of(url.host.clone(), url.port).await.ok_or("the URL's host name does not resolve")?,
+        };
         own.addresses.extend(addresses.iter().filter(|to| is_of_this_host(**to)).map(SocketAddr::ip));
         for to in &addresses {
             check_address(*to, allowed, &own).map_err(|forbidden| forbidden.to_string())?;
@@ -64,8 +68,22 @@ impl Resolver {
 }
 
 async fn look_up(name: String) -> (String, Option<Vec<IpAddr>>) {
-    let found = tokio::time::timeout(NAME_TIMEOUT, lookup_host((name.clone(), 0))).await;
-    (name, found.ok().and_then(Result::ok).map(|found| found.map(|address| address.ip()).collect()))
+    let found = tokio::time::timeout(NAME_TIMEOUT, addresses_of(name.clone(), 0)).await;
+    (name, found.ok().flatten().map(|found| found.iter().map(SocketAddr::ip).collect()))
+}
+
+async fn addresses_of(name: String, port: u16) -> Option<Vec<SocketAddr>> {
+    on_thread(&THREADS, move || (name, port).to_socket_addrs().ok().map(Vec::from_iter)).await?
+}
+
+/// A look-up cannot be cancelled, so it keeps its permit after its caller has given up. Each replay of a webhook starts another one.
+async fn on_thread<T: Send + 'static>(threads: &'static Semaphore, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let permit = threads.acquire().await.ok()?;
+    let thread = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    thread.await.ok()
 }
 
 /// Whether one of this host's interfaces has the address. Connecting a UDP socket only chooses a route, and sends nothing.
@@ -73,4 +91,20 @@ fn is_of_this_host(to: SocketAddr) -> bool {
     let any: IpAddr = if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let source = UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(to).and_then(|()| socket.local_addr()));
     source.is_ok_and(|source| source.ip() == to.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::FutureExt;
+
+    #[tokio::test]
+    async fn an_abandoned_look_up_counts_until_it_ends() {
+        static ONE: Semaphore = Semaphore::const_new(1);
+        let (end, ended) = std::sync::mpsc::channel::<()>();
+        assert!(on_thread(&ONE, move || ended.recv()).now_or_never().is_none());
+        assert_eq!(ONE.available_permits(), 0);
+        drop(end);
+        assert_eq!(on_thread(&ONE, || 7).await, Some(7));
+    }
 }

@@ -162,8 +162,9 @@ async fn events_arrive_signed_and_in_order_although_the_controller_dies_while_th
     let new_secret = bed.pgstead(&["webhook", "rotate", "pager"]).await?.output()?.trim().to_string();
     receiver.answer(410);
     let refused = make_event(&bed).await?;
-    let rotated = receiver.wait_for(&bed, 0, refused, 410).await?;
     wait_until(&bed, "the webhook is disabled", |view| view.state == "disabled").await?;
+    // After another change of controller, the refused message may be the repetition of an earlier event.
+    let rotated = receiver.all().into_iter().rfind(|one| one.answered == 410).context("no message was refused")?;
     receiver.answer(204);
     let before_replay = receiver.all().len();
     bed.pgstead(&["webhook", "replay", "pager", "--after", &(first - 1).to_string()]).await?.output()?;
