@@ -77,7 +77,10 @@ async fn addresses_of(name: String, port: u16) -> Option<Vec<SocketAddr>> {
 }
 
 /// A look-up cannot be cancelled, so it keeps its permit after its caller has given up. Each replay of a webhook starts another one.
-async fn on_thread<T: Send + 'static>(threads: &'static Semaphore, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+async fn on_thread<T: Send + 'static>(
+    threads: &'static Semaphore,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
     let permit = threads.acquire().await.ok()?;
     let thread = tokio::task::spawn_blocking(move || {
         let _permit = permit;

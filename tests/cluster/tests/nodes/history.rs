@@ -113,7 +113,7 @@ async fn series_and_logs_outlive_the_leaders_host_and_the_cluster() -> anyhow::R
     let own = bed.wait_for("the log has the error", SOON, own).await?;
     ensure!(own.lines.iter().any(|line| line.severity.as_deref() == Some("ERROR") && line.at.is_some()), "{own:?}");
 
-    // Only the sample reads this view. Its lock stops the samples, and nothing else.
+    // The probe does not read this view. Its lock stops the samples, and the leader stays.
     let mut socket = tokio_postgres::Config::new();
     socket.host_path(bed.node(old).data_dir().join("run").join(member.id.short())).port(cluster.ports.postgres);
     let (admin, connection) = socket.user("postgres").dbname("postgres").connect(tokio_postgres::NoTls).await?;
