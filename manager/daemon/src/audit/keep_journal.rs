@@ -16,6 +16,8 @@ use tokio::sync::Notify;
 pub const JOURNAL_PATH: &str = "/internal/audit/journal";
 /// While the disk is slow or full, this many events wait in memory. Older ones become a gap.
 const UNWRITTEN_MAX: usize = 20_000;
+/// One read takes about as many events from the memory as a file of the journal has.
+const UNWRITTEN_READ_MAX: usize = 2000;
 /// The pause after a write. Without it, each event of a failover would cost a sync on the disk of the Raft log.
 const WRITE_PAUSE: Duration = Duration::from_millis(500);
 const WRITE_RETRY: Duration = Duration::from_secs(10);
@@ -34,6 +36,15 @@ pub(super) struct Unwritten(Mutex<VecDeque<Arc<EventRecord>>>);
 impl Unwritten {
     pub(super) fn lock(&self) -> MutexGuard<'_, VecDeque<Arc<EventRecord>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The first of the wanted events, up to a gap. A Raft snapshot leaves one, and the reader's next read asks the peers for it.
+    pub(super) fn first_run(&self, wanted: &Range<u64>) -> Vec<EventRecord> {
+        let all = self.lock();
+        let part = || all.iter().filter(|event| wanted.contains(&event.sequence));
+        let Some(first) = part().next() else { return Vec::new() };
+        let run = part().zip(first.sequence..).take_while(|(event, expected)| event.sequence == *expected);
+        run.take(UNWRITTEN_READ_MAX).map(|(event, _)| EventRecord::clone(event)).collect()
     }
 }
 
@@ -197,4 +208,22 @@ pub(super) async fn ask(
     let mut events: Vec<EventRecord> = serde_json::from_slice(answer.body())?;
     events.retain(|event| gap.contains(&event.sequence));
     Ok(events)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_of_unwritten_events_ends_at_a_gap() {
+        let sample = EventRecord::clone(&pgstead_api::fake::record().events[0]);
+        let unwritten = Unwritten::default();
+        let event = |sequence| Arc::new(EventRecord { sequence, ..sample.clone() });
+        unwritten.lock().extend([4, 5, 6, 2000, 2001].map(event));
+        let read = |wanted: Range<u64>| Vec::from_iter(unwritten.first_run(&wanted).iter().map(|event| event.sequence));
+        assert_eq!(read(0..u64::MAX), [4, 5, 6]);
+        assert_eq!(read(5..6), [5]);
+        assert_eq!(read(7..u64::MAX), [2000, 2001]);
+        assert!(read(7..2000).is_empty());
+    }
 }

@@ -31,8 +31,6 @@ use tokio::sync::watch;
 
 /// How long a request waits for its event to reach the disk. A hung disk must not withhold a password.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// One read takes about as many events from the memory as a file of the journal has.
-const UNWRITTEN_READ_MAX: usize = 2000;
 
 #[derive(Clone)]
 pub struct Audit {
@@ -92,11 +90,7 @@ impl Audit {
     /// The first events of the journal with these sequence numbers, also if they are not written yet. See [`Journal::read`].
     pub async fn read(&self, wanted: Range<u64>, since: Option<WallTime>) -> io::Result<Vec<EventRecord>> {
         // An event leaves the memory only after it is written, so look there first.
-        let unwritten: Vec<EventRecord> = {
-            let all = self.unwritten.lock();
-            let part = all.iter().filter(|event| wanted.contains(&event.sequence)).take(UNWRITTEN_READ_MAX);
-            part.map(|event| EventRecord::clone(event)).collect()
-        };
+        let unwritten = self.unwritten.first_run(&wanted);
         let earlier = wanted.start..unwritten.first().map_or(wanted.end, |event| event.sequence);
         if earlier.is_empty() {
             return Ok(unwritten);
