@@ -4,7 +4,7 @@ use super::filter::EventFilter;
 use crate::backend::{Backend, Rejected};
 use crate::view::{EventPage, EventView, EventsView};
 use pgstead_types::WallTime;
-use pgstead_types::record::{EventRecord, Record};
+use pgstead_types::record::{EVENTS_SKIPPED, EventRecord, Record};
 
 /// One page reads at most about this many events of the journal, so that a search with few matches still answers within a second.
 const SCANNED_MAX: usize = 50_000;
@@ -68,7 +68,8 @@ pub(crate) async fn read_last(
 ) -> Result<EventsView, Rejected> {
     let record = backend.record();
     let matcher = filter.at(&record);
-    let mut back = Backwards { found: Vec::new(), count, before: before.unwrap_or(u64::MAX), since, end: None };
+    let start = before.map_or(record.next_event, |before| before.min(record.next_event));
+    let mut back = Backwards { found: Vec::new(), count, before: start, since, missed: 0, end: None };
     back.read(&record, record.events.iter().map(|event| &**event), &|event| matcher.wants(event));
     let mut scanned = if before.is_some() || since.is_some() { 0 } else { SCANNED_MAX };
     while back.end.is_none() && back.before > 0 && scanned < SCANNED_MAX {
@@ -83,6 +84,7 @@ pub(crate) async fn read_last(
     let mut view = EventPage::new(record.next_event.checked_sub(1), None, count).view;
     let may_have_older = back.end != Some(End::NoOlder) && back.before > 0 && !record.events.is_empty();
     view.next_before = may_have_older.then_some(back.before);
+    view.missed = back.missed;
     view.events = back.found.into_iter().rev().collect();
     Ok(view)
 }
@@ -101,6 +103,8 @@ struct Backwards {
     /// All events from this number on have been read.
     before: u64,
     since: Option<WallTime>,
+    /// The numbers in the gaps that the read has passed.
+    missed: u64,
     end: Option<End>,
 }
 
@@ -121,6 +125,9 @@ impl Backwards {
                 }
                 self.found.push(EventView::new(record, event));
             }
+            // The numbers that a recovery has skipped were never given to events.
+            let gap = self.before.saturating_sub(event.sequence + 1);
+            self.missed += gap.checked_sub(EVENTS_SKIPPED).unwrap_or(gap);
             self.before = event.sequence;
         }
         // Times are not strictly in order, so only the oldest event of a batch decides whether older batches are read.

@@ -78,12 +78,15 @@ async fn a_gap_in_the_journal_is_told_but_the_jump_of_a_recovery_is_not() {
     let fake = with_history();
     fake.state().journal.retain(|event| !(50..80).contains(&event.sequence));
     assert_eq!(page(&fake, "after=0&by=ann").await.missed, 30);
+    assert_eq!(page(&fake, "before=99999&by=ann").await.missed, 30, "a search backwards passes the same gap");
+    assert_eq!(page(&fake, "before=90&last=5").await.missed, 0, "the page ends before the gap");
     let after = fake.record().next_event - 1;
     let (recovery, node) = (pgstead_types::RecoveryId::from_u128(1), crate::fake::node(1));
     let (by, lost) = ("root".to_string(), Default::default());
     fake.apply(&Command::RecoverQuorum { at: WallTime(0), recovery, node, by, lost, skips_events: true }).unwrap();
     let view = page(&fake, &format!("after={after}")).await;
     assert_eq!((view.events[0].kind.as_str(), view.missed), ("quorum_recovered", 0));
+    assert_eq!(page(&fake, "last=100").await.missed, 0);
 }
 
 #[tokio::test]

@@ -90,6 +90,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
 fn notes(page: &EventsView) -> Markup {
     html! {
         @if page.quorum == Some(false) { p.note.warn { "This node has no quorum, so it may lack newer events." } }
+        @if page.missed > 0 { p.note.warn { "This node's journal lacks " (page.missed) " events of this time. Another node may have them." } }
         @if page.unknown_token { p.note { "No token has this name now. A revoked token's events are still found." } }
     }
 }
