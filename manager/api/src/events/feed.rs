@@ -22,7 +22,7 @@ const BEAT_EVERY: Duration = Duration::from_secs(5);
 /// The events of one page: about 100 kB.
 const PAGE_MAX: usize = 200;
 /// With more waiting clients than this, their writes would take processor time from a change of leader.
-const CROWD: usize = 20;
+pub(crate) const CROWD: usize = 20;
 /// A crowd gets the events of a change of leader when the change is complete, or after this many pauses.
 const HOLDS_MAX: usize = 5;
 const HOLD: Duration = Duration::from_millis(100);

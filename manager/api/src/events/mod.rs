@@ -5,6 +5,8 @@ mod feed;
 mod filter;
 mod read;
 
+#[cfg(test)]
+pub(crate) use feed::CROWD;
 pub(crate) use feed::{Feed, Frame, has_quorum, let_failover_pass};
 pub use filter::{EventFilter, parse_kinds};
 pub use read::read_after;

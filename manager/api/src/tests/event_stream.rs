@@ -3,20 +3,23 @@
 use super::event_search::with_history;
 use super::{get, request, router, send, send_as};
 use crate::Backend;
+use crate::events::{CROWD, let_failover_pass};
+use crate::caller::Caller;
 use crate::fake::{APP, Fake, TOKEN};
 use crate::origin::ClientLink;
-use crate::waiting::{EVENTS_MAX, SCOPED_MAX};
+use crate::waiting::{EVENTS_MAX, SCOPED_MAX, Waiter, WaitingRoom, WaitsFor};
 use axum::Router;
 use axum::body::Body;
-use futures::StreamExt;
+use axum::extract::FromRequestParts;
+use futures::{FutureExt, StreamExt};
 use http::{Request, StatusCode, header};
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use pgstead_types::access::audit::AuditChange;
 use pgstead_types::access::tokens::{Role, Scope};
-use pgstead_types::record::Command;
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::record::{ClusterChange, Command, EpochReason};
+use pgstead_types::{ClusterId, Epoch, Tick, WallTime};
 use serde_json::{Value, json};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -189,6 +192,46 @@ async fn waiting_clients_are_limited_and_others_are_still_served() {
         }
     };
     tokio::time::timeout(DEADLINE, freed).await.unwrap();
+}
+
+fn begin_election(fake: &Fake) {
+    let reason = EpochReason::PostgresEnded;
+    let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None };
+    fake.change(begin).unwrap();
+}
+
+#[tokio::test]
+async fn only_a_crowd_is_held_back_and_only_from_the_steps_of_an_unconfirmed_epoch() {
+    let fake = Fake::new(1);
+    let caller = Caller::of(fake.record().access_tokens().by_id.values().next().unwrap());
+    let (mut parts, ()) = Request::builder().extension(WaitingRoom::default()).body(()).unwrap().into_parts();
+    let waiter = Waiter::from_request_parts(&mut parts, &()).await.unwrap();
+    let mut slots = Vec::from_iter((0..=CROWD).map(|_| waiter.take_slot(WaitsFor::Events, &caller).unwrap()));
+    let slot = slots.pop().unwrap();
+    let is_held = |next: u64| let_failover_pass(&*fake, &slot, next).now_or_never().is_none();
+    assert!(!is_held(0), "the first election has been confirmed");
+    let before = fake.record().next_event;
+    begin_election(&fake);
+    assert!(is_held(before));
+    assert!(!is_held(fake.record().next_event), "this reader has the steps already");
+    slots.pop();
+    assert!(!is_held(before), "these readers are no crowd");
+}
+
+#[tokio::test]
+async fn a_crowd_gets_the_steps_of_an_election_that_never_ends() {
+    let fake = Fake::new(1);
+    let (api, mut readers) = (router(&fake), Vec::new());
+    for _ in 0..=CROWD {
+        readers.push(Reader::open(&api, TOKEN, "kinds=epoch_began").await);
+    }
+    let begun = Tick::now();
+    begin_election(&fake);
+    for reader in &mut readers {
+        assert_eq!(reader.expect("event").await["kind"], "epoch_began");
+        // A timer never fires early, so a busy machine cannot break this bound.
+        assert!(Tick::now().since(begun) >= Duration::from_millis(400));
+    }
 }
 
 #[tokio::test]
