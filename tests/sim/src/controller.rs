@@ -1,7 +1,7 @@
 //! The simulated controller loop around `pgstead-core`. On the Raft leader it stores reports, decides once per change, and proposes
 //! the result. It has one proposal in flight at most, and decides again when that has an outcome.
 
-use crate::invariants::hooks_delay_no_failover;
+use crate::invariants::{evidence_decides_nothing, hooks_delay_no_failover};
 use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
@@ -97,6 +97,10 @@ impl World {
         let with_hooks = (!self.hooks.takes.is_empty())
             .then(|| hooks_delay_no_failover::check(cluster, &controller.observed, &policy, &controller.memory));
         let mut plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
+        let evidence = plan
+            .change
+            .as_ref()
+            .and_then(|change| pgstead_core::evidence_for(change, cluster, &controller.observed, &policy));
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
         let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
         let is_idle = plan.change.is_none() && plan.ended.is_none() && rolls_back.is_none() && moves.is_none();
@@ -121,7 +125,11 @@ impl World {
         let at = WallTime(now.as_millis() as i64);
         let command = match (plan.change, plan.ended) {
             (Some(change), _) => {
-                Some(Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change })
+                let revision = cluster.revision;
+                Some(match evidence {
+                    Some(evidence) => Command::ChangeLeader { at, cluster: CLUSTER, revision, change, evidence },
+                    None => Command::ChangeCluster { at, cluster: CLUSTER, revision, change },
+                })
             }
             (None, Some((operation, failure))) => Some(Command::EndOperation { at, operation, failure }),
             (None, None) if rolls_back.is_some() => rolls_back,
@@ -135,6 +143,9 @@ impl World {
             self.after_own(n, at.since(now), Event::Decide { node: n, session });
         }
         if let Some(command) = command {
+            if let Err(why) = evidence_decides_nothing::check(&record, &command) {
+                self.checks.break_rule(why);
+            }
             self.serial += 1;
             let ticket = self.serial;
             if let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) {

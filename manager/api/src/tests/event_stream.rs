@@ -3,8 +3,8 @@
 use super::event_search::with_history;
 use super::{get, request, router, send, send_as};
 use crate::Backend;
-use crate::events::{CROWD, let_failover_pass};
 use crate::caller::Caller;
+use crate::events::{CROWD, let_failover_pass};
 use crate::fake::{APP, Fake, TOKEN};
 use crate::origin::ClientLink;
 use crate::waiting::{EVENTS_MAX, SCOPED_MAX, Waiter, WaitingRoom, WaitsFor};

@@ -6,6 +6,7 @@ mod cluster_heals;
 mod commit_survives_zone_loss;
 mod continuity_is_true;
 mod enough_copies;
+pub(crate) mod evidence_decides_nothing;
 mod history_is_whole;
 pub(crate) mod hooks_delay_no_failover;
 mod lease_before_replacement;
