@@ -114,6 +114,7 @@ impl Problem {
             "snapshot" => "GET /v1/snapshots",
             "volume" | "orphaned volume" => "GET /v1/volumes",
             "repository" => "GET /v1/repositories",
+            "webhook" => "GET /v1/webhooks",
             "operation" => "GET /v1/operations",
             _ => "GET /v1/clusters",
         };

@@ -114,6 +114,7 @@ fn with_commands(text: &str) -> String {
         ("snapshots", "snapshot"),
         ("tokens", "token"),
         ("volumes", "volume"),
+        ("webhooks", "webhook"),
     ];
     let text = text.replace("GET /v1/clusters/{cluster}/sessions ", "`pgstead cluster sessions` ");
     lists.iter().fold(text, |text, (route, noun)| {

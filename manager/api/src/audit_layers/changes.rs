@@ -155,8 +155,12 @@ impl Run {
                 // A job's answer may be too long to keep. A repeated request then asks the job again, by its id.
                 let progress =
                     if kept.is_none() && job.is_some() { Progress::Begun } else { Progress::Done { answer: kept } };
-                let result = if fields["changed"] == false { "nothing to do" } else { "done" };
-                (ACTION_DONE, result.to_string(), progress)
+                let (kind, result) = match () {
+                    () if fields["delivered"] == false => (ACTION_FAILED, "failed (not delivered)"),
+                    () if fields["changed"] == false => (ACTION_DONE, "nothing to do"),
+                    () => (ACTION_DONE, "done"),
+                };
+                (kind, result.to_string(), progress)
             }
             StatusCode::GATEWAY_TIMEOUT => (ACTION_FAILED, "the outcome is unknown".to_string(), Progress::Begun),
             // Only the code is recorded, because the text of an error may quote a statement or a value from the request.

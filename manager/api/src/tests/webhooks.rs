@@ -90,3 +90,14 @@ async fn a_replay_begins_at_a_number_at_a_time_or_now() {
         assert_eq!(replay(body).await.problem(), "invalid");
     }
 }
+
+#[tokio::test]
+async fn a_test_that_is_not_delivered_is_audited_as_failed() {
+    let fake = Fake::new(1);
+    let (api, token) = (router(&fake), fake.add_token("ci", Role::Owner, Scope::Deployment, None));
+    let body = json!({ "name": "pager", "url": "https://hooks.example/down" });
+    assert!(send_as(&api, &token, "POST", "/v1/webhooks", &body).await.status.is_success());
+    send_as(&api, &token, "POST", "/v1/webhooks/pager/test", &Value::Null).await;
+    let events = caused(&fake, "ci").join("\n");
+    assert!(events.contains("action_failed: test webhook pager"), "{events}");
+}

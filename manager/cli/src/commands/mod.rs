@@ -14,6 +14,7 @@ mod console;
 mod deletion;
 pub mod dialog;
 mod dns;
+mod event_kinds;
 mod events;
 mod export;
 mod history;

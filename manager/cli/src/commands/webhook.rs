@@ -1,5 +1,6 @@
 //! `pgstead webhook`: adds, lists, tests, rotates, replays and removes webhooks.
 
+use super::event_kinds::warn_of_unknown;
 use crate::args::WebhookCommands;
 use crate::exit::Failure;
 use crate::render;
@@ -20,7 +21,8 @@ pub async fn run(command: &WebhookCommands, client: &Client, screen: &mut Screen
                 private: *private,
             };
             let advice = format!("Give it to the receiver, and run `pgstead webhook test {name}`.");
-            hand_over(&client.add_webhook(&asked).await?, &advice, screen)
+            hand_over(&client.add_webhook(&asked).await?, &advice, screen)?;
+            warn_of_unknown(kinds, screen)
         }
         WebhookCommands::List => screen.show(&client.webhooks().await?, |all, width| render::webhooks(all, width)),
         WebhookCommands::Test { name } => {

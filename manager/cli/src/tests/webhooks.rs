@@ -29,3 +29,13 @@ async fn a_webhook_is_added_tested_rotated_replayed_and_removed() {
     all.run("webhook remove pager").await.result.unwrap();
     assert!(all.run("webhook list").await.out.starts_with("no webhooks"));
 }
+
+#[tokio::test]
+async fn a_misspelt_kind_or_name_gets_a_hint() {
+    let all = deployment().await;
+    let add = "webhook add pager --url https://hooks.example/ --kinds leader_confimed,backup_ended,node_joined";
+    let said = all.run(add).await.err;
+    assert!(said.matches("the nearest is").count() == 1 && said.contains("is leader_confirmed"), "{said}");
+    let failure = all.run("webhook remove pagr").await.result.unwrap_err();
+    assert!(failure.message.contains("`pgstead webhook list`"), "{}", failure.message);
+}

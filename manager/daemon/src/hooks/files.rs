@@ -1,7 +1,7 @@
 //! Finds a hook's file, and refuses it if another user could replace it. The daemon usually runs as root, and so does the hook.
 
 use std::fs::Metadata;
-use std::io::ErrorKind;
+use std::io::{ErrorKind, Read};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
@@ -37,10 +37,27 @@ pub(super) fn observe(path: &Path) -> HookFile {
     let why = match walk(path, rustix::process::geteuid().as_raw()) {
         Ok(file) if !file.is_file() => "it is not a regular file".to_string(),
         Ok(file) if file.mode() & 0o100 == 0 => "it is not executable; run `chmod +x` on it".to_string(),
-        Ok(file) => return HookFile::Usable { version: (file.ino(), file.ctime(), file.ctime_nsec()) },
+        Ok(file) => match fault_in_first_line(path) {
+            Some(why) => why.to_string(),
+            None => return HookFile::Usable { version: (file.ino(), file.ctime(), file.ctime_nsec()) },
+        },
         Err(why) => why,
     };
     HookFile::Refused { why }
+}
+
+/// Editors on Windows leave these faults, and the kernel's error names neither.
+fn fault_in_first_line(path: &Path) -> Option<&'static str> {
+    let mut head = Vec::new();
+    std::fs::File::open(path).ok()?.take(256).read_to_end(&mut head).ok()?;
+    let line = head.split(|byte| *byte == b'\n').next()?;
+    match line {
+        [0xef, 0xbb, 0xbf, ..] | [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
+            Some("it begins with a byte order mark; save it as UTF-8 without one")
+        }
+        [b'#', b'!', .., b'\r'] => Some("its lines end with CRLF; convert them to LF, for example with `dos2unix`"),
+        _ => None,
+    }
 }
 
 /// Resolves the path as the kernel does, and checks every directory and link on the way. Returns the metadata of its end.
@@ -119,6 +136,15 @@ mod tests {
         assert!(refusal(&top.path().join("real")).contains("not a regular file"));
         chmod(&hook, 0o644);
         assert!(refusal(&hook).contains("not executable"));
+    }
+
+    #[test]
+    fn a_script_from_a_windows_editor_is_refused_with_the_cause() {
+        let (_top, hook) = directory();
+        for (script, cause) in [("#!/bin/sh\r\ntrue\r\n", "CRLF"), ("\u{feff}#!/bin/sh\n", "byte order mark")] {
+            write(&hook, script).unwrap();
+            assert!(refusal(&hook).contains(cause), "{script:?}");
+        }
     }
 
     #[test]
