@@ -39,6 +39,14 @@ pub fn mask_passwords(text: &str) -> String {
     }
 }
 
+/// Whether the text ends with the line that a standby without an upstream logs 20 times a second.
+pub fn ends_with_wal_wait(text: &[u8]) -> bool {
+    let text = text.strip_suffix(b"\n").unwrap_or(text);
+    let is_of_position = |byte: &&u8| byte.is_ascii_hexdigit() || **byte == b'/';
+    let end = text.len() - text.iter().rev().take_while(is_of_position).count();
+    text[..end].ends_with(b"LOG:  waiting for WAL to become available at ")
+}
+
 /// Whether a further line of a message is a password, if the message so far ends with the word `password`.
 pub fn may_be_password(line: &[u8]) -> bool {
     line.starts_with(b"\t") && password_start(&[PASSWORD, line].concat()) == Some(PASSWORD.len())

@@ -17,7 +17,7 @@ pub const FILES: [&str; 2] = ["postgres.log.1", "postgres.log"];
 
 const OFFSET_BITS: u32 = 34;
 const BLOCK_BYTES: u64 = 16 << 10;
-/// Enough for the word `password` and the blank lines after it.
+/// Enough for the word `password` and the blank lines after it, and for the message of a wait for WAL.
 const LOOK_BACK_BYTES: u64 = 256;
 /// The most that one search reads of a file. A file is normally rotated at a quarter of this.
 const SCAN_BYTES_MAX: u64 = 64 << 20;
@@ -32,6 +32,15 @@ struct Segment {
     /// The position of its first byte.
     base: u64,
     length: u64,
+}
+
+/// How a read treats consecutive lines of a wait for WAL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Waits {
+    All,
+    FirstOnly,
+    /// The read begins inside such lines, and its reader has the first one.
+    FirstIsKnown,
 }
 
 impl Segment {
@@ -64,8 +73,9 @@ impl Segment {
         (offset == 0 || self.before(offset).ok()?.ends_with(b"\n")).then_some(offset)
     }
 
-    /// Appends the complete lines from `offset` on, until `lines` has `most`.
-    fn read(&self, mut offset: u64, most: usize, lines: &mut Vec<LogLine>) -> io::Result<()> {
+    /// Appends the complete lines from `offset` on, until `lines` has `most`. Returns the offset after the last line that it has read.
+    fn read(&self, mut offset: u64, most: usize, waits: Waits, lines: &mut Vec<LogLine>) -> io::Result<u64> {
+        let mut was_wait = waits == Waits::FirstIsKnown;
         (&self.file).seek(SeekFrom::Start(offset))?;
         let mut reader = BufReader::new((&self.file).take(self.length.saturating_sub(offset).min(SCAN_BYTES_MAX)));
         let (mut line, mut line_start) = (Vec::new(), offset);
@@ -84,25 +94,37 @@ impl Segment {
                     line = b"\t[masked]".to_vec();
                 }
                 line_start = offset;
-                lines.push(log_lines::parse(&line, self.base + offset, lines.last().and_then(|last| last.at)));
+                let is_wait = waits != Waits::All && log_lines::ends_with_wal_wait(&line);
+                if !(is_wait && was_wait) {
+                    let mut parsed = log_lines::parse(&line, self.base + offset, lines.last().and_then(|last| last.at));
+                    parsed.text.push_str(if is_wait { " [repetitions are left out]" } else { "" });
+                    lines.push(parsed);
+                }
+                was_wait = is_wait;
                 line.clear();
             }
         }
-        Ok(())
+        Ok(line_start)
     }
 
-    /// The offset of the last `count` complete lines, and how many of them the file lacks.
+    /// The offset of the last `count` complete lines, and how many of them the file lacks. Consecutive waits for WAL count as one.
     fn start_of_last(&self, count: usize) -> io::Result<(u64, usize)> {
         let (mut end, mut newlines, mut earliest) = (self.length, 0, self.length);
+        let mut later_is_wait = false;
         while end > 0 {
             if self.length - end >= SCAN_BYTES_MAX {
                 return Ok((earliest, 0));
             }
             let start = end.saturating_sub(BLOCK_BYTES);
-            let mut block = vec![0; (end - start) as usize];
-            self.file.read_exact_at(&mut block, start)?;
-            for (at, _) in block.iter().enumerate().rev().filter(|(_, byte)| **byte == b'\n') {
-                earliest = start + at as u64 + 1;
+            let from = start.saturating_sub(LOOK_BACK_BYTES);
+            let mut block = vec![0; (end - from) as usize];
+            self.file.read_exact_at(&mut block, from)?;
+            for at in ((start - from) as usize..block.len()).rev().filter(|at| block[*at] == b'\n') {
+                earliest = from + at as u64 + 1;
+                let is_wait = log_lines::ends_with_wal_wait(&block[..=at]);
+                if std::mem::replace(&mut later_is_wait, is_wait) && is_wait {
+                    continue;
+                }
                 if newlines == count {
                     return Ok((earliest, 0));
                 }
@@ -118,7 +140,7 @@ impl Segment {
         let (mut low, mut high) = (0_u64, self.length);
         while high - low > BLOCK_BYTES {
             let (middle, mut lines) = (low.midpoint(high), Vec::new());
-            self.read(middle, 20, &mut lines)?;
+            self.read(middle, 20, Waits::All, &mut lines)?;
             // The first line is only the end of a line.
             match lines.iter().skip(1).find(|line| line.at.is_some()) {
                 Some(line) if line.at < Some(since) => low = lines[0].end - self.base,
@@ -129,7 +151,7 @@ impl Segment {
         let (mut offset, mut has_times) = (low, false);
         while offset - low < SCAN_BYTES_MAX {
             let mut lines = Vec::new();
-            self.read(offset, LINES_MAX, &mut lines)?;
+            self.read(offset, LINES_MAX, Waits::All, &mut lines)?;
             for line in &lines {
                 if line.at >= Some(since) {
                     return Ok(Some(offset));
@@ -189,17 +211,19 @@ pub fn read(directory: &Path, part: LogPart) -> io::Result<LogPage> {
             found.unwrap_or((0, 0))
         }
     };
-    let mut lines = Vec::new();
+    let (mut lines, mut reached) = (Vec::new(), 0);
     for (index, segment) in segments.iter().enumerate().skip(first) {
-        segment.read(if index == first { offset } else { 0 }, LINES_MAX + 1, &mut lines)?;
+        let offset = if index == first { offset } else { 0 };
+        let is_known = matches!(part, LogPart::After(_)) && log_lines::ends_with_wal_wait(&segment.before(offset)?);
+        let waits = if is_known { Waits::FirstIsKnown } else { Waits::FirstOnly };
+        reached = segment.base + segment.read(offset, LINES_MAX + 1, waits, &mut lines)?;
     }
     let more = lines.len() > LINES_MAX;
     lines.truncate(LINES_MAX);
     if let Some(line) = lines.first_mut() {
         line.gap_before = is_gap;
     }
-    let start = segments.get(first).map_or(0, |segment| segment.base + offset);
-    Ok(LogPage { next_after: lines.last().map_or(start, |line| line.end), lines, more })
+    Ok(LogPage { next_after: lines.last().filter(|_| more).map_or(reached, |line| line.end), lines, more })
 }
 
 #[cfg(test)]
@@ -299,6 +323,22 @@ mod tests {
             let shown = format!("{:?}", read(directory.path(), LogPart::After(after)).unwrap().lines);
             assert!(!shown.contains("unter2") && shown.contains("'shown'"), "{shown}");
         }
+    }
+
+    #[test]
+    fn the_waits_of_a_standby_without_a_leader_are_one_line() {
+        let directory = tempfile::tempdir().unwrap();
+        let waits = "[7] LOG:  waiting for WAL to become available at 0/30000A8\n".repeat(3000);
+        log(directory.path(), 0..3);
+        append(directory.path(), &waits);
+        let page = read(directory.path(), LogPart::Last { count: 2, since: None }).unwrap();
+        let [before, wait] = &page.lines[..] else { panic!("{page:?}") };
+        assert!(before.text.ends_with("LOG:  2") && wait.text.ends_with("left out]"), "{page:?}");
+        append(directory.path(), &waits);
+        let quiet = read(directory.path(), LogPart::After(page.next_after)).unwrap();
+        assert_eq!((quiet.lines.len(), quiet.next_after), (0, page.next_after + waits.len() as u64));
+        log(directory.path(), 3..4);
+        assert_eq!(numbers(&read(directory.path(), LogPart::After(quiet.next_after)).unwrap()), [3]);
     }
 
     #[test]
