@@ -77,6 +77,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/members/{member}/queries", post(queries))
         .route("/internal/clusters/{cluster}/sessions", post(gateway_sessions))
         .route("/internal/clusters/{cluster}/sessions/{session}/end", post(end_session))
+        .route("/internal/clusters/{cluster}/backends/{member}/{pid}/cancel", post(cancel_backend))
         .route(access_tokens::APPLIED_PATH, post(applied))
         .route(access_tokens::RECOVER_PATH, post(recover_access))
         .route(audit::DEFERRED_PATH, post(deferred_events))
@@ -332,6 +333,11 @@ async fn gateway_sessions(State(internal): State<Internal>, Path(cluster): Path<
 /// Ends a session at this node's gateway, at an operator's request, which the controller forwards.
 async fn end_session(State(internal): State<Internal>, Path((cluster, id)): Path<(ClusterId, u32)>) -> Response {
     Json(internal.backend.gateway.end_session(cluster, id).await).into_response()
+}
+
+/// Cancels a query for an operator, if this node's gateway has its session.
+async fn cancel_backend(State(internal): State<Internal>, Path((cluster, member, pid)): Path<(ClusterId, MemberId, u32)>) -> Response {
+    Json(internal.backend.gateway.cancel_backend(cluster, member, pid).await).into_response()
 }
 
 /// Runs an operator's request about roles and databases on the leader's Postgres. The controller forwards the request.

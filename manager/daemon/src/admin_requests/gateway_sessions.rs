@@ -1,11 +1,11 @@
-//! Collects the sessions of a cluster from the gateways of all nodes, and ends one of them.
+//! Collects the sessions of a cluster from the gateways of all nodes, and ends or cancels one of them.
 
 use super::node_backend::NodeBackend;
-use crate::gateway::sessions::NodeSessions;
+use crate::gateway::sessions::{NodeSessions, any_found};
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::sessions::{GatewaySessions, SessionService};
-use pgstead_types::{ClusterId, NodeId};
+use pgstead_types::{ClusterId, MemberId, NodeId};
 use std::time::Duration;
 
 /// Longer than a node waits for its gateway. One silent host must not hide the sessions of the others.
@@ -32,6 +32,29 @@ impl NodeBackend {
             Err(other) => other.to_string(),
         };
         NodeSessions { incomplete: Some(why), ..NodeSessions::default() }
+    }
+
+    async fn cancel_at(&self, node: NodeId, cluster: ClusterId, member: MemberId, pid: u32) -> Result<bool, String> {
+        if node == self.consensus.node() {
+            return self.gateway.cancel_backend(cluster, member, pid).await;
+        }
+        let path = format!("/internal/clusters/{cluster}/backends/{member}/{pid}/cancel");
+        match self.ask_gateway::<Result<bool, String>>(node, path).await {
+            Ok(found) => found,
+            Err(Rejected::Unknown { why } | Rejected::Unreachable { why, .. }) => Err(why),
+            Err(Rejected::Conflict { .. }) => Err("a host runs an earlier version of pgstead".to_string()),
+            Err(other) => Err(other.to_string()),
+        }
+    }
+
+    /// Lets the gateway that has the session of this backend cancel its statement. Returns whether a gateway has it.
+    pub(super) async fn cancel_at_gateway(&self, member: MemberId, pid: u32) -> Result<bool, String> {
+        let record = self.consensus.record();
+        let cluster = record.clusters.values().find(|cluster| cluster.members.contains_key(&member));
+        let Some(cluster) = cluster.map(|cluster| cluster.id) else { return Ok(false) };
+        let nodes = record.nodes.keys().copied().filter(|node| !record.is_locked_out(*node));
+        let asking = Vec::from_iter(nodes.map(|node| self.cancel_at(node, cluster, member, pid)));
+        any_found(asking).await
     }
 }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::queries::QueryService;
 use pgstead_types::MemberId;
-use pgstead_types::queries::{CancelAsked, CancelOutcome, QueriesSeen, StatementsSeen};
+use pgstead_types::queries::{CancelAsked, CancelObstacle, CancelOutcome, QueriesSeen, StatementsSeen};
 use pgstead_types::record::MemberRecord;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -77,6 +77,22 @@ impl QueryService for NodeBackend {
     }
 
     async fn cancel_query(&self, member: &MemberRecord, asked: CancelAsked) -> Result<CancelOutcome, Rejected> {
-        self.ask_member(member, Asked::Cancel(asked)).await
+        let outcome: CancelOutcome = self.ask_member(member, Asked::Cancel(asked)).await?;
+        if outcome != CancelOutcome::Refused(CancelObstacle::Direct) {
+            return Ok(outcome);
+        }
+        // The member's node must not signal this backend. A gateway that sends the cancel itself withholds a false success.
+        let seen = self.list_queries(member).await?;
+        let judged = seen.backends.iter().find(|backend| backend.pid == asked.pid).map(|backend| asked.judge(backend));
+        match judged.unwrap_or(CancelOutcome::Gone) {
+            CancelOutcome::Signalled => {}
+            other => return Ok(other),
+        }
+        let (pid, instead) = (asked.pid, "If the query still runs, end its backend (--end)");
+        match self.cancel_at_gateway(member.id, pid).await {
+            Ok(true) => Ok(CancelOutcome::Signalled),
+            Ok(false) => Err(Rejected::Conflict { why: format!("no gateway has a client for backend {pid}. {instead}") }),
+            Err(why) => Err(Rejected::Unknown { why: format!("no gateway confirmed the cancel: {why}. {instead}") }),
+        }
     }
 }

@@ -1,10 +1,12 @@
 //! Asks all gateway processes of this node for their sessions and counters.
 
 use super::health::GatewayHealth;
+use futures::StreamExt;
 use futures::future::join_all;
+use futures::stream::FuturesUnordered;
 use pgstead_gateway::processes::{self, SessionPage, Slot};
-use pgstead_types::ClusterId;
 use pgstead_types::routes::session_list::SessionCounters;
+use pgstead_types::{ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -32,6 +34,19 @@ async fn within<T>(limit: Duration, asking: impl Future<Output = std::io::Result
     }
 }
 
+/// Returns true as soon as one answer is true, so a silent gateway delays no other. Returns false only if every answer is false.
+pub async fn any_found<F: Future<Output = Result<bool, String>>>(asking: Vec<F>) -> Result<bool, String> {
+    let (mut answers, mut found) = (FuturesUnordered::from_iter(asking), Ok(false));
+    while let Some(answer) = answers.next().await {
+        match answer {
+            Ok(true) => return Ok(true),
+            Ok(false) => {}
+            Err(why) => found = Err(why),
+        }
+    }
+    found
+}
+
 impl GatewayHealth {
     pub async fn list_sessions(&self, cluster: ClusterId) -> NodeSessions {
         let mut all = NodeSessions::default();
@@ -57,6 +72,13 @@ impl GatewayHealth {
     /// Returns whether the session existed.
     pub async fn end_session(&self, cluster: ClusterId, id: u32) -> Result<bool, String> {
         within(ANSWER_TIME, processes::end_session(&self.state_dir, cluster, id)).await
+    }
+
+    /// Returns whether a session had this backend.
+    pub async fn cancel_backend(&self, cluster: ClusterId, member: MemberId, pid: u32) -> Result<bool, String> {
+        let ask = |slot| within(ANSWER_TIME, processes::cancel_backend(&self.state_dir, slot, cluster, member, pid));
+        let asking = Vec::from_iter(Slot::all().map(ask));
+        any_found(asking).await
     }
 
     /// The counters of each process that answers.

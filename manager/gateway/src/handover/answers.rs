@@ -1,6 +1,7 @@
 //! Answers the requests of the daemon and of the node's other gateway processes.
 
 use super::succession::Succession;
+use crate::connections::cancel::SESSION_DEADLINE;
 use crate::processes::{Request, SessionPage, read_message, write_message};
 use crate::protocol::startup::CancelKey;
 use std::convert::Infallible;
@@ -57,6 +58,10 @@ async fn answer(mut stream: UnixStream, succession: Arc<Succession>) -> io::Resu
             reply(stream, page).await
         }
         Request::EndSession { cluster, id } => reply(stream, shared.registry.end(cluster, id)).await,
+        Request::CancelBackend { cluster, member, pid } => {
+            let cancelling = shared.registry.cancel_backend(cluster, member, pid);
+            reply(stream, timeout(SESSION_DEADLINE, cancelling).await?).await
+        }
         Request::CountSessions => {
             let mut counters = shared.registry.counters();
             for (cluster, counted) in &mut counters {

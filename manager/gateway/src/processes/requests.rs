@@ -2,8 +2,8 @@
 //! They do not share the connection of the routes, so a long list never delays a change of leader, and cancels need no daemon.
 
 use super::slot::Slot;
-use pgstead_types::ClusterId;
 use pgstead_types::routes::session_list::{SessionCounters, SessionSeen};
+use pgstead_types::{ClusterId, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -28,6 +28,8 @@ pub enum Request {
     ListSessions { cluster: ClusterId, sessions_max: usize },
     /// Answered by whether the session existed.
     EndSession { cluster: ClusterId, id: u32 },
+    /// Answered by whether a session has this backend, after the cancel is delivered.
+    CancelBackend { cluster: ClusterId, member: MemberId, pid: u32 },
     /// Answered by the counters of each cluster.
     CountSessions,
     /// Begins the exchange in `handover/sockets.rs`.
@@ -109,6 +111,12 @@ pub async fn list_sessions(
 /// Ends a session, and returns whether it existed. The caller sets the deadline.
 pub async fn end_session(state_dir: &Path, cluster: ClusterId, id: u32) -> io::Result<bool> {
     Ok(ask(state_dir, Slot::of_session(id), &Request::EndSession { cluster, id }).await?.unwrap_or(false))
+}
+
+/// Cancels the statement of the session that has this backend, as if its client had asked. Returns whether the process has that session.
+/// The caller sets the deadline.
+pub async fn cancel_backend(state_dir: &Path, slot: Slot, cluster: ClusterId, member: MemberId, pid: u32) -> io::Result<bool> {
+    Ok(ask(state_dir, slot, &Request::CancelBackend { cluster, member, pid }).await?.unwrap_or(false))
 }
 
 /// `None` if no process has the slot. The caller sets the deadline.

@@ -134,6 +134,17 @@ impl Registry {
             .is_some()
     }
 
+    /// Asks the session that has this backend to cancel its request, and waits until it has. Returns false if no session here has it.
+    pub async fn cancel_backend(&self, cluster: ClusterId, member: MemberId, pid: u32) -> bool {
+        let sessions = self.list(cluster, false).await;
+        let Some(seen) = sessions.iter().find(|seen| seen.backend == Some((member, pid))) else { return false };
+        let asked = self.0.lock().get(&cluster).and_then(|roster| roster.signals_of(seen.id)).map(Signals::ask_cancel);
+        let Some(done) = asked else { return false };
+        // The session drops the receipt when it is done.
+        let _ = done.await;
+        true
+    }
+
     pub fn counters(&self) -> BTreeMap<ClusterId, SessionCounters> {
         self.0.lock().iter().map(|(id, roster)| (*id, roster.counters())).collect()
     }

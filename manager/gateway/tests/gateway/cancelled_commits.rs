@@ -5,6 +5,7 @@ use crate::cancels::waits_for;
 use crate::postgres::Postgres;
 use crate::raw::{Message, Raw};
 use crate::world::{World, code, eventually, soon};
+use pgstead_gateway::processes::{Slot, cancel_backend};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio_postgres::Client;
 
@@ -197,4 +198,20 @@ async fn a_wait_cancelled_by_another_session_is_seen_by_its_warning() {
     };
     let (result, ()) = soon("the wait is cancelled", async { tokio::join!(client.simple_query(WRITE), cancel) }).await;
     assert_eq!(code(&result.unwrap_err()), "08007");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_cancelled_by_an_operator_is_no_success_even_without_the_warning() {
+    let unacknowledged = Unacknowledged::new().await;
+    let (route, state_dir) = (&unacknowledged.world.routes.clusters[0], &unacknowledged.world.options.state_dir);
+    let member = route.leader.as_ref().unwrap().member;
+    let mut raw = unacknowledged.quiet(&[]).await;
+    raw.say(&[(b'Q', format!("{WRITE}\0").as_bytes())]).await;
+    let paused = unacknowledged.pause_waiting_backend().await;
+    let pid = paused.0.as_raw_nonzero().get().unsigned_abs();
+    assert!(!cancel_backend(state_dir, Slot::default(), route.cluster, member, 0).await.unwrap());
+    assert!(cancel_backend(state_dir, Slot::default(), route.cluster, member, pid).await.unwrap());
+    drop(paused);
+    let heard = raw.hear_until_ready().await;
+    assert!(heard.last().is_some_and(|last| last.is_error("08007")), "{heard:?}");
 }

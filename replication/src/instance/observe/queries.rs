@@ -15,11 +15,14 @@ const WAITERS_MAX: usize = 200;
 /// The most blockers of one backend. A queue of N exclusive waiters has N² / 2 in all.
 const BLOCKERS_MAX: usize = 20;
 
+/// The SQL for whether a commit can wait for standbys.
+const HAS_SYNC_SET: &str = "NOT pg_is_in_recovery() AND current_setting('synchronous_standby_names') <> ''";
+
 /// The backends of clients. Any client can call itself `pgstead`, so that name counts only for a superuser on the Unix socket.
 ///
 /// Postgres reports success for a commit whose wait for standbys is cancelled. A cancel can also reach a commit that begins just after the
-/// check. A gateway withholds such a success, so on a primary with a sync set only the queries of its clients may be cancelled. Pools use
-/// the Unix socket.
+/// check, and the session may hide Postgres' warning. So on a primary with a sync set, only a gateway may cancel, and only for its own
+/// clients. It then withholds such a success. Pools use the Unix socket.
 fn clients() -> String {
     format!(
         "SELECT a.*, gateway_dn, (extract(epoch FROM backend_start) * 1000000)::bigint AS started_us, \
@@ -27,7 +30,7 @@ fn clients() -> String {
            CASE WHEN wait_event = 'SyncRep' THEN 'waits_for_standbys' \
              WHEN starts_with(state, 'idle') THEN 'idle' \
              WHEN gateway_dn IS NOT NULL OR (client_addr IS NULL AND NOT rolsuper) THEN NULL \
-             WHEN NOT pg_is_in_recovery() AND current_setting('synchronous_standby_names') <> '' THEN 'direct' END AS obstacle \
+             WHEN {HAS_SYNC_SET} THEN 'direct' END AS obstacle \
          FROM pg_stat_activity a LEFT JOIN pg_roles r ON r.oid = usesysid \
          LEFT JOIN (SELECT pid, client_dn AS gateway_dn FROM pg_stat_ssl WHERE starts_with(client_dn, '/O=gateway/')) s USING (pid) \
          WHERE backend_type = 'client backend' AND state IS NOT NULL \
@@ -73,11 +76,12 @@ fn cancel_query(asked: CancelAsked) -> String {
         asked.query_started_us.map_or("false".into(), |us| format!("query_started_us IS DISTINCT FROM {us}"));
     // A terminated backend sends its client no success, even in a wait for standbys.
     let (obstacle, signal) = match asked.ends_backend {
-        true => ("false", "pg_terminate_backend"),
-        false => ("obstacle IS NOT NULL", "pg_cancel_backend"),
+        true => ("false".to_string(), "pg_terminate_backend"),
+        false => (format!("obstacle IS NOT NULL OR ({HAS_SYNC_SET})"), "pg_cancel_backend"),
     };
     format!(
-        "SELECT CASE WHEN {moved_on} THEN to_json('other_query'::text) WHEN {obstacle} THEN json_build_object('refused', obstacle) \
+        "SELECT CASE WHEN {moved_on} THEN to_json('other_query'::text) \
+           WHEN {obstacle} THEN json_build_object('refused', coalesce(obstacle, 'direct')) \
            WHEN {signal}(pid) THEN to_json('signalled'::text) END \
          FROM ({clients}) clients WHERE pid = {pid} AND started_us = {started_us}"
     )
@@ -149,7 +153,8 @@ impl Instance {
         Ok(QueriesSeen { at_us, backends, left_out, idle, other_blockers: others })
     }
 
-    /// After an error the signal may still be sent.
+    /// A primary with a sync set refuses every cancel: with [`CancelObstacle::Direct`], unless there is another obstacle. After an error
+    /// the signal may still be sent.
     pub async fn cancel_query(&self, asked: CancelAsked) -> Result<CancelOutcome, InstanceError> {
         let doing = "cancel a query";
         match self.watch(doing, &cancel_query(asked)).await?.into_iter().flatten().next() {
