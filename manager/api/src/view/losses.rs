@@ -87,9 +87,14 @@ pub(super) struct Forecaster<'a> {
 }
 
 impl<'a> Forecaster<'a> {
-    /// `None` while no leader is observed.
+    /// `None` unless a confirmed leader is observed with its sync set. Before the confirmation, an election also needs the promises of
+    /// earlier epochs.
     pub(super) fn of(world: &World<'a>, cluster: &ClusterRecord, members: &'a [MemberView]) -> Option<Self> {
-        let config = cluster.config().filter(|_| world.leading(cluster).is_some())?;
+        let config = cluster.config().filter(|_| cluster.is_confirmed() && world.leading(cluster).is_some())?;
+        let has_copies = !config.commits_without_standby() && durability::at_risk(world, cluster).is_none();
+        if has_copies && durability::is_unconfirmed(world, cluster) {
+            return None;
+        }
         // An election avoids a member with corrupt pages.
         let is_corrupt = |member: &MemberView| world.seen(member.id).is_some_and(|seen| seen.report.is_corrupted());
         let host = |node: &NodeRecord| {
@@ -112,7 +117,6 @@ impl<'a> Forecaster<'a> {
             asynchronous: config.asynchronous,
             may_degrade: cluster.spec.durability == Durability::Available,
         };
-        let has_copies = !config.commits_without_standby() && durability::at_risk(world, cluster).is_none();
         let promises_needed = has_copies.then(|| config.sync_set.promises_needed());
         Some(Self { record: world.record, members, spread, promises_needed })
     }

@@ -71,6 +71,19 @@ async fn a_sync_set_that_names_a_rebuilt_member_promises_no_failover() {
     );
 }
 
+#[tokio::test]
+async fn a_leader_without_its_sync_set_promises_no_failover() {
+    let fake = fleet(1, 6, FleetState::Healthy);
+    observe(&fake, |observed| {
+        for seen in observed.members.values_mut() {
+            if let PostgresSeen::Primary(primary) = &mut seen.report.postgres {
+                primary.sync_set = None;
+            }
+        }
+    });
+    assert_eq!(of_host(&status(&fake, "").await, "db3").0, Impact::Unknown);
+}
+
 /// Stops these standbys' Postgres. Their nodes still report.
 fn stop(fake: &Fake, cluster: &ClusterRecord, stopped: &BTreeSet<MemberId>) {
     observe(fake, |observed| {

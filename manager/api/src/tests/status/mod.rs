@@ -159,7 +159,7 @@ async fn a_cluster_without_writes_comes_first_and_a_deleted_one_does_not_count()
         (Level::Error, "A backup of auth has failed")
     );
     assert!(seen.findings.iter().any(|finding| finding.title == "search is not healthy"), "{:?}", seen.findings);
-    assert_eq!(host(&seen, "db6").if_lost.as_ref().unwrap().text, "search has no running leader now.");
+    assert_eq!(host(&seen, "db6").if_lost.as_ref().unwrap().text, "search has no confirmed leader or sync set now.");
 }
 
 #[tokio::test]
