@@ -11,6 +11,7 @@ mod exit;
 mod output;
 mod plain;
 mod plan;
+mod quota_check;
 mod render;
 mod screen;
 mod secret_file;

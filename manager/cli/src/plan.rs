@@ -5,6 +5,7 @@ use crate::render;
 use pgstead_api::{DifferenceView, PlanAction, PlanView};
 use pgstead_types::ClusterId;
 use pgstead_types::projects::Quotas;
+use pgstead_types::record::KEEP_DEFAULT;
 use serde::Serialize;
 
 #[derive(Debug, Default, Serialize)]
@@ -16,6 +17,9 @@ pub struct Plan {
     /// Each cluster of the file.
     pub clusters: Vec<PlanView>,
     pub pruned: Vec<Pruned>,
+    /// The indexes of `clusters`, in the order of their changes.
+    #[serde(skip)]
+    pub order: Vec<usize>,
 }
 
 #[derive(Debug, Serialize)]
@@ -24,6 +28,22 @@ pub struct ProjectPlan {
     /// `None` for a new project.
     pub before: Option<Quotas>,
     pub after: Quotas,
+    /// The parts of the change that need `--allow-loss`.
+    pub losses: Vec<String>,
+}
+
+impl ProjectPlan {
+    pub fn new(name: &str, before: Option<Quotas>, after: Quotas) -> Self {
+        let old = before.unwrap_or_default();
+        let removed = [
+            ("clusters", old.clusters.is_some() && after.clusters.is_none()),
+            ("memory", old.memory.is_some() && after.memory.is_none()),
+            ("storage", old.storage.is_some() && after.storage.is_none()),
+        ];
+        let losses = removed.into_iter().filter(|(_, is_removed)| *is_removed);
+        let losses = losses.map(|(key, _)| format!("{key}: the quota is removed")).collect();
+        Self { name: name.to_string(), before, after, losses }
+    }
 }
 
 #[derive(Debug, Serialize)]
@@ -38,13 +58,28 @@ impl Plan {
         self.clusters.iter().filter(move |plan| plan.action == action)
     }
 
+    /// The projects and clusters whose changes need `--allow-loss`.
+    pub fn losing(&self) -> Vec<String> {
+        let projects = self.projects.iter().filter(|one| !one.losses.is_empty());
+        let mut all = Vec::from_iter(projects.map(|one| format!("project {}", one.name)));
+        all.extend(self.clusters.iter().filter(|one| !one.losses.is_empty()).map(|one| one.name.clone()));
+        all.extend(self.pruned.iter().filter(|_| self.may_rename()).map(|one| one.name.clone()));
+        all
+    }
+
+    /// A table with a changed name deletes one cluster, and creates an empty one.
+    fn may_rename(&self) -> bool {
+        !self.pruned.is_empty() && self.clusters_to(PlanAction::Create).next().is_some()
+    }
+
     pub fn in_words(&self, width: u16) -> String {
         let mut lines = Vec::new();
-        for ProjectPlan { name, before, after } in &self.projects {
+        for ProjectPlan { name, before, after, losses } in &self.projects {
             lines.push(match before {
                 None => format!("+ project {name}, quotas: {after}"),
                 Some(before) => format!("~ project {name}, quotas: {before} -> {after}"),
             });
+            lines.extend(losses.iter().map(|loss| format!("    ! {loss}")));
         }
         for (sign, action) in [('~', PlanAction::Update), ('+', PlanAction::Create)] {
             for plan in self.clusters_to(action) {
@@ -57,7 +92,13 @@ impl Plan {
                 }
             }
         }
-        lines.extend(self.pruned.iter().map(|one| format!("- cluster {} of project {}", one.name, one.project)));
+        for one in &self.pruned {
+            lines.push(format!("- cluster {} of project {}", one.name, one.project));
+            lines.push(format!("    ! it stops now, and its data is removed after {KEEP_DEFAULT}"));
+            if self.may_rename() {
+                lines.push("    ! a cluster cannot be renamed: the new ones start empty".to_string());
+            }
+        }
         let [create, update, keep] =
             [PlanAction::Create, PlanAction::Update, PlanAction::None].map(|action| self.clusters_to(action).count());
         lines.push(match self.changed {

@@ -336,7 +336,10 @@ async fn end_session(State(internal): State<Internal>, Path((cluster, id)): Path
 }
 
 /// Cancels a query for an operator, if this node's gateway has its session.
-async fn cancel_backend(State(internal): State<Internal>, Path((cluster, member, pid)): Path<(ClusterId, MemberId, u32)>) -> Response {
+async fn cancel_backend(
+    State(internal): State<Internal>,
+    Path((cluster, member, pid)): Path<(ClusterId, MemberId, u32)>,
+) -> Response {
     Json(internal.backend.gateway.cancel_backend(cluster, member, pid).await).into_response()
 }
 

@@ -3,6 +3,7 @@
 
 use pgstead_types::backups::BackupRule;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
+use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Allow, ClientRules, Method, TlsNeed};
@@ -14,7 +15,9 @@ pub(crate) fn losses(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     all.extend(of_backups(before, after));
     all.extend(of_clients(&before.clients, &after.clients));
     all.extend(after.roles.iter().filter_map(|(name, role)| of_role(name, before.roles.get(name), role)));
+    all.extend(of_owners(before, after));
     all.extend(of_isolation(before, after));
+    all.extend(of_availability(before, after));
     all
 }
 
@@ -65,7 +68,9 @@ fn of_backups(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     let fewer_snapshots = match (before.snapshots, after.snapshots) {
         (SnapshotSchedule::Off, _) => false,
         (_, SnapshotSchedule::Off) => true,
-        (SnapshotSchedule::Every { keep: old, .. }, SnapshotSchedule::Every { keep: new, .. }) => new < old,
+        (SnapshotSchedule::Every { every: old_every, keep: old }, SnapshotSchedule::Every { every, keep }) => {
+            keep < old || every > old_every
+        }
     };
     let dropped = before.repositories.difference(&after.repositories);
     let mut all = Vec::from_iter(dropped.map(|name| format!("repositories: {name} gets no more WAL or backups")));
@@ -74,6 +79,10 @@ fn of_backups(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
         (
             has_backups && after.recovery_window.0 < before.recovery_window.0,
             "recovery_window: older WAL is deleted".into(),
+        ),
+        (
+            has_backups && before.drills.0.is_some() && after.drills.0.is_none(),
+            "drills: restores are no longer tested".into(),
         ),
         (fewer_snapshots, "snapshots: fewer snapshots are kept".into()),
     ]));
@@ -122,6 +131,37 @@ fn of_role(name: &str, before: Option<&RoleSpec>, after: &RoleSpec) -> Option<St
         gained.extend((before.createdb != Some(true) && after.createdb == Some(true)).then_some("createdb"));
     }
     (!gained.is_empty()).then(|| format!("roles.{name}: gains {}", gained.join(", ")))
+}
+
+fn of_owners(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
+    let changed = after.databases.iter().filter_map(|(name, database)| {
+        let old = before.databases.get(name)?.owner.as_ref().unwrap_or(&before.owner);
+        let new = database.owner.as_ref().filter(|new| *new != old)?;
+        Some(format!("databases.{name}: {new} becomes its owner"))
+    });
+    changed.collect()
+}
+
+fn of_availability(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
+    let keeps_less_wal = match (&before.slot_wal_budget, &after.slot_wal_budget) {
+        (WalBudget::Fixed(old), WalBudget::Fixed(new)) => new < old,
+        (WalBudget::Fixed(_), WalBudget::Auto) => true,
+        (WalBudget::Auto, _) => false,
+    };
+    let dropped = before.tls.names.iter().filter(|name| !after.tls.names.contains(name));
+    let mut all = Vec::from_iter(dropped.map(|name| format!("tls.names: clients can no longer verify {name}")));
+    all.extend(those_true([
+        (keeps_less_wal, "slot_wal_budget: slots that are behind may be invalidated".into()),
+        (
+            before.volume_limit.is_some() && after.volume_limit.is_none(),
+            "volume_limit: full volumes no longer grow".into(),
+        ),
+        (
+            before.replace_after.0.is_some() && after.replace_after.0.is_none(),
+            "replace_after: lost members are no longer replaced".into(),
+        ),
+    ]));
+    all
 }
 
 fn of_isolation(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
@@ -191,6 +231,17 @@ mod tests {
             ("roles.etl", role(json!({})), role(json!({ "member_of": ["pg_read_all_data"] }))),
             ("roles.etl", role(json!({ "login": false })), role(json!({}))),
             ("roles.etl", none.clone(), role(json!({ "member_of": ["pg_read_server_files"] }))),
+            ("snapshots", json!({ "snapshots": "every 6h keep 7d" }), json!({ "snapshots": "every 12h keep 7d" })),
+            ("drills", near("drills", "weekly"), near("drills", "off")),
+            ("tls.names", json!({ "tls": { "names": ["db.example.com"] } }), none.clone()),
+            ("slot_wal_budget", json!({ "slot_wal_budget": "8GB" }), none.clone()),
+            ("volume_limit", json!({ "volume_limit": "8GB" }), none.clone()),
+            ("replace_after", none.clone(), json!({ "replace_after": "off" })),
+            (
+                "databases.shop",
+                json!({ "databases": { "shop": {} } }),
+                json!({ "databases": { "shop": { "owner": "etl" } } }),
+            ),
             ("gateway.edges", none.clone(), json!({ "gateway": { "edges": true } })),
             ("memory", json!({ "memory": "8GB" }), none.clone()),
             ("io_limits", json!({ "io_limits": { "read_rate": "200MB" } }), none.clone()),

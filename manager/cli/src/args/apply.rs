@@ -32,7 +32,7 @@ pub struct ApplyArgs {
     /// Also delete the clusters that the file lacks, in the projects for which it has a table. They can be undeleted for 24h
     #[arg(long)]
     pub prune: bool,
-    /// Accept changes that give up members, durability, backups or isolation, or that widen access
+    /// Accept changes that give up members, durability, backups, isolation or quotas, that widen access, or that both prune and create
     #[arg(long)]
     pub allow_loss: bool,
     /// Restart members for settings that need it. Otherwise those settings wait for the next restart

@@ -7,6 +7,7 @@ use crate::args::{ApplyArgs, RestartAsked};
 use crate::deployment_file::DeploymentFile;
 use crate::exit::{Exit, Failure};
 use crate::plan::{Plan, ProjectPlan, Pruned};
+use crate::quota_check;
 use crate::screen::Screen;
 use crate::wait;
 use pgstead_api::client::{Client, Updated};
@@ -21,15 +22,14 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
     let file = DeploymentFile::read(&args.file, screen.input)?;
     let plan = make_plan(&file, args, client).await?;
     for cluster in &plan.clusters {
-        let mut warnings = cluster.warnings.iter().chain(&cluster.project_refusal);
-        warnings.try_for_each(|warning| screen.warn(&format!("{}: {warning}", cluster.name)))?;
+        cluster.warnings.iter().try_for_each(|warning| screen.warn(&format!("{}: {warning}", cluster.name)))?;
     }
     screen.show(&plan, Plan::in_words)?;
     if args.check {
         let drift = Failure::new(Exit::Drift, "the deployment differs from the file; nothing was changed");
         return if plan.changed { Err(drift) } else { Ok(()) };
     }
-    let losing = Vec::from_iter(plan.clusters.iter().filter(|one| !one.losses.is_empty()).map(|one| one.name.as_str()));
+    let losing = plan.losing();
     if !losing.is_empty() && !args.allow_loss {
         let why = format!(
             "nothing was done: the changes marked with ! in {} need --allow-loss. A key that the file lacks gets its default",
@@ -40,9 +40,13 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
     if plan.changed && !args.yes {
         confirm(args, screen)?;
     }
-    carry_out(&file, &plan, args, client, screen).await.map_err(|failure| Failure {
-        message: format!("{}. Earlier changes stay; run the command again to plan the rest", failure.message),
-        ..failure
+    carry_out(&file, &plan, args, client, screen).await.map_err(|failure| {
+        // The server speaks of its one request.
+        let why = failure.message.replace("nothing was done", "this change was not made");
+        Failure {
+            message: format!("{why}. Any earlier changes stay; run the command again to plan the rest"),
+            ..failure
+        }
     })
 }
 
@@ -57,49 +61,35 @@ async fn make_plan(file: &DeploymentFile, args: &ApplyArgs, client: &Client) -> 
             "--prune works only in projects for which the file has a table; add one, such as [projects.default]",
         ));
     }
-    let mut plan = Plan::default();
-    if !file.projects.is_empty() {
-        let held = quotas(client).await?;
-        let differing = file.projects.iter().filter(|(name, after)| held.get(*name) != Some(*after));
-        let planned = |(name, after): (&String, &Quotas)| ProjectPlan {
-            name: name.clone(),
-            before: held.get(name).copied(),
-            after: *after,
-        };
-        plan.projects = differing.map(planned).collect();
+    let (mut plan, projects) = (Plan::default(), client.projects().await?);
+    for (name, after) in &file.projects {
+        let before = projects.iter().find(|held| held.name == *name).map(|held| Quotas::from(held.quotas));
+        if before != Some(*after) {
+            plan.projects.push(ProjectPlan::new(name, before, *after));
+        }
     }
     for spec in &file.clusters {
         let planned = client.plan_cluster(spec).await.map_err(|error| about("cluster", &spec.name, error))?;
         check_restart(spec, &planned, args).map_err(|failure| about("cluster", &spec.name, failure))?;
         plan.clusters.push(planned);
     }
-    if args.prune {
-        for held in client.specs().await? {
-            let (name, project) = (held.spec.name.clone(), held.spec.project_name().to_string());
-            if file.projects.contains_key(&project) && file.clusters.iter().all(|spec| spec.name != name) {
-                plan.pruned.push(Pruned { id: held.id, name, project });
-            }
+    let present = client.specs().await?;
+    for held in present.iter().filter(|_| args.prune) {
+        let (name, project) = (held.spec.name.clone(), held.spec.project_name().to_string());
+        if file.projects.contains_key(&project) && file.clusters.iter().all(|spec| spec.name != name) {
+            plan.pruned.push(Pruned { id: held.id, name, project });
         }
     }
-    check_projects(file, &mut plan)?;
+    let mut wanted = file.clusters.clone();
+    // The plans have shown that no spec names another project.
+    if let Some(own) = client.whoami().await?.project {
+        wanted.iter_mut().for_each(|spec| spec.set_project(&own));
+    }
+    let present = Vec::from_iter(present.into_iter().map(|held| held.spec));
+    quota_check::check(&mut plan, &wanted, &present, &projects)?;
     let differs = plan.clusters.iter().any(|one| one.action != PlanAction::None);
     plan.changed = differs || !plan.projects.is_empty() || !plan.pruned.is_empty();
     Ok(plan)
-}
-
-/// Refuses a spec that its project refuses now, unless another change of this plan may make room. The record checks again in any case.
-fn check_projects(file: &DeploymentFile, plan: &mut Plan) -> Result<(), Failure> {
-    let is_accepted_update = |one: &PlanView| one.action == PlanAction::Update && one.project_refusal.is_none();
-    let may_shrink = plan.clusters.iter().any(is_accepted_update);
-    for (spec, planned) in file.clusters.iter().zip(&mut plan.clusters) {
-        if plan.projects.iter().any(|project| project.name == spec.project_name()) {
-            // The refusal is about quotas that the plan replaces first.
-            planned.project_refusal = None;
-        } else if let Some(why) = planned.project_refusal.as_ref().filter(|_| !may_shrink) {
-            return Err(about("cluster", &spec.name, Failure::new(Exit::Refused, why.clone())));
-        }
-    }
-    Ok(())
 }
 
 fn needs_restart(plan: &PlanView) -> bool {
@@ -148,10 +138,8 @@ async fn carry_out(
         set_project(project, client).await.map_err(|failure| about("project", &project.name, failure))?;
         screen.note(&format!("project {} has its quotas", project.name))?;
     }
-    let mut clusters = Vec::from_iter(file.clusters.iter().zip(&plan.clusters));
-    // A cluster that shrinks may make room for those that the project refuses now, and for new ones.
-    clusters.sort_by_key(|(_, plan)| (plan.action == PlanAction::Create, plan.project_refusal.is_some()));
-    for (spec, planned) in clusters {
+    for index in &plan.order {
+        let (spec, planned) = (&file.clusters[*index], &plan.clusters[*index]);
         put(spec, planned, args, client, screen).await.map_err(|failure| about("cluster", &spec.name, failure))?;
     }
     for pruned in &plan.pruned {

@@ -85,6 +85,7 @@ async fn a_change_after_the_plan_is_refused_and_a_second_run_does_the_rest() {
     });
     let failure = all.type_in(&line, Some("yes\n")).await.result.unwrap_err();
     assert!(failure.message.contains("has changed since the plan"), "{failure:?}");
+    assert!(!failure.message.contains("nothing was done"), "the project was created: {failure:?}");
     let second = all.type_in(&line, Some("yes\n")).await;
     assert!(second.out.contains("2h -> 1h") && !second.out.contains("+ project"), "{}", second.out);
     second.result.unwrap();
@@ -103,4 +104,44 @@ async fn pruning_only_trashes_and_only_in_the_projects_of_the_file() {
     let record = all.fake.record();
     assert!(record.clusters[&APP].deleted().is_some() && record.cluster_named("cart").unwrap().deleted().is_none());
     all.apply("[projects.default]", "--check --prune").await.result.unwrap();
+}
+
+#[tokio::test]
+async fn a_renamed_table_and_a_removed_quota_need_consent() {
+    let all = deployment().await;
+    all.apply(SHOP, "--yes").await.result.unwrap();
+    let before = all.fake.record();
+    for (file, mark) in [
+        ("[projects.default]\n[clusters.app2]\nmembers = 1", "! a cluster cannot be renamed"),
+        ("[projects.shop]", "! clusters: the quota is removed"),
+    ] {
+        let said = all.apply(file, "--yes --prune").await;
+        assert!(said.out.contains(mark) && said.out.contains("! it stops now"), "{}", said.out);
+        assert!(said.result.unwrap_err().message.contains("--allow-loss"));
+    }
+    assert!(all.fake.record() == before);
+    all.apply("[projects.default]\n[clusters.app2]\nmembers = 1", "--yes --prune --allow-loss").await.result.unwrap();
+    assert!(all.fake.record().clusters[&APP].deleted().is_some());
+}
+
+#[tokio::test]
+async fn the_clusters_of_a_file_must_fit_its_quotas_together() {
+    let all = deployment().await;
+    let one =
+        |name: &str, memory: &str| format!("[clusters.{name}]\nproject = 'shop'\nmembers = 1\nmemory = '{memory}'\n");
+    let two = |quotas: &str, a: &str, b: &str| format!("[projects.shop]\n{quotas}\n{}{}", one("a", a), one("b", b));
+    let before = all.fake.record();
+    for (file, says) in [
+        (two("clusters = 1", "1GB", "1GB"), "2 clusters, and its quota is 1"),
+        (two("memory = '3GB'", "2GB", "2GB"), "4GB of memory"),
+        (two("storage = '1TB'", "1GB", "1GB"), "volume_limit"),
+    ] {
+        let failure = all.apply(&file, "--yes").await.result.unwrap_err();
+        assert!(failure.exit == Exit::Refused && failure.message.contains(says), "{failure:?}");
+    }
+    assert!(all.fake.record() == before);
+    all.apply(&two("memory = '3GB'", "1GB", "2GB"), "--yes").await.result.unwrap();
+    // `b` makes room for `a`.
+    assert_eq!(all.apply(&two("memory = '3GB'", "2GB", "1GB"), "--check").await.exit(), Exit::Drift);
+    assert_eq!(all.apply(&two("memory = '3GB'", "2GB", "2GB"), "--check").await.exit(), Exit::Refused);
 }

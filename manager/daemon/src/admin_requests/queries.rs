@@ -91,7 +91,9 @@ impl QueryService for NodeBackend {
         let (pid, instead) = (asked.pid, "If the query still runs, end its backend (--end)");
         match self.cancel_at_gateway(member.id, pid).await {
             Ok(true) => Ok(CancelOutcome::Signalled),
-            Ok(false) => Err(Rejected::Conflict { why: format!("no gateway has a client for backend {pid}. {instead}") }),
+            Ok(false) => {
+                Err(Rejected::Conflict { why: format!("no gateway has a client for backend {pid}. {instead}") })
+            }
             Err(why) => Err(Rejected::Unknown { why: format!("no gateway confirmed the cancel: {why}. {instead}") }),
         }
     }

@@ -115,7 +115,13 @@ pub async fn end_session(state_dir: &Path, cluster: ClusterId, id: u32) -> io::R
 
 /// Cancels the statement of the session that has this backend, as if its client had asked. Returns whether the process has that session.
 /// The caller sets the deadline.
-pub async fn cancel_backend(state_dir: &Path, slot: Slot, cluster: ClusterId, member: MemberId, pid: u32) -> io::Result<bool> {
+pub async fn cancel_backend(
+    state_dir: &Path,
+    slot: Slot,
+    cluster: ClusterId,
+    member: MemberId,
+    pid: u32,
+) -> io::Result<bool> {
     Ok(ask(state_dir, slot, &Request::CancelBackend { cluster, member, pid }).await?.unwrap_or(false))
 }
 

@@ -166,7 +166,9 @@ fn sentence(first: &Hit, shared: Option<LossEffect>, names: &[&str]) -> String {
         (Impact::Nothing, _) => "Writes would go on.".to_string(),
         (Impact::Failover, _) => format!("{who} would fail over, and lose no commit."),
         (Impact::FewerCopies, _) => format!("{who} would go on after a pause, with fewer copies."),
-        (Impact::Unknown, _) => format!("{who} {} no confirmed leader or sync set now.", if is_one { "has" } else { "have" }),
+        (Impact::Unknown, _) => {
+            format!("{who} {} no confirmed leader or sync set now.", if is_one { "has" } else { "have" })
+        }
         (Impact::WritesWait, Some(LossEffect::WritesWait)) => format!("{who} would have too few standbys left."),
         (Impact::WritesWait, Some(LossEffect::NoQuorum)) => format!("{who} would stop: too few voters would be left."),
         (Impact::WritesWait, Some(LossEffect::NoElection)) => format!("{who} could not elect a leader safely."),
