@@ -129,9 +129,9 @@ impl Problem {
         Self::new(
             Code::NoController,
             format!(
-                "{why}; nothing was done. The clusters keep serving. A majority of the voters must be running and \
-                 able to reach each other: check `pgstead node list`, the daemon on each voter and the network \
-                 between them, then try again"
+                "{why}; nothing was done. Without a quorum, a leader keeps serving only while enough of its standbys are \
+                 up. A majority of the voters must be running and able to reach each other: check `pgstead node list`, \
+                 the daemon on each voter and the network between them, then try again"
             ),
         )
     }
@@ -198,7 +198,7 @@ impl From<Rejected> for Problem {
             Rejected::NotFound { what, id } => Self::not_found(what, &id),
             Rejected::Conflict { .. } => Self::new(Code::Conflict, text),
             Rejected::BadToken { .. } => Self::new(Code::BadJoinToken, text),
-            Rejected::NotController => Self::no_controller("the Raft group is changing its leader"),
+            Rejected::NotController => Self::no_controller("the Raft group has no quorum, or is changing its leader"),
             Rejected::NoQuorum { why } => Self::no_controller(&format!("the Raft group has no quorum ({why})")),
             Rejected::Unreachable { .. } => Self::new(
                 Code::ControllerUnreachable,

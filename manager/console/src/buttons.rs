@@ -32,6 +32,8 @@ impl Button {
     pub(crate) fn obstacle(self, role: Role, cluster: &ClusterView) -> Option<String> {
         let needs_leader = matches!(self, Self::Switchover | Self::Restart | Self::Backup);
         let of_cluster = match cluster.health {
+            // A controller that has lost the quorum still answers.
+            _ if lacks_quorum(cluster) => Some("The voters have no quorum, so nothing can be changed."),
             _ if !cluster.observed => Some("The controller does not answer, so nothing can be changed."),
             Health::Deleted | Health::Deleting if self != Self::Restore => Some("The cluster is deleted."),
             Health::Creating => Some("The cluster is still being created."),
@@ -50,6 +52,10 @@ impl Button {
         let href = paths::cluster_page(&cluster.name, form);
         button(label, &href, self.obstacle(visit.role, cluster), visit.role < role)
     }
+}
+
+pub(crate) fn lacks_quorum(cluster: &ClusterView) -> bool {
+    cluster.findings.iter().any(|finding| finding.code == "no_quorum")
 }
 
 /// Why this visitor may not drain a host.

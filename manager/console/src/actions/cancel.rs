@@ -42,6 +42,8 @@ impl Action for Cancel {
             match visit.check::<CancelCheckView>(Method::GET, &path, None).await {
                 Ok(check) => {
                     fields.set("member", &check.member.name);
+                    // The address may name only the session. The form must still cancel only the statement that it shows.
+                    fields.set("query_started", check.query.query_started_at.clone().unwrap_or_default());
                     judge(&mut proposal, &check);
                 }
                 Err(unread) => proposal.refuse_unread(&unread),

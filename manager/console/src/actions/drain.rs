@@ -43,7 +43,7 @@ impl Action for Drain {
             proposal.details = html! { p.pad { a href=(progress_path(&node.name)) { "Follow the drain" } } };
         } else if visit.who.clusters.is_none() {
             match check(visit, &node).await {
-                Ok(check) => judge(&mut proposal, &check),
+                Ok(check) => judge(&mut proposal, &node, &check),
                 Err(unread) => proposal.refuse_unread(&unread),
             }
         }
@@ -59,7 +59,7 @@ impl Action for Drain {
             if fingerprint(&check) != seen {
                 return Err(refusal(Code::RevisionChanged, "the host's members or snapshots have changed"));
             }
-            if check.snapshots > 0 {
+            if loss(&node, &check).is_some() {
                 fields.check_typed(&node.name)?;
             }
             let (path, body) = (format!("/v1/nodes/{}/service", node.id), json!({ "service": "draining" }));
@@ -88,7 +88,7 @@ fn fingerprint(check: &DrainCheckView) -> String {
     hash.as_ref().iter().take(12).map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn judge(proposal: &mut Proposal, check: &DrainCheckView) {
+fn judge(proposal: &mut Proposal, node: &NodeView, check: &DrainCheckView) {
     if let Some(why) = &check.refused {
         return proposal.refuse(why);
     }
@@ -110,16 +110,24 @@ fn judge(proposal: &mut Proposal, check: &DrainCheckView) {
     }
     let name = &check.node.name;
     proposal.say(Tone::Info, &format!("{name} gets no new members until you run `pgstead node uncordon {name}`"));
-    if check.snapshots > 0 {
-        proposal.loss = Some(format!(
-            "Snapshots do not move, so the drain deletes {}. To keep the data of one, fork it first.",
-            units::plural(check.snapshots as u64, "snapshot")
-        ));
-    }
+    proposal.loss = loss(node, check);
     if !check.members.is_empty() {
         proposal.details = scrolling("Members that would leave", members_table(check));
     }
     proposal.pinned.push(("seen", fingerprint(check)));
+}
+
+/// Only the host's own reports list its snapshots. A silent host may have some that the controller does not know.
+fn loss(node: &NodeView, check: &DrainCheckView) -> Option<String> {
+    let is_silent = !node.observed.as_ref().is_some_and(|seen| seen.reachable);
+    let deleted = match check.snapshots {
+        0 if is_silent && !check.members.is_empty() => {
+            format!("any that {} has. It does not report, so they are unknown", node.name)
+        }
+        0 => return None,
+        count => units::plural(count as u64, "snapshot"),
+    };
+    Some(format!("Snapshots do not move, so the drain deletes {deleted}. To keep the data of one, fork it first."))
 }
 
 fn members_table(check: &DrainCheckView) -> Markup {

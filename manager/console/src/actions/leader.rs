@@ -4,7 +4,7 @@ use super::fields::Fields;
 use super::form::Action;
 use super::operation;
 use super::proposal::{Proposal, checkbox, radio};
-use crate::buttons::Button;
+use crate::buttons::{Button, lacks_quorum};
 use crate::visit::{Part, Visit};
 use crate::widgets::{Tone, paths, scrolling, units};
 use http::Method;
@@ -14,6 +14,7 @@ use pgstead_api::view::{
     AcceptedView, ClusterView, GatewaySessionsView, MemberView, RestartCheckView, Role, SwitchoverCheckView,
 };
 use pgstead_types::ClusterId;
+use serde::de::DeserializeOwned;
 use serde_json::json;
 
 const SESSIONS_SHOWN: usize = 10;
@@ -32,8 +33,9 @@ impl Action for Switchover {
         let mut proposal = Proposal::for_cluster(&cluster);
         proposal.obstacle = Button::Switchover.obstacle(visit.role, &cluster);
         let path = fields.appended_to(&format!("/v1/clusters/{}/switchover/check", cluster.id), &["to"]);
-        match visit.check::<SwitchoverCheckView>(Method::GET, &path, None).await {
-            Ok(check) => {
+        match dry_run::<SwitchoverCheckView>(visit, &cluster, &path).await {
+            Ok(None) => {}
+            Ok(Some(check)) => {
                 judge_switchover(&mut proposal, &check);
                 if let Some(to) = &check.to {
                     fields.set("to", &to.name);
@@ -76,6 +78,14 @@ impl Action for Switchover {
     }
 }
 
+/// `None` without a controller or a quorum. The form's obstacle then names the cause, and no result looks like a permission.
+async fn dry_run<T: DeserializeOwned>(visit: &Visit, cluster: &ClusterView, path: &str) -> Part<Option<T>> {
+    if !cluster.observed || lacks_quorum(cluster) {
+        return Ok(None);
+    }
+    visit.check(Method::GET, path, None).await.map(Some)
+}
+
 fn judge_switchover(proposal: &mut Proposal, check: &SwitchoverCheckView) {
     if let (Some(from), Some(to), true) = (&check.from, &check.to, check.clear || check.overrulable) {
         let lag = check.lag_bytes.map(|lag| format!(", which is {} behind", units::bytes(lag))).unwrap_or_default();
@@ -115,9 +125,10 @@ impl Action for Restart {
         let mut proposal = Proposal::for_cluster(&cluster);
         proposal.obstacle = Button::Restart.obstacle(visit.role, &cluster);
         let path = format!("/v1/clusters/{}/restart/check", cluster.id);
-        match visit.check::<RestartCheckView>(Method::GET, &path, None).await {
-            Ok(RestartCheckView { refused: Some(why), .. }) => proposal.refuse(&why),
-            Ok(check) => {
+        match dry_run::<RestartCheckView>(visit, &cluster, &path).await {
+            Ok(None) => {}
+            Ok(Some(RestartCheckView { refused: Some(why), .. })) => proposal.refuse(&why),
+            Ok(Some(check)) => {
                 let order = Vec::from_iter(check.order.iter().map(|member| member.name.as_str())).join(", then ");
                 let tone = if check.warnings.is_empty() { Tone::Good } else { Tone::Info };
                 proposal.say(tone, &format!("The restart takes {order}"));

@@ -251,6 +251,28 @@ async fn a_drain_that_deletes_snapshots_needs_the_name() {
 }
 
 #[tokio::test]
+async fn a_drain_of_a_silent_host_needs_the_name_because_its_snapshots_are_unknown() {
+    let fake = three_nodes();
+    fake.state().observed.as_mut().unwrap().nodes.get_mut(&node(2)).unwrap().reachable = false;
+    let browser = Browser::admin(&fake).await;
+    let form = Form::open(&browser, "/ui/hosts/n2/drain").await;
+    assert_says(&form.page, &["so they are unknown", "Type n2 to confirm"]);
+    assert_eq!(form.confirm(&browser, &[]).await.status, StatusCode::UNPROCESSABLE_ENTITY);
+}
+
+#[tokio::test]
+async fn a_controller_without_a_quorum_runs_no_dry_run_and_says_why() {
+    let fake = three_nodes();
+    let browser = Browser::admin(&fake).await;
+    fake.state().raft.no_quorum = Some("two voters are down".into());
+    for path in ["/ui/clusters/app/switchover", "/ui/clusters/app/restart"] {
+        let form = Form::open(&browser, path).await;
+        assert!(!form.can_be_confirmed(), "{path}");
+        assert_says(&form.page, &["It was not run. The voters have no quorum"]);
+    }
+}
+
+#[tokio::test]
 async fn a_query_is_cancelled_by_its_pid_and_start_and_a_waiting_commit_is_not() {
     let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
@@ -263,7 +285,8 @@ async fn a_query_is_cancelled_by_its_pid_and_start_and_a_waiting_commit_is_not()
     assert_says(&commit.page, &["its commit waits for standbys"]);
     assert!(fake.state().cancelled.is_empty());
 
-    let form = Form::open(&browser, &link(4802)).await;
+    let form = Form::open(&browser, &link(4802).replace("query_started=", "other=")).await;
+    assert!(form.fields.iter().any(|(name, value)| name == "query_started" && !value.is_empty()), "{:?}", form.fields);
     assert_says(&form.page, &["ALTER TABLE orders", "pgstead queries cancel app 4802 --member app-1 --started"]);
     let after = browser.get(&form.click_twice(&browser, &[]).await).await.text;
     assert!(after.contains("The query was cancelled.") && !after.contains("query-4802"));
