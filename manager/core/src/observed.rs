@@ -3,9 +3,9 @@
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::report::{MemberReport, NodeReport, PostgresSeen, StandbySeen, Upstream};
+use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;
-use pgstead_types::{MemberId, NodeId, Tick, WallTime};
+use pgstead_types::{Epoch, MemberId, NodeId, Tick, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -33,6 +33,39 @@ pub struct Observed {
     pub leases: BTreeMap<NodeId, Tick>,
     /// The nodes that the record has locked out. They count as gone, whatever they have reported.
     pub locked_out: BTreeSet<NodeId>,
+    /// The primaries that this controller saw stop taking writes. They only go into events.
+    pub interruptions: BTreeMap<MemberId, Interruption>,
+}
+
+/// The arrival of a primary's last report in which it took writes, and of the next report.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Interruption {
+    pub epoch: Epoch,
+    pub last_served: Tick,
+    pub noticed: Tick,
+}
+
+/// An older interruption is forgotten, so that those of deleted clusters do not pile up.
+const INTERRUPTION_KEPT: Duration = Duration::from_secs(7 * 24 * 3600);
+
+/// The epoch in which a member takes writes: it is a primary that admits clients, and enough standbys stream to acknowledge commits.
+pub(crate) fn serving_epoch(report: &MemberReport) -> Option<Epoch> {
+    let primary = report.as_primary().filter(|primary| primary.access == ClientAccess::Open && !primary.read_only)?;
+    let set = primary.sync_set.as_ref()?;
+    let streaming = primary.senders.iter().filter(|sender| sender.streaming).filter_map(|sender| sender.incarnation);
+    let acknowledging = streaming.filter(|incarnation| set.members.contains(incarnation)).count();
+    primary.epoch.filter(|_| acknowledging >= usize::from(set.needed))
+}
+
+fn note_interruptions(all: &mut BTreeMap<MemberId, Interruption>, before: &NodeSeen, report: &NodeReport, at: Tick) {
+    let serving =
+        BTreeSet::from_iter(report.members.iter().filter(|one| serving_epoch(one).is_some()).map(|one| one.member));
+    all.retain(|member, held| !serving.contains(member) && at.since(held.noticed) < INTERRUPTION_KEPT);
+    for earlier in before.report.members.iter().filter(|earlier| !serving.contains(&earlier.member)) {
+        if let Some(epoch) = serving_epoch(earlier) {
+            all.insert(earlier.member, Interruption { epoch, last_served: before.reported_at, noticed: at });
+        }
+    }
 }
 
 /// A node's last report and the state of its connection.
@@ -99,6 +132,7 @@ impl Observed {
                 seen.ended_sessions.remove(0);
             }
         }
+        note_interruptions(&mut self.interruptions, seen, &report, at);
         seen.connection = Connection::Open;
         seen.reported_at = at;
         seen.report = report;

@@ -121,6 +121,17 @@ pub struct GuardStatus {
     /// The end of the current lease on `CLOCK_BOOTTIME`, if the guard enforces one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease_end_boottime_ns: Option<u64>,
+    /// When and why the last postmaster ended. Older guards do not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_stop: Option<LastStop>,
+}
+
+/// The end of a postmaster. The guard keeps it, because the daemon may not run at that time.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct LastStop {
+    pub at_boottime_ns: u64,
+    /// Whether the guard killed the postmaster because its lease had expired.
+    pub by_lease: bool,
 }
 
 /// How a postmaster exited.

@@ -7,7 +7,7 @@ use super::GuardPaths;
 use super::lease::LeaseTimer;
 use super::log::ServerLog;
 use super::protocol::{
-    ExitSeen, GuardEvent, GuardStatus, LINE_BYTES_MAX, Reply, ReplyLine, Request, RequestLine, VERSION,
+    ExitSeen, GuardEvent, GuardStatus, LINE_BYTES_MAX, LastStop, Reply, ReplyLine, Request, RequestLine, VERSION,
 };
 use super::tree::Tree;
 use crate::proc::ProcessId;
@@ -76,6 +76,9 @@ struct Guard {
     fencing: Vec<(u64, u64)>,
     /// While true, the guard kills Postgres processes until none is left, even if the client that requested the fence has disconnected.
     killing: bool,
+    /// True from the expiry of the lease until the postmaster has exited.
+    ends_by_lease: bool,
+    last_stop: Option<LastStop>,
     next_client: u64,
     quit: bool,
     _lock: File,
@@ -134,6 +137,8 @@ impl Guard {
             clients: Vec::new(),
             fencing: Vec::new(),
             killing: false,
+            ends_by_lease: false,
+            last_stop: None,
             next_client: 1,
             quit: false,
             _lock: lock,
@@ -198,6 +203,7 @@ impl Guard {
             self.lease.forget()?;
             self.tree.look_for_strays()?;
             self.killing = true;
+            self.ends_by_lease = self.tree.postmaster().is_some();
             eprintln!("pgstead guard: ending Postgres: {why}");
             self.publish(GuardEvent::LeaseOver { why: why.to_string() });
         }
@@ -205,6 +211,8 @@ impl Guard {
     }
 
     fn publish_exit(&mut self, exit: ExitSeen) {
+        let by_lease = std::mem::take(&mut self.ends_by_lease);
+        self.last_stop = Some(LastStop { at_boottime_ns: Tick::now().as_nanos(), by_lease });
         let tree_empty = self.tree.is_empty();
         // Backends that outlive their postmaster can still acknowledge commits, so the guard kills them without a request.
         self.killing |= !tree_empty;
@@ -263,6 +271,7 @@ impl Guard {
                 tree_empty: self.tree.is_empty(),
                 last_exit: self.tree.last_exit.clone(),
                 lease_end_boottime_ns: self.lease.end().map(Tick::as_nanos),
+                last_stop: self.last_stop,
             })),
             Request::Lease { end_boottime_ns, strict } => match end_boottime_ns.map(Tick::from_nanos) {
                 None if matches!(self.lease.over(Tick::now()), Ok(Some(_))) => refused("its lease is over".to_string()),

@@ -35,6 +35,10 @@ async fn the_guard_stops_postgres_when_the_lease_expires_without_a_daemon() {
         .await;
     assert_eq!(again.lease_end(), None);
     again.start_standby(HOLDING).await.unwrap();
+    // The guard still knows why the primary stopped, although no daemon saw it.
+    again.guard_status().await.unwrap();
+    assert!(again.last_stop(&PostgresSeen::Starting).unwrap().by_lease);
+    assert_eq!(again.last_stop(&PostgresSeen::Unresponsive { why: String::new() }), None);
 }
 
 #[tokio::test]

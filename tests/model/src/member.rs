@@ -189,6 +189,7 @@ impl Member {
             // Only a leader's `set_by` is read, and a leader has promised its own epoch.
             set_by: Some(SetBy { epoch: self.promised, revision: REVISION }),
             lease: None,
+            stopped: None,
             refusing: None,
             working: None,
             oldest_log: None,

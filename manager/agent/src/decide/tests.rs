@@ -153,6 +153,7 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         checkpointed: None,
         set_by: None,
         lease: None,
+        stopped: None,
         refusing: None,
         working: None,
         oldest_log: None,

@@ -145,6 +145,7 @@ pub fn observations(record: &Record) -> Observations {
         checkpointed: None,
         set_by: None,
         lease: None,
+        stopped: None,
         refusing: None,
         working: None,
         oldest_log: None,

@@ -45,6 +45,15 @@ pub struct EventDataView {
     /// When the controller got the last report from the node. Absent if this controller never got one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_report_at: Option<String>,
+    /// When the replaced leader was last seen taking writes. If absent, the start of the outage is unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_served_at: Option<String>,
+    /// The earliest time at which the replaced leader is known to have taken no writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<String>,
+    /// When its guard stopped Postgres because the lease had expired.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease_expired_at: Option<String>,
     /// The members that had promised when the leader was chosen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub promises: Vec<PromiseView>,
@@ -133,6 +142,9 @@ impl EventDataView {
             reason: data.reason.and_then(reason_text),
             planned: data.reason.map(EpochReason::is_planned),
             last_report_at: data.last_report_at.map(|at| at.to_string()),
+            last_served_at: data.outage.last_served_at.map(|at| at.to_string()),
+            stopped_at: data.outage.stopped_at.map(|at| at.to_string()),
+            lease_expired_at: data.outage.lease_expired_at.map(|at| at.to_string()),
             promises: data.promises.into_iter().map(promise).collect(),
             chosen_because: data.chosen_because.map(|because| because.as_str().to_string()),
             lsn: chosen.map(|position| position.lsn.to_string()),

@@ -28,6 +28,7 @@ impl Failover {
         let (after_ms, change) = match phase {
             Phase::Electing => {
                 evidence.last_report_at = Some(self.silent_since);
+                evidence.outage.last_served_at = Some(self.silent_since);
                 let reason = EpochReason::NodeSilent;
                 (1610, ClusterChange::BeginEpoch { epoch: EPOCH, reason, preferred: None, shutdown_checkpoint: None })
             }

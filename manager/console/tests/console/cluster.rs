@@ -9,8 +9,10 @@ use pgstead_api::Backend;
 use pgstead_api::fake::{Fake, FleetState, PASSWORD};
 use pgstead_api::view::Phase;
 use pgstead_types::access::tokens::{Role, Scope};
-use pgstead_types::record::{PossibleLoss, Record};
-use pgstead_types::{Finding, Tick, WallTime};
+use pgstead_types::record::event_data::Outage;
+use pgstead_types::record::{EpochReason, PossibleLoss, Record};
+use pgstead_types::report::PostgresSeen;
+use pgstead_types::{Finding, Lsn, Tick, WallTime};
 use std::sync::Arc;
 
 const TABS: [&str; 8] = ["", "/queries", "/charts", "/backups", "/logs", "/settings", "/events", "/connect"];
@@ -64,7 +66,7 @@ async fn a_failover_is_told_step_by_step() {
         ),
         (&["orders-2 is taking over.", "orders-2 has every acknowledged commit.", "lost None"], "Chosen"),
         (&["It waits until enough standbys have the new timeline on disk."], "Promoted"),
-        (&["orders-2 has taken over. Check 1 warning.", "No leader for 2.0 s", "Confirmed +2.00 s"], ""),
+        (&["orders-2 has taken over. Check 1 warning.", "No writes for 2.0 s", "Confirmed +2.00 s"], ""),
     ];
     for (passed, (expected, current)) in (1..).zip(said) {
         // A clock that is ahead keeps the failover young, however slow the test is.
@@ -87,6 +89,54 @@ async fn a_failover_is_told_step_by_step() {
         &page,
         &["orders-4 promised at 16/B3741048 , 50 KiB behind", "Around the failover", "orders-1 (a copy), orders-2"],
     );
+}
+
+#[tokio::test]
+async fn an_outage_is_never_understated() {
+    // The times of the last writes, of the stop and of the lease's end, in seconds before the confirmation.
+    let cases: [(EpochReason, [Option<i64>; 3], &[&str]); 5] = [
+        (
+            EpochReason::PostgresEnded,
+            [Some(53), Some(52), Some(43)],
+            &["No writes for 53 s", "Lease expired", "The quorum was lost"],
+        ),
+        (EpochReason::PostgresEnded, [None, Some(43), Some(43)], &["No writes for at least 43 s", "Lease expired by "]),
+        (
+            EpochReason::PostgresEnded,
+            [None; 3],
+            &["at least 390 ms", "The start of the outage is unknown", "The cause is unknown"],
+        ),
+        (EpochReason::Forced, [None; 3], &["at least 390 ms", "The start of the outage is unknown"]),
+        (EpochReason::NodeSilent, [Some(53), None, None], &["No writes for up to 53 s", "last seen taking writes"]),
+    ];
+    for (reason, times, expected) in cases {
+        let fake = failing_over(9000, &PHASES, None);
+        let mut record = Record::clone(&fake.record());
+        let began = Arc::make_mut(record.events.iter_mut().rfind(|event| event.kind == "epoch_began").unwrap());
+        let [last_served_at, stopped_at, lease_expired_at] =
+            times.map(|time| time.map(|seconds| WallTime(began.at.0 + 390 - seconds * 1000)));
+        let data = began.data.as_mut().unwrap();
+        (data.reason, data.outage) = (Some(reason), Outage { last_served_at, stopped_at, lease_expired_at });
+        fake.reset_to(&Arc::new(record));
+        assert_says(&situation(&Browser::admin(&fake).await).await, expected);
+    }
+
+    // The length of a past failover says nothing about an outage that lasts now.
+    let fake = failing_over(9000, &PHASES, None);
+    fake.state().observed = None;
+    assert_says(&situation(&Browser::admin(&fake).await).await, &["That failover took 2.0 s"]);
+}
+
+#[tokio::test]
+async fn a_standby_with_a_newer_report_is_not_drawn_ahead_of_its_leader() {
+    let (fake, ahead) = (invent(5, 6, FleetState::Healthy), Lsn(0x77_0000_0077));
+    for seen in fake.state().observed.as_mut().unwrap().members.values_mut() {
+        if let PostgresSeen::Standby(standby) = &mut seen.report.postgres {
+            standby.position.as_mut().unwrap().lsn = ahead;
+        }
+    }
+    let page = read(&Browser::admin(&fake).await, "").await;
+    assert!(!page.contains(&ahead.to_string()), "{page}");
 }
 
 #[tokio::test]
@@ -119,7 +169,7 @@ async fn a_loss_an_overdue_election_and_a_missing_quorum_are_never_green() {
     for tab in TABS {
         let page = read(&browser, tab).await;
         assert!(!page.contains("good\""), "{tab}: {page}");
-        assert_says(&page, &["Switch over… The controller does not answer"]);
+        assert_says(&page, &["Switch over… The voters have no quorum"]);
     }
     assert_says(&situation(&browser).await, &["orders is not observed. Restore the quorum."]);
 }

@@ -7,11 +7,11 @@ use pgstead_types::record::{
     Lifecycle, MemberRecord, Record, Refusal, Restart, Switchover, SyncSet,
 };
 use pgstead_types::report::{
-    CleanStop, ClientAccess, DataIdentity, DataSeen, LeaseSeen, PostgresSeen, PrimarySeen, PromiseAnswer, ReceiverSeen,
-    SenderSeen, SetBy,
+    CleanStop, DataIdentity, DataSeen, LeaseSeen, PostgresSeen, PrimarySeen, PromiseAnswer, ReceiverSeen, SenderSeen,
+    SetBy,
 };
 use pgstead_types::spec::{ClusterSpec, Durability};
-use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
+use pgstead_types::{ClusterId, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
 
 use crate::decide::decide;
 use crate::memory::{HealthySince, Memory};
@@ -138,6 +138,7 @@ impl World {
             checkpointed: None,
             set_by: Some(SetBy { epoch: self.record.epoch, revision: self.record.revision }),
             lease: None,
+            stopped: None,
             refusing: None,
             working: None,
             oldest_log: None,

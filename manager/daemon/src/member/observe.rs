@@ -40,6 +40,9 @@ impl Observer {
         // then reports no sync set.
         let overrides = setting_overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
+        let leads =
+            cluster.is_confirmed() && cluster.deleted().is_none() && cluster.leadership.leader() == Some(self.member);
+        let stopped = instance.last_stop(&postgres).filter(|_| leads);
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());
         self.receiver = match (receiving, self.receiver) {
             (true, Some(known)) => Some(known),
@@ -70,6 +73,7 @@ impl Observer {
             lease: instance.lease_end().map(|end| LeaseSeen {
                 remaining_ms: u64::try_from(end.since(Tick::now()).as_millis()).unwrap_or(u64::MAX),
             }),
+            stopped,
             refusing: None,
             working: None,
             oldest_log,

@@ -69,6 +69,9 @@ fn without_clocks(report: &MemberReport) -> MemberReport {
     if let Some(lease) = &mut report.lease {
         lease.remaining_ms = 0;
     }
+    if let Some(stopped) = &mut report.stopped {
+        stopped.ago_ms = 0;
+    }
     if let Some(refusing) = &mut report.refusing {
         refusing.remaining_ms = 0;
     }

@@ -113,6 +113,9 @@ pub struct MemberReport {
     /// The lease that the member's guard enforces by stopping Postgres at its end. `None` if the guard enforces no lease.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lease: Option<LeaseSeen>,
+    /// Set if the member is the confirmed leader, and its guard has seen its Postgres end. It only goes into an event.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stopped: Option<StopSeen>,
     /// Set while the member refuses to join elections, at its leader's request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusing: Option<RefusalSeen>,
@@ -161,6 +164,15 @@ pub struct SetBy {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct LeaseSeen {
     pub remaining_ms: u64,
+}
+
+/// The end of a leader's postmaster.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct StopSeen {
+    /// The time from the exit to this report.
+    pub ago_ms: u64,
+    /// Whether the guard killed the postmaster because its lease had expired.
+    pub by_lease: bool,
 }
 
 /// A member's agreement, stored on disk, to join no election of an epoch newer than `epoch` for a limited time.

@@ -3,6 +3,8 @@
 use crate::guard::{GuardError, GuardStatus};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
+use pgstead_types::report::{PostgresSeen, StopSeen};
+use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 
 /// Whether the guard enforces the lease that it was given.
@@ -53,8 +55,24 @@ impl Instance {
         (end > 0).then(|| Tick::from_nanos(end))
     }
 
-    pub(crate) fn note_lease(&self, status: Option<&GuardStatus>) {
+    /// When and why the member's primary stopped, if the guard knows. `seen` is the result of a probe just before.
+    /// The guard's answer to that probe is reused, because another request to a hanging guard would delay a failover.
+    pub fn last_stop(&self, seen: &PostgresSeen) -> Option<StopSeen> {
+        let status = self.last_status.lock().unwrap_or_else(PoisonError::into_inner).clone()?;
+        // While the primary may run, the guard's last stop is that of an earlier postmaster.
+        let may_be_primary = match seen {
+            PostgresSeen::Primary(_) => true,
+            PostgresSeen::Unresponsive { .. } => status.postmaster.is_some(),
+            PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Standby(_) => false,
+        };
+        let stop = status.last_stop.filter(|_| !may_be_primary)?;
+        let ago = Tick::now().since(Tick::from_nanos(stop.at_boottime_ns));
+        Some(StopSeen { ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX), by_lease: stop.by_lease })
+    }
+
+    pub(crate) fn note_guard_status(&self, status: Option<&GuardStatus>) {
         let end = status.and_then(|status| status.lease_end_boottime_ns).unwrap_or(0);
         self.lease.store(end, Ordering::Relaxed);
+        *self.last_status.lock().unwrap_or_else(PoisonError::into_inner) = status.cloned();
     }
 }

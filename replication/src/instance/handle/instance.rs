@@ -29,6 +29,8 @@ pub struct Instance {
     local_users: tokio::sync::OnceCell<Vec<String>>,
     /// The end of the guard's lease, in nanoseconds of `CLOCK_BOOTTIME`. 0 if the guard has no lease.
     pub(crate) lease: AtomicU64,
+    /// The guard's last answer about its processes. See [`Instance::last_stop`].
+    pub(crate) last_status: Mutex<Option<GuardStatus>>,
     /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
     /// True if the running Postgres was seen to have the gateways' role. See [`Instance::has_gateway_role`].
@@ -69,6 +71,7 @@ impl Instance {
             control: control_data::ControlCache::default(),
             local_users: tokio::sync::OnceCell::new(),
             lease: AtomicU64::new(0),
+            last_status: Mutex::new(None),
             false_sender: Mutex::new(None),
             gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
@@ -120,14 +123,14 @@ impl Instance {
         for _ in 0..2 {
             match self.guard_if_any().await {
                 None => {
-                    self.note_lease(None);
+                    self.note_guard_status(None);
                     return Ok(None);
                 }
                 Some(guard) => match guard.status().await {
                     Err(GuardError::Lost) => {}
                     answer => {
                         let status = answer?;
-                        self.note_lease(Some(&status));
+                        self.note_guard_status(Some(&status));
                         return Ok(Some(status));
                     }
                 },

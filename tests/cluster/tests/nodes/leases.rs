@@ -3,6 +3,8 @@
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
+use pgstead_api::client::EventQuery;
+use pgstead_api::view::EventDataView;
 use pgstead_cluster_tests::{Setup, wait_until_gone};
 use pgstead_types::Tick;
 use pgstead_types::spec::{ClusterSpec, Durability};
@@ -91,5 +93,13 @@ async fn a_leader_outlasts_its_lease_only_while_its_standby_refuses_promises() -
     }
     let view = bed.nothing_is_lost(writers).await?;
     ensure!(view.epoch > epoch, "a leader was stopped and nobody was elected");
+    // The epoch could begin only after the quorum had returned. Its event still tells when and why the leader stopped.
+    let query = EventQuery { kinds: Some("epoch_began"), ..EventQuery::default() };
+    let events = bed.client()?.all_events(query).await?.events;
+    let began = events.iter().filter_map(|event| event.data.as_ref()).find(|data| data.epoch == Some(epoch.next().0));
+    // On a slow machine, the controller may open the epoch before the leader's node has reported to it.
+    let is_told =
+        |data: &EventDataView| data.reason.as_deref() != Some("postgres_ended") || data.lease_expired_at.is_some();
+    ensure!(began.is_some_and(is_told), "{events:?}");
     Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::layout::{Fleet, SILENT_MS};
 use crate::fake::sample::{self, new_cluster, node};
-use pgstead_types::record::event_data::Evidence;
+use pgstead_types::record::event_data::{Evidence, Outage};
 use pgstead_types::record::notices::Notice;
 use pgstead_types::record::{
     ClusterChange, ClusterPorts, Command, EpochReason, JoinToken, MemberRecord, NodeRecord, Record, SyncSet,
@@ -140,7 +140,8 @@ fn lose(record: &mut Record, id: ClusterId, lost: &MemberRecord, silent_since: W
         preferred: None,
         shutdown_checkpoint: None,
     };
-    let evidence = Evidence { last_report_at: Some(silent_since), promises: Vec::new() };
+    let outage = Outage { last_served_at: Some(silent_since), ..Outage::default() };
+    let evidence = Evidence { last_report_at: Some(silent_since), outage, promises: Vec::new() };
     change_leader(record, id, after(1_200), begin, evidence);
     set.members.remove(&leader);
     if set.members.is_empty() && set.needed > 0 {
@@ -149,7 +150,7 @@ fn lose(record: &mut Record, id: ClusterId, lost: &MemberRecord, silent_since: W
     let start = Position { timeline: Timeline(2), lsn: Lsn(0x02a0_0000) };
     let others = cluster.members.keys().filter(|member| **member != lost.id).zip(0_u64..);
     let promises = others.map(|(member, rank)| (*member, Position { lsn: Lsn(start.lsn.0 - rank * 0x2000), ..start }));
-    let evidence = Evidence { last_report_at: None, promises: promises.collect() };
+    let evidence = Evidence { promises: promises.collect(), ..Evidence::default() };
     let choice = ClusterChange::Choose {
         epoch,
         leader,

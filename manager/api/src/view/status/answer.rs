@@ -255,8 +255,10 @@ pub struct LeaderChangeView {
     pub reason: Option<EpochReason>,
     /// Whether a fault or a forced failover caused the change. It is false for a switchover, a restart, or an unknown reason.
     pub failover: bool,
-    /// The time up to the confirmation: from the last report of the old leader's node if that was lost, else from the election's start.
+    /// The time from the old leader's last report in which it took writes to the confirmation.
     pub took_ms: u64,
+    /// Whether the start of the outage is unknown. `took_ms` then counts from its first known moment.
+    pub may_have_taken_longer: bool,
     /// Whether acknowledged commits may have been lost.
     pub may_have_lost: bool,
 }

@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Copy)]
 pub(super) struct LeaderChange {
     began: WallTime,
+    is_start_known: bool,
     pub confirmed: WallTime,
     reason: Option<EpochReason>,
     pub failover: bool,
@@ -23,12 +24,16 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
         let Some(cluster) = event.cluster else { continue };
         match event.kind.as_str() {
             "epoch_began" => {
-                let (reason, last_report_at) =
-                    event.data.as_ref().map_or((None, None), |data| (data.reason, data.last_report_at));
-                // A lost node's last report tells when the fault began.
-                let is_lost = matches!(reason, Some(EpochReason::NodeLost | EpochReason::NodeSilent));
-                let began = last_report_at.filter(|_| is_lost).unwrap_or(event.at);
-                let first = LeaderChange { began, confirmed: event.at, reason, failover: false, may_have_lost: false };
+                let (reason, outage) = event.data.as_ref().map(|data| (data.reason, data.outage)).unwrap_or_default();
+                let (began, is_start_known) = (outage.start(event.at), outage.last_served_at.is_some());
+                let first = LeaderChange {
+                    began,
+                    is_start_known,
+                    confirmed: event.at,
+                    reason,
+                    failover: false,
+                    may_have_lost: false,
+                };
                 // A switchover can end as a failover, in a later epoch.
                 open.entry(cluster).or_insert(first).failover |= reason.is_some_and(is_failover);
             }
@@ -66,6 +71,7 @@ impl LeaderChange {
             reason: self.reason,
             failover: self.failover,
             took_ms: u64::try_from(self.confirmed.0.saturating_sub(self.began.0)).unwrap_or(0),
+            may_have_taken_longer: !self.is_start_known,
             may_have_lost: self.may_have_lost,
         })
     }

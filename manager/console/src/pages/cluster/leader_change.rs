@@ -5,11 +5,25 @@
 use crate::widgets::units::{self, HOUR_MS};
 use pgstead_api::view::{EventDataView, EventView};
 use pgstead_types::WallTime;
+use pgstead_types::record::event_data::Outage;
 
 pub(super) const KINDS: &str = "epoch_began,may_have_lost,leader_chosen,leader_promoted,leader_confirmed";
 
 /// Few people watch a failover while it happens, so its steps stay on the page.
 const SHOWN_MS: u64 = HOUR_MS;
+
+/// The detection of a fault takes less time than this. A longer gap has another cause, such as a lost quorum.
+const DETECTION_MS: u64 = 5000;
+
+/// How the time from [`LeaderChange::start`] relates to the real outage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bound {
+    Exact,
+    /// The controller did not see the writes stop.
+    AtLeast,
+    /// The leader's host was silent for long, and its Postgres may have served for a part of that time.
+    UpTo,
+}
 
 /// One event of a change. Its data is empty if an older version recorded it.
 #[derive(Clone, Debug)]
@@ -112,11 +126,31 @@ impl LeaderChange {
         self.chosen.as_ref()?.data.member_name.as_deref()
     }
 
-    /// A lost host's last report, or else the start of the election. A host that still reports does not show when its Postgres failed.
+    pub fn outage(&self) -> Outage {
+        let (data, time) = (&self.began.data, |text: &Option<String>| text.as_deref().and_then(units::parse));
+        Outage {
+            last_served_at: time(&data.last_served_at),
+            stopped_at: time(&data.stopped_at),
+            lease_expired_at: time(&data.lease_expired_at),
+        }
+    }
+
     pub fn start(&self) -> WallTime {
-        let last_report = self.began.data.last_report_at.as_deref().and_then(units::parse);
-        let last_report = last_report.filter(|_| matches!(self.reason(), "node_lost" | "node_silent"));
-        last_report.map_or(self.began.at, |at| at.min(self.began.at))
+        self.outage().start(self.began.at)
+    }
+
+    pub fn bound(&self) -> Bound {
+        let outage = self.outage();
+        match outage.last_served_at {
+            None => Bound::AtLeast,
+            Some(at) if units::ms_between(at, outage.stopped_at.unwrap_or(self.began.at)) > DETECTION_MS => Bound::UpTo,
+            Some(_) => Bound::Exact,
+        }
+    }
+
+    /// Whether the election began long after the outage.
+    pub fn began_late(&self) -> bool {
+        units::ms_between(self.start(), self.began.at) > DETECTION_MS
     }
 
     pub fn took_ms(&self, now: WallTime) -> u64 {
@@ -144,13 +178,13 @@ mod tests {
 
     #[test]
     fn a_failed_promotion_is_part_of_one_change_and_its_loss_stays() {
-        let last_report_at = WallTime(400).to_string();
+        let last_served_at = WallTime(400).to_string();
         let all = changes(&events(&[
             (10, "leader_confirmed", json!({ "member_name": "a" })),
             (
                 2000,
                 "epoch_began",
-                json!({ "reason": "node_silent", "member_name": "a", "last_report_at": last_report_at }),
+                json!({ "reason": "node_silent", "member_name": "a", "last_served_at": last_served_at }),
             ),
             (2100, "leader_chosen", json!({ "member_name": "b", "may_have_lost": true, "lost_bytes": 512 })),
             (5000, "epoch_began", json!({ "reason": "promotion_failed", "member_name": "b" })),

@@ -7,6 +7,7 @@ use maud::{Markup, html};
 use pgstead_api::view::{
     ClusterView, LineStateView, LossView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView,
 };
+use pgstead_types::Lsn;
 use pgstead_types::record::Standing;
 use pgstead_types::survival::LossEffect;
 
@@ -82,7 +83,7 @@ fn slot(
                 }
                 dl {
                     dt { @if is_stale { "Last seen at" } @else { "WAL" } }
-                    dd { (known(seen.and_then(|seen| seen.flushed_lsn).map(|lsn| lsn.to_string()))) }
+                    dd { (known(wal_position(cluster, member).map(|lsn| lsn.to_string()))) }
                     @if member.role == Role::Leader || is_stale {
                         dt { "Timeline" } dd { (known(seen.and_then(|seen| seen.timeline).map(|timeline| timeline.to_string()))) }
                     } @else {
@@ -93,6 +94,14 @@ fn slot(
             }
         }
     }
+}
+
+/// A standby's own report may be newer than the leader's, and would put it ahead of the leader. Its lag is of the leader's moment.
+fn wal_position(cluster: &ClusterView, member: &MemberView) -> Option<Lsn> {
+    let leader = cluster.members.iter().find(|member| member.role == Role::Leader);
+    let of_leader = leader.and_then(|leader| leader.observed.as_ref()?.flushed_lsn);
+    let seen = member.observed.as_ref()?;
+    of_leader.zip(seen.lag_bytes).map(|(end, lag)| Lsn(end.0.saturating_sub(lag))).or(seen.flushed_lsn)
 }
 
 fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, String) {

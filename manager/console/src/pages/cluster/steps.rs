@@ -1,6 +1,6 @@
 //! A change of leader in words: its cause, its five steps, and why the new leader was chosen.
 
-use super::leader_change::{LeaderChange, Loss, Step};
+use super::leader_change::{Bound, LeaderChange, Loss, Step};
 use crate::widgets::{Icon, Tone, units};
 use maud::{Markup, html};
 use pgstead_api::view::ClusterView;
@@ -10,10 +10,23 @@ use pgstead_types::WallTime;
 fn cause(change: &LeaderChange) -> (&'static str, String) {
     let leader = change.old_leader().unwrap_or("the leader");
     let host = change.began.data.node_name.as_deref().unwrap_or("Its host");
+    let outage = change.outage();
+    if let Some(at) = outage.lease_expired_at {
+        let at = units::clock(at, change.began.at);
+        let text = format!("The lease of {leader} was not renewed, so its guard stopped Postgres at {at}.");
+        return ("Lease expired", format!("{text} The quorum was lost, or the daemon on {host} was down or cut off."));
+    }
     match change.reason() {
+        "node_lost" if change.began.data.last_report_at.is_none() => {
+            ("Leader lost", format!("{host} never reported to the new controller, and no standby heard from {leader}."))
+        }
+        // A guard that has restarted, as with its host, cannot tell why Postgres ended.
+        "postgres_ended" if outage.is_unknown() => {
+            ("Leader stopped", format!("The Postgres of {leader} was found stopped. The cause is unknown."))
+        }
         "node_silent" => ("Leader lost", format!("{host} stopped reporting, and no standby heard from {leader}.")),
         "node_lost" => ("Leader lost", format!("{host} closed its connections, and no standby heard from {leader}.")),
-        "postgres_ended" => ("Leader crashed", format!("The Postgres of {leader} ended.")),
+        "postgres_ended" => ("Leader stopped", format!("The Postgres of {leader} ended.")),
         "postgres_hung" => ("Leader hung", format!("The Postgres of {leader} stopped answering.")),
         "cut_from_standbys" => ("Leader cut off", format!("Too few standbys could reach {leader}.")),
         "storage_failed" => ("Storage failed", format!("The storage of {leader} took no writes.")),
@@ -47,7 +60,8 @@ pub(super) fn steps(change: &LeaderChange, cluster: Option<&ClusterView>) -> Mar
         ol.steps aria-label="Steps" {
             li.done.(tone.class()) {
                 span.dot { (icon) }
-                b { (title) } " " time datetime=(start) { (units::formatted(start, "%H:%M:%S%.3f")) }
+                b { (title) } " "
+                time datetime=(start) { @if change.bound() == Bound::AtLeast { "by " } (units::formatted(start, "%H:%M:%S%.3f")) }
                 p { (cause) }
             }
             @for (index, (title, step, text)) in later.iter().enumerate() {
@@ -80,8 +94,9 @@ fn electing(change: &LeaderChange, election: &Step, cluster: Option<&ClusterView
     match (&change.chosen, cluster.filter(|cluster| cluster.observed)) {
         (Some(chosen), _) if !chosen.data.promises.is_empty() => {
             format!(
-                "{text}. {} promised to ignore the old leader.",
-                units::plural(chosen.data.promises.len() as u64, "member")
+                "{text}. {} promised to ignore the old {}.",
+                units::plural(chosen.data.promises.len() as u64, "member"),
+                if change.new_leader() == change.old_leader() { "epoch" } else { "leader" }
             )
         }
         (None, Some(cluster)) => {

@@ -1,7 +1,8 @@
 //! The first card of a cluster: what happens, whether to act, and the figures behind that. The present state outranks a past failover.
 
-use super::leader_change::{LeaderChange, Loss};
+use super::leader_change::{Bound, LeaderChange, Loss};
 use super::steps::steps;
+use crate::buttons::lacks_quorum;
 use crate::visit::Part;
 use crate::widgets::{Tone, figure, prose, sentence, units};
 use maud::{Markup, html};
@@ -82,13 +83,11 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
     let (errors, warnings) = (count(Severity::Error), count(Severity::Warning));
     let open = changes.last().filter(|change| change.confirmed.is_none());
     match cluster.health {
-        _ if cluster.findings.iter().any(|finding| finding.code == "no_quorum") => {
-            say(Tone::Bad, "Restore the quorum.")
-        }
+        _ if lacks_quorum(cluster) => say(Tone::Bad, "Restore the quorum."),
         _ if !cluster.observed => say(Tone::Unknown, "Its state is unknown."),
         Health::Deleted => say(Tone::Plain, "It can be undeleted."),
         Health::Deleting => say(Tone::Plain, ""),
-        _ if open.is_some_and(|change| change.took_ms(now) > PATIENCE_MS) => {
+        _ if open.is_some_and(|change| units::ms_between(change.began.at, now) > PATIENCE_MS) => {
             say(Tone::Bad, "It is overdue: see the findings.")
         }
         _ if changes.iter().any(|change| matches!(change.loss, Loss::Possible(_))) => {
@@ -106,19 +105,45 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
 }
 
 fn recount(change: &LeaderChange, now: WallTime) -> String {
-    let (noun, at) = (change.noun(), units::clock(change.start(), now));
-    match change.confirmed {
+    let (noun, start) = (change.noun(), units::clock(change.start(), now));
+    let began = if change.began_late() { change.began.at } else { change.start() };
+    let at = units::clock(began, now);
+    let when = match change.confirmed {
         None => format!("The {noun} began at {at}."),
-        Some(_) => format!("The {noun} was at {at}, {} ago.", units::age(units::ms_between(change.start(), now))),
+        Some(_) => format!("The {noun} was at {at}, {} ago.", units::age(units::ms_between(began, now))),
+    };
+    match change.bound() {
+        Bound::AtLeast if change.is_planned() => when,
+        Bound::AtLeast => format!("{when} The start of the outage is unknown: writes had stopped by {start}."),
+        _ if change.began_late() => format!("{when} The leader was last seen taking writes at {start}."),
+        Bound::Exact | Bound::UpTo => when,
     }
+}
+
+/// The length of the outage. That of a past change must not pass for the length of an outage that lasts now.
+fn outage_figure(cluster: Option<&ClusterView>, change: &LeaderChange, now: WallTime) -> Markup {
+    let takes_writes = cluster.is_some_and(|cluster| matches!(cluster.health, Health::Healthy | Health::Degraded));
+    let (label, tone) = match change.confirmed {
+        None => ("No writes for".to_string(), Tone::Warn),
+        Some(_) if takes_writes => ("No writes for".to_string(), Tone::Plain),
+        Some(_) => (format!("That {} took", change.noun()), Tone::Plain),
+    };
+    let value = html! {
+        @match change.bound() {
+            Bound::Exact => {}
+            Bound::AtLeast => { small { "at least" } " " }
+            Bound::UpTo => { small { "up to" } " " }
+        }
+        (units::duration(change.took_ms(now)))
+    };
+    figure(&label, tone, value, "")
 }
 
 fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: WallTime) -> Markup {
     let serving = cluster.filter(|cluster| !matches!(cluster.health, Health::Deleted | Health::Deleting));
     html! {
         @if let Some(change) = change {
-            @let tone = if change.confirmed.is_some() { Tone::Plain } else { Tone::Warn };
-            (figure("No leader for", tone, units::duration(change.took_ms(now)), ""))
+            (outage_figure(cluster, change, now))
             @let (tone, lost) = match change.loss {
                 Loss::None => (Tone::Good, "None"),
                 Loss::Possible(_) => (Tone::Bad, "Possibly"),

@@ -29,6 +29,8 @@ pub struct EventData {
     /// When the controller last heard from the node of the leader that an epoch replaces, or from an unreachable node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_report_at: Option<WallTime>,
+    #[serde(skip_serializing_if = "Outage::is_unknown")]
+    pub outage: Outage,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promises: Vec<Promised>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -116,7 +118,35 @@ pub struct Evidence {
     /// When the last report from the old leader's node arrived. `None` if this controller never got one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_report_at: Option<WallTime>,
+    #[serde(skip_serializing_if = "Outage::is_unknown")]
+    pub outage: Outage,
     /// The members that had promised, each with the end of its WAL.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub promises: Vec<(MemberId, Position)>,
+}
+
+/// When the leader that an epoch replaces stopped taking writes. That can be long before the epoch, which needs a quorum and promises.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Outage {
+    /// The outage began at this time or later. `None` if this controller cannot tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_served_at: Option<WallTime>,
+    /// The outage began at this time or earlier.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<WallTime>,
+    /// When the leader's guard stopped Postgres because the lease had expired.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub lease_expired_at: Option<WallTime>,
+}
+
+impl Outage {
+    pub fn is_unknown(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// The time from which the outage counts. Without `last_served_at`, it may have begun earlier.
+    pub fn start(&self, epoch_began: WallTime) -> WallTime {
+        [self.last_served_at, self.stopped_at].into_iter().flatten().fold(epoch_began, WallTime::min)
+    }
 }

@@ -77,7 +77,7 @@ impl Record {
         // A confirmation drops the configurations of the earlier epochs, which name the previous leader.
         describe_leader_change(&mut data, kind, if kind == "leader_confirmed" { before } else { after });
         match (kind, change) {
-            ("epoch_began", _) => data.last_report_at = evidence.last_report_at,
+            ("epoch_began", _) => (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage),
             ("leader_chosen", ClusterChange::Choose { leader, .. }) => {
                 describe_election(&mut data, before, leader.member, evidence);
             }
