@@ -94,7 +94,7 @@ async fn a_failover_is_told_step_by_step() {
 #[tokio::test]
 async fn an_outage_is_never_understated() {
     // The times of the last writes, of the stop and of the lease's end, in seconds before the confirmation.
-    let cases: [(EpochReason, [Option<i64>; 3], &[&str]); 5] = [
+    let cases: [(_, _, &[&str]); 5] = [
         (
             EpochReason::PostgresEnded,
             [Some(53), Some(52), Some(43)],
@@ -114,7 +114,7 @@ async fn an_outage_is_never_understated() {
         let mut record = Record::clone(&fake.record());
         let began = Arc::make_mut(record.events.iter_mut().rfind(|event| event.kind == "epoch_began").unwrap());
         let [last_served_at, stopped_at, lease_expired_at] =
-            times.map(|time| time.map(|seconds| WallTime(began.at.0 + 390 - seconds * 1000)));
+            times.map(|time: Option<i64>| time.map(|seconds| WallTime(began.at.0 + 390 - seconds * 1000)));
         let data = began.data.as_mut().unwrap();
         (data.reason, data.outage) = (Some(reason), Outage { last_served_at, stopped_at, lease_expired_at });
         fake.reset_to(&Arc::new(record));

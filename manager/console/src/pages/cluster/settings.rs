@@ -139,7 +139,7 @@ fn slots(slots: Option<&SlotsView>) -> Markup {
                                 (slot.member.as_ref().unwrap_or(&slot.name)) @if let Some(plugin) = &slot.plugin { " " small { (plugin) } }
                             }
                             td { @if slot.lost { (badge(Tone::Bad, "Lost")) } @else if slot.active { "streaming" } @else { "inactive" } }
-                            td.number { (units::bytes(slot.retained_bytes.unwrap_or(0))) }
+                            td.number { (slot.retained_bytes.map_or(units::UNKNOWN.to_string(), units::bytes)) }
                         }
                     }
                 }
