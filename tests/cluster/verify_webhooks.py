@@ -1,6 +1,7 @@
 """Verifies messages with the reference library of Standard Webhooks.
 
-Standard input is a JSON list of {"secret", "headers", "body"}. The output is a JSON list with true for each valid signature.
+Standard input is a JSON list of {"secret", "headers", "body"}. The output is a JSON list with true for each valid
+signature.
 """
 
 import json

@@ -200,7 +200,7 @@ impl NodeBackend {
             )?;
         }
         super::server_names::check(&self.consensus.record(), spec)?;
-        super::projects::check_server_names(&self.consensus.record(), spec)?;
+        super::server_names::check_among_projects(&self.consensus.record(), spec)?;
         self.consensus.record().check_repositories(spec)?;
         if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
     }

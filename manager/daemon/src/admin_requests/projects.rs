@@ -1,11 +1,10 @@
-//! The checks for projects that come before the record's own: the format version, the real sizes of volumes, and server names.
+//! The checks for projects that come before the record's own: the format version, and the real sizes of volumes.
 
 use super::node_backend::NodeBackend;
 use pgstead_api::backend::Rejected;
 use pgstead_types::Bytes;
-use pgstead_types::record::{ClusterRecord, Record, Refusal};
+use pgstead_types::record::{ClusterRecord, Refusal};
 use pgstead_types::spec::ClusterSpec;
-use std::net::IpAddr;
 
 impl NodeBackend {
     /// Refuses a project or a project's token until every host knows projects.
@@ -34,26 +33,6 @@ impl NodeBackend {
     }
 }
 
-/// Refuses a server name under which the shared port serves a cluster of another project. A name that two clusters have chooses neither,
-/// so one project could lock out the clients of another.
-pub(super) fn check_server_names(record: &Record, spec: &ClusterSpec) -> Result<(), Rejected> {
-    let is_taken = |name: &&String| {
-        let specs = record.clusters.values().map(|cluster| &cluster.spec);
-        let mut holders = specs.filter(|held| held.gateway.shared_port && held.tls.names.contains(*name)).peekable();
-        // A clash that exists already must not block other changes, or a rollback.
-        holders.peek().is_some() && holders.all(|held| held.project != spec.project && held.name != spec.name)
-    };
-    let mut names = spec.tls.names.iter().filter(|name| spec.gateway.shared_port && name.parse::<IpAddr>().is_err());
-    match names.find(is_taken) {
-        None => Ok(()),
-        Some(name) => Err(Rejected::Conflict {
-            why: format!(
-                "tls.names: the shared port serves {name} for a cluster of another project; choose another name"
-            ),
-        }),
-    }
-}
-
 /// Volumes never shrink. A spec that lowers a size below a member's data or WAL volume would free quota that is still in use.
 fn why_uncounted(before: &ClusterSpec, after: &ClusterSpec, volumes: [Option<Bytes>; 2]) -> Option<String> {
     let keys = [
@@ -76,21 +55,6 @@ fn why_uncounted(before: &ClusterSpec, after: &ClusterSpec, volumes: [Option<Byt
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_project_cannot_take_a_server_name_from_another_one() {
-        let spec = |name: &str, project: &str, shared_port: bool| -> ClusterSpec {
-            let spec = serde_json::json!({ "name": name, "project": project, "tls": { "names": ["db.example.com"] },
-                "gateway": { "shared_port": shared_port } });
-            serde_json::from_value(spec).unwrap()
-        };
-        let mut record = pgstead_api::fake::record();
-        record.clusters.get_mut(&pgstead_api::fake::APP).unwrap().spec = spec("app", "default", true);
-        assert!(check_server_names(&record, &spec("cart", "shop", true)).is_err());
-        for allowed in [spec("cart", "shop", false), spec("app", "shop", true), spec("app-rollback", "default", true)] {
-            assert_eq!(check_server_names(&record, &allowed), Ok(()), "{allowed:?}");
-        }
-    }
 
     #[test]
     fn a_limit_may_fall_to_the_size_of_the_volumes_and_no_further() {
