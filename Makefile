@@ -163,6 +163,8 @@ bench-console: ## Measure failovers with and without streams, open pages, a dead
 	@scripts/setup.sh build postgres
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-console
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) target/release/bench-console
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests -p pgstead-console --example sample-console
+	scripts/time-pages.sh target/release/examples/sample-console 1000 30
 
 # Another pgstead binary that `bench-logins` and `bench-gateway` measure in turn with this build.
 BESIDE ?=
