@@ -58,10 +58,14 @@ pub(crate) fn has_quorum(backend: &dyn Backend) -> bool {
 
 /// Lets a change of leader finish before a crowd of readers is told of its steps. `next` is the first event that the reader lacks.
 pub(crate) async fn let_failover_pass(backend: &dyn Backend, slot: &Slot, next: u64) {
+    let mut was_changing = false;
     for _ in 0..HOLDS_MAX {
-        if !is_leader_changing(&backend.record(), next) || slot.crowd() <= CROWD {
+        let is_changing = slot.crowd() > CROWD && is_leader_changing(&backend.record(), next);
+        // One more pause follows the confirmation, because the applications reconnect then.
+        if !is_changing && !was_changing {
             return;
         }
+        was_changing = is_changing;
         tokio::time::sleep(HOLD).await;
     }
 }
