@@ -73,7 +73,7 @@ model: ## Search every state of small clusters, larger ones than `make test` doe
 	@cargo run --quiet --release $(LOCKED) -p pgstead-model --bin model
 
 .PHONY: screenshots
-screenshots: ## Check and photograph every page of the console with invented data, into target/screenshots (some 20 minutes)
+screenshots: ## Check and photograph every page of the console with invented data, into target/screenshots (5 minutes)
 	@scripts/setup.sh build test
 	@cargo build $(LOCKED) --workspace --example sample-console
 	@target/python/bin/python -B tests/browser/gallery.py target/debug/examples/sample-console target/screenshots

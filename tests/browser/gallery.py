@@ -28,6 +28,8 @@ def visit(browser, program, deployment, directory):
                 tab = Tab(browser)
                 status = tab.page.goto(f"{site}/{path}".rstrip("/")).status
                 print(f"{deployment} /{path}: {status}, {tab.size_bytes()} bytes", flush=True)
+                if status >= 500:
+                    faults.append(f"{deployment} /{path}: {status}")
                 try:
                     tab.check(LOOKS, directory / f"{deployment}-{path.replace('/', '-') or 'overview'}")
                 except AssertionError as fault:

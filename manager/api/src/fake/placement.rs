@@ -13,7 +13,7 @@ pub(super) fn explain(record: &Record, asked: &PlacementAsked) -> PlacementExpla
         }
     };
     let judged = |(place, node): (usize, &pgstead_types::NodeId)| {
-        let terms = Terms { latency: 1000, free: 650, health: 1000, idle: 600 - 100 * place as u16 };
+        let terms = Terms { latency: 1000, free: 650, health: 1000, idle: 600 - 100 * place.min(6) as u16 };
         let held = cluster.is_some_and(|cluster| cluster.members.values().any(|member| member.node == *node));
         let against = match place {
             _ if held => Some(Against::HasMember),

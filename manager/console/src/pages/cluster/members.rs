@@ -165,9 +165,13 @@ fn durability(cluster: &ClusterView) -> Markup {
         div {
             h3 { "Commits" }
             p {
-                @if set.needed > 0 { "A commit waits for " (set.needed) " of " (set.members.join(", ")) ". " }
+                @if set.needed > 0 {
+                    "A commit waits for "
+                    @if usize::from(set.needed) < set.members.len() { (set.needed) " of " }
+                    (set.members.join(", ")) ". "
+                }
                 @if let Some(becoming) = &set.becoming { "That is changing to " (becoming) ". " }
-                @if cluster.phase == Phase::Confirmed { "Possible loss: " (cluster.rpo.text) "." }
+                @if cluster.phase == Phase::Confirmed { "The possible loss is " (cluster.rpo.text) "." }
             }
         }
     }
