@@ -218,12 +218,21 @@ impl GuardClient {
             other => Err(confused("count a lease", &other)),
         }
     }
-    /// Asks the guard to exit. The guard refuses while any Postgres process is left.
+    /// Makes the guard exit, and returns when it has: until then it holds the lock that the next guard needs. The guard refuses while
+    /// any Postgres process is left.
     pub async fn quit(&self) -> Result<(), GuardError> {
         match self.ask("quit", Request::Quit, ANSWER_TIME_MAX).await? {
-            Reply::Quitting => Ok(()),
-            other => Err(confused("quit", &other)),
+            Reply::Quitting => {}
+            other => return Err(confused("quit", &other)),
         }
+        let begun = Tick::now();
+        while self.guard.is_alive() {
+            if Tick::now().since(begun) > LAUNCH_TIME_MAX {
+                return Err(GuardError::NoAnswer { request: "quit", waited: LAUNCH_TIME_MAX });
+            }
+            tokio::time::sleep(Duration::from_millis(2)).await;
+        }
+        Ok(())
     }
 
     async fn ask(&self, what: &'static str, request: Request, deadline: Duration) -> Result<Reply, GuardError> {

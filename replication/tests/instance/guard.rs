@@ -201,7 +201,12 @@ async fn the_guard_outlives_its_client_and_a_second_guard_is_refused() {
     assert_eq!(status.postmaster, Some(postmaster));
     instance.fence().await.unwrap();
     instance.release_guard().await.unwrap();
-    until("the guard is gone", async || (!guard.is_alive()).then_some(())).await;
+    assert!(!guard.is_alive(), "the released guard still holds its lock");
+    for _ in 0..20 {
+        let next = instance.ensure_guard().await.unwrap().process();
+        instance.release_guard().await.unwrap();
+        assert!(!next.is_alive(), "the released guard still holds its lock");
+    }
 }
 
 #[tokio::test]
