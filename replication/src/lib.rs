@@ -8,6 +8,7 @@ pub mod guard;
 pub mod instance;
 mod postgres_programs;
 pub use pgstead_proc as proc;
+pub mod remote;
 mod run;
 mod sys;
 mod user;

@@ -17,6 +17,7 @@ pub mod record;
 pub mod report;
 pub mod routes;
 pub mod secret;
+pub mod server_address;
 pub mod settings;
 pub mod slots;
 pub mod spec;

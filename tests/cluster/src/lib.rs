@@ -4,6 +4,7 @@
 mod command;
 mod diagnostics;
 pub mod figures;
+mod foreign_postgres;
 mod lab;
 pub mod outage;
 mod place;
@@ -18,6 +19,7 @@ pub use command::{
     Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
     spawn_as_postgres, spawn_piped,
 };
+pub use foreign_postgres::ForeignPostgres;
 pub use lab::{Direction, Disk, Lab, between};
 pub use pgstead_drills::load::{
     Append, Appends, Fault, History, Look, Outcome, SplitBrain, Stamp, Target, TargetError,
