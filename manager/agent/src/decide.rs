@@ -2,7 +2,7 @@
 
 use crate::action::Action;
 use crate::context::{MemberContext, Next, data_lost, may_replace_lost_data};
-use crate::{leader, promise, standby};
+use crate::{following, leader, promise, standby};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
 use pgstead_types::{Finding, Incarnation, MemberId};
@@ -68,6 +68,7 @@ pub fn decide_while_serving(
     }
     match &cluster.leadership {
         Leadership::Electing { reason, .. } => promise::next(&context, *reason),
+        Leadership::Following { head } | Leadership::Sealed { head } => following::next(&context, *head),
         Leadership::Chosen { leader } | Leadership::Promoted { leader } | Leadership::Confirmed { leader } => {
             if *leader == context.member.id { leader::next(&context) } else { standby::next(&context, *leader) }
         }
@@ -112,7 +113,7 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
         }
         // A departed member's volume may be the last copy of some commits. The remaining members are known to have them all only if the
         // epoch is confirmed and the controller has permitted the volume's removal.
-        let others_have_it = released && context.cluster.is_confirmed();
+        let others_have_it = released && context.cluster.may_change_members();
         if context.cluster.holds_abandoned_data(context.seen) || (context.seen.volume_present && !others_have_it) {
             return Next::wait();
         }

@@ -214,11 +214,12 @@ fn has_lease(context: &MemberContext<'_>) -> bool {
     context.seen.lease.is_some_and(|lease| lease.remaining_ms > 0)
 }
 
-/// The incarnations that may stream from the leader: all other members except cascaded standbys.
+/// The incarnations that may stream from the leader: all other members except cascaded standbys, and other clusters' heads.
 /// A cascaded standby has its slot on its relay. A slot on the leader would retain WAL that is never read.
 fn admitted(context: &MemberContext<'_>) -> BTreeSet<Incarnation> {
     let others = context.cluster.members.values().filter(|other| other.id != context.member.id);
-    others.filter(|other| context.cluster.relay_of(other.id).is_none()).map(|other| other.current()).collect()
+    let direct = others.filter(|other| context.cluster.relay_of(other.id).is_none());
+    direct.map(|other| other.current()).chain(context.cluster.guests.iter().copied()).collect()
 }
 
 fn is_draining(context: &MemberContext<'_>) -> bool {

@@ -5,6 +5,7 @@ mod action;
 mod context;
 pub mod copy_source;
 mod decide;
+mod following;
 pub mod hand_over;
 mod leader;
 pub mod lease;

@@ -125,8 +125,8 @@ fn run_as_standby(context: &MemberContext<'_>, leader: MemberId) -> Next {
 }
 
 /// Whether a standby may accept clients. In a cluster that is kept aside, it must not even serve reads.
-fn access(context: &MemberContext<'_>) -> ClientAccess {
-    if context.cluster.aside.is_some() { ClientAccess::Holding } else { ClientAccess::Open }
+pub(crate) fn access(context: &MemberContext<'_>) -> ClientAccess {
+    if context.cluster.refuses_readers() { ClientAccess::Holding } else { ClientAccess::Open }
 }
 
 fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) -> Next {
@@ -136,26 +136,7 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
     let relay = context.cluster.relay_of(context.member.id);
     let wanted = Upstream { leader, epoch: context.epoch(), relay };
     if standby.upstream == Some(wanted) {
-        // The node may have begun to disconnect from an upstream that the record now names again. It first finishes any such interrupted
-        // change of upstream.
-        match standby.unfinished {
-            Some(Unfinished::Cut) => return Next::act(Action::CutUpstream),
-            Some(Unfinished::Follow) => return Next::act(Action::Follow { of: wanted }),
-            Some(Unfinished::Relay) | None => {}
-        }
-        // A relay forwards only the WAL that it streams itself. A promise or a new upstream ends the incoming and outgoing streams.
-        let mut admitted = context.cluster.relayed_by(context.member.id);
-        if relay.is_none() {
-            let recorded = context.cluster.members.values().map(|member| member.current());
-            admitted.extend(recorded.filter(|incarnation| context.copiers.contains(incarnation)));
-        }
-        if standby.relays_to != admitted || !standby.slots.is_superset(&admitted) || standby.unfinished.is_some() {
-            return Next::act(Action::Relay { epoch: context.epoch(), admitted });
-        }
-        return match (standby.access, access(context)) {
-            (ClientAccess::Holding, ClientAccess::Open) => Next::act(Action::OpenClients),
-            _ => Next::wait(),
-        };
+        return serve(context, wanted, standby);
     }
     if standby.upstream.is_some() {
         // The standby is disconnected from its old upstream first, because its WAL receiver must exit before a new one starts.
@@ -175,6 +156,30 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
             ),
         ))),
         None => Next::wait(),
+    }
+}
+
+/// The actions of a standby that has the `wanted` upstream: it relays WAL and admits readers.
+pub(crate) fn serve(context: &MemberContext<'_>, wanted: Upstream, standby: &StandbySeen) -> Next {
+    // The node may have begun to disconnect from an upstream that the record now names again. It first finishes any such interrupted
+    // change of upstream.
+    match standby.unfinished {
+        Some(Unfinished::Cut) => return Next::act(Action::CutUpstream),
+        Some(Unfinished::Follow) => return Next::act(Action::Follow { of: wanted }),
+        Some(Unfinished::Relay) | None => {}
+    }
+    // A relay forwards only the WAL that it streams itself. A promise or a new upstream ends the incoming and outgoing streams.
+    let mut admitted = context.cluster.relayed_by(context.member.id);
+    if wanted.relay.is_none() {
+        let recorded = context.cluster.members.values().map(|member| member.current());
+        admitted.extend(recorded.filter(|incarnation| context.copiers.contains(incarnation)));
+    }
+    if standby.relays_to != admitted || !standby.slots.is_superset(&admitted) || standby.unfinished.is_some() {
+        return Next::act(Action::Relay { epoch: context.epoch(), admitted });
+    }
+    match (standby.access, access(context)) {
+        (ClientAccess::Holding, ClientAccess::Open) => Next::act(Action::OpenClients),
+        _ => Next::wait(),
     }
 }
 

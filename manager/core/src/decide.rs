@@ -5,7 +5,7 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::situations::{
-    deletion, election, overridden_settings, promotion, record_behind, remove_members, scheduled_switchover,
+    deletion, election, following, overridden_settings, promotion, record_behind, remove_members, scheduled_switchover,
     soft_delete, steady_state,
 };
 use crate::timeouts::Policy;
@@ -59,6 +59,10 @@ fn situation(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memo
         Leadership::Promoted { leader } => promotion::await_confirmation(cluster, observed, policy, memory, *leader),
         // The epoch is confirmed, which also publishes the leader: gateways route by the record.
         Leadership::Confirmed { leader } => steady_state::plan(cluster, observed, policy, memory, *leader),
+        // Another cluster or server may take the writes. Only a promotion or the end of the seal opens an election.
+        Leadership::Following { head } | Leadership::Sealed { head } => {
+            following::plan(cluster, observed, policy, memory, *head)
+        }
     }
 }
 

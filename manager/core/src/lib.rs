@@ -17,8 +17,10 @@ mod timeouts;
 pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 pub use assessments::evidence::evidence_for;
+pub use assessments::following::following_end;
 pub use assessments::gateways::{
-    may_begin_console, may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_console, why_no_regions,
+    may_begin_console, may_begin_moving, may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_console,
+    why_no_moving, why_no_regions,
 };
 pub use assessments::replays::replay_findings;
 pub use assessments::slots::slots_just_made;

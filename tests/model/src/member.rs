@@ -202,6 +202,7 @@ impl Member {
             kept: Default::default(),
             troubles: Vec::new(),
             findings: Vec::new(),
+            following: None,
             trust_serial: 0,
         }
     }

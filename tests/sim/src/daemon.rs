@@ -139,6 +139,7 @@ impl World {
             kept: machine.disk.kept.clone(),
             troubles: machine.troubles(),
             findings: Vec::new(),
+            following: None,
             trust_serial: 0,
         }
     }

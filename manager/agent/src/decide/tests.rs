@@ -109,6 +109,9 @@ pub(crate) fn record() -> ClusterRecord {
         takes_place: None,
         aside: None,
         unproven: None,
+        following: None,
+        seal: None,
+        guests: Default::default(),
         overrides: Default::default(),
         sessions: None,
         restored: None,
@@ -166,6 +169,7 @@ pub(crate) fn seen(member: MemberId, promised: u64, postgres: PostgresSeen) -> M
         kept: Default::default(),
         troubles: Vec::new(),
         findings: vec![],
+        following: None,
         trust_serial: 0,
     }
 }

@@ -158,6 +158,7 @@ pub fn observations(record: &Record) -> Observations {
         kept: Default::default(),
         troubles: Vec::new(),
         findings: vec![],
+        following: None,
         trust_serial: 0,
     };
     let sender = |n: u128, behind: u64| SenderSeen {

@@ -160,6 +160,10 @@ pub enum Phase {
     Promoted,
     /// Clients are let in.
     Confirmed,
+    /// A standby cluster replays the WAL of its source, and serves only reads.
+    Following,
+    /// The cluster has stopped writing for a successor.
+    Sealed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -342,6 +346,8 @@ impl Phase {
             Leadership::Chosen { .. } => Phase::Chosen,
             Leadership::Promoted { .. } => Phase::Promoted,
             Leadership::Confirmed { .. } => Phase::Confirmed,
+            Leadership::Following { .. } => Phase::Following,
+            Leadership::Sealed { .. } => Phase::Sealed,
         }
     }
 }
@@ -489,6 +495,9 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
                      can connect"
                 ),
             );
+        }
+        Leadership::Following { .. } | Leadership::Sealed { .. } => {
+            return (Health::NoLeader, "the cluster serves only reads".to_string());
         }
         Leadership::Confirmed { .. } => {}
     }

@@ -135,6 +135,8 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
         Leadership::Promoted { leader } => {
             format!("{} is promoted; waiting for its standbys to stream from it", member_name(cluster, *leader))
         }
+        Leadership::Following { head } => format!("{} follows the source", member_name(cluster, *head)),
+        Leadership::Sealed { .. } => "the cluster is sealed".to_string(),
         Leadership::Confirmed { leader } => format!("{} leads", member_name(cluster, *leader)),
     };
     match (kind, &cluster.switchover, &cluster.restart) {

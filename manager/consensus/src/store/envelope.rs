@@ -59,8 +59,11 @@ const WITH_REGIONS: u32 = 12;
 
 /// The version of a snapshot that may have projects, webhooks, and events with fields for programs.
 const WITH_CONSOLE: u32 = 13;
+
+/// The version of a snapshot that may have standby clusters, followers, links, and upgrades of Postgres.
+const WITH_MOVING: u32 = 14;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_CONSOLE;
+const SNAPSHOT_NEWEST: u32 = WITH_MOVING;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -275,6 +278,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_moving() => WITH_MOVING,
                     () if record.knows_console() => WITH_CONSOLE,
                     () if record.knows_regions() => WITH_REGIONS,
                     () if record.has_sessions_state() => WITH_SESSIONS,

@@ -102,9 +102,12 @@ pub(crate) fn choice(
         .collect();
     // `k` is the previous `k` or the number of usable candidates, whichever is greater, and at most the spec's. So a leader that ran
     // without standbys starts with those that are back, and an unfinished increase continues under the new leader.
-    // The spec's `k` applies after an asynchronous leader, and after a degraded set was made strict.
+    // The spec's `k` applies after an asynchronous leader, in a promoted standby cluster, and after a degraded set was made strict.
     let waits_again = |config: &&EpochConfig| config.degraded && cluster.spec.durability == Durability::Strict;
-    let last = cluster.configs.last().filter(|config| !config.asynchronous && !waits_again(config));
+    let last = cluster
+        .configs
+        .last()
+        .filter(|config| !config.asynchronous && !config.stands_for_source() && !waits_again(config));
     let reachable = u8::try_from(members.len()).unwrap_or(u8::MAX);
     let needed = cluster.spec.needed().min(last.map_or(u8::MAX, |config| config.sync_set.needed.max(reachable)));
     if needed == 0 {

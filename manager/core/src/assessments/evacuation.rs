@@ -77,7 +77,7 @@ pub fn obstacle_to_leaving(
     match () {
         () if cluster.lifecycle != Lifecycle::Active => Some("the cluster is deleted"),
         () if cluster.switchover.is_some() => Some("a switchover is under way; wait for it to end"),
-        () if !cluster.is_confirmed() => {
+        () if !cluster.may_change_members() => {
             Some("the cluster has no confirmed leader now; its members can move once it has one")
         }
         () if cluster.is_leaving(member.id) => {
@@ -138,6 +138,10 @@ fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duratio
 
 /// Whether the standby's Postgres may still stream although its daemon is unreachable. True if the leader's report does not tell.
 fn is_streaming(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
+    // No commit waits for a member of a standby cluster, so its node's silence is enough.
+    if cluster.following.is_some() {
+        return false;
+    }
     let leader = cluster.leader().and_then(|leader| observed.last(cluster, leader.id));
     let Some(primary) = leader.and_then(|report| report.as_primary()) else { return true };
     let streams = |sender: &SenderSeen| sender.incarnation == Some(member.current()) && sender.streaming;

@@ -2,7 +2,7 @@
 
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{CONSOLE, ClusterRecord, NodeRecord, REGIONS, Record, SESSIONS};
+use pgstead_types::record::{CONSOLE, ClusterRecord, MOVING, NodeRecord, REGIONS, Record, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
 
@@ -84,10 +84,24 @@ pub fn may_begin_console(record: &Record, observed: &Observed) -> bool {
 
 /// Names a host that keeps the record from that format, and says what to do. A gateway needs only the format before it.
 pub fn why_no_console(record: &Record, observed: &Observed) -> Option<String> {
+    why_daemons_lack(CONSOLE, record, observed)
+}
+
+/// Whether the record may begin the format for standby clusters, links and upgrades of Postgres now.
+pub fn may_begin_moving(record: &Record, observed: &Observed) -> bool {
+    record.knows_access() && !record.knows_moving() && why_no_moving(record, observed).is_none()
+}
+
+/// Names a host that keeps the record from that format, and says what to do.
+pub fn why_no_moving(record: &Record, observed: &Observed) -> Option<String> {
+    why_daemons_lack(MOVING, record, observed)
+}
+
+fn why_daemons_lack(form: u32, record: &Record, observed: &Observed) -> Option<String> {
     let why = |node: &NodeRecord| {
         let seen = observed.nodes.get(&node.id);
-        let is_older = seen.is_none_or(|seen| seen.report.record_form < CONSOLE);
-        Some(format!("{} {}", node.name, upgrade_needed(seen, CONSOLE).filter(|_| is_older)?))
+        let is_older = seen.is_none_or(|seen| seen.report.record_form < form);
+        Some(format!("{} {}", node.name, upgrade_needed(seen, form).filter(|_| is_older)?))
     };
     let for_gateways = || why_no_regions(record, observed).filter(|_| !record.knows_regions());
     record.accepted_nodes().find_map(why).or_else(for_gateways)

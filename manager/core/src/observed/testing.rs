@@ -96,6 +96,9 @@ pub(crate) fn world() -> World {
         takes_place: None,
         aside: None,
         unproven: None,
+        following: None,
+        seal: None,
+        guests: Default::default(),
         overrides: Default::default(),
         restored: None,
         sessions: None,
@@ -151,6 +154,7 @@ impl World {
             kept: Default::default(),
             troubles: Vec::new(),
             findings: Vec::new(),
+            following: None,
             trust_serial: 0,
         };
         let report = NodeReport {

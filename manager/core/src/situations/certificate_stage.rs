@@ -80,7 +80,7 @@ fn unfinished(record: &Record) -> impl Iterator<Item = &ClusterRecord> {
 
 /// A new stage reloads every member, which must not delay a change of leader. A rollback hands the stage from one cluster to another.
 fn is_calm(record: &Record, cluster: &ClusterRecord) -> bool {
-    let has_leader = cluster.is_confirmed() && cluster.switchover.is_none();
+    let has_leader = cluster.has_stable_roles() && cluster.switchover.is_none();
     let rolls_back = cluster.takes_place.is_some() || record.pending_rollback_of(cluster.id).is_some();
     (has_leader || cluster.deleted().is_some()) && !rolls_back
 }

@@ -89,7 +89,7 @@ impl NoticeMemory {
         let clusters = || seen.record.clusters.values();
         let revisions = clusters().fold(0_u64, |sum, cluster| sum.wrapping_add(cluster.revision));
         let is_busy = std::mem::replace(&mut self.cluster_revisions, revisions) != revisions
-            || clusters().any(|cluster| cluster.check_active().is_ok() && !cluster.is_confirmed());
+            || clusters().any(|cluster| cluster.check_active().is_ok() && !cluster.has_stable_roles());
         if is_busy && !notices.is_empty() && now.since(*self.postponed_since.get_or_insert(now)) < POSTPONED_MAX {
             return Vec::new();
         }

@@ -30,7 +30,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     // The sync set of an unconfirmed epoch must not change, so its leader's overrides are recorded after the confirmation.
     let unconfirmed = match cluster.leadership {
         Leadership::Chosen { leader } | Leadership::Promoted { leader } => Some(leader),
-        Leadership::Electing { .. } | Leadership::Confirmed { .. } => None,
+        _ => None,
     };
     let (member, seen) = unrecorded(cluster, observed).find(|(member, _)| Some(member.id) != unconfirmed)?;
     if has_older_node(observed) {

@@ -5,7 +5,7 @@ use super::new_epoch;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Leadership};
+use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Leadership, StandbyStep};
 use pgstead_types::{Epoch, Finding};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Plan> {
@@ -18,6 +18,10 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     // While the election of a forced failover is open, the controller does not replace it with an ordinary election.
     if let Leadership::Electing { reason: EpochReason::Forced, .. } = cluster.leadership {
         return None;
+    }
+    if let Some(head) = cluster.leadership.head() {
+        let step = StandbyStep::ChangeHead { epoch: promised.next(), head, why: "the record was recovered".into() };
+        return Some(Plan::standby(step).with(finding));
     }
     let mut plan = new_epoch::begin(cluster, observed, policy, EpochReason::RecordBehind, cluster.leadership.leader());
     if let Some(ClusterChange::BeginEpoch { epoch, .. }) = &mut plan.change {

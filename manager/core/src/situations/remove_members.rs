@@ -149,6 +149,11 @@ pub(crate) fn release(
     if view.healthy_copies(config) < wanted_copies(cluster) {
         return None;
     }
+    release_next(cluster, observed, policy)
+}
+
+/// Permits the removal of one departed member's data. The caller has seen that enough other members have it.
+pub(super) fn release_next(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     cluster.departed.values().find_map(|departed| {
         let report = observed.fresh(cluster, departed.member.id, policy)?;
         if leaves_volume(departed, report) {

@@ -7,7 +7,7 @@ use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Switchover};
+use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, StandbyStep, Switchover};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen};
 use pgstead_types::{Bytes, Finding, MemberId, Position};
 
@@ -107,6 +107,14 @@ fn drain(
     deadline: pgstead_types::Tick,
 ) -> Plan {
     let stopped = observed.last(cluster, switchover.from).map(|report| &report.postgres);
+    if let Some(PostgresSeen::Down { clean: Some(clean) }) = stopped
+        && cluster.is_sealing()
+        && cluster.config().is_some_and(|config| config.timeline == clean.timeline)
+    {
+        // A leader is promoted only once in its epoch, so its timeline ends with this checkpoint.
+        let position = Position { timeline: clean.timeline, lsn: clean.checkpoint };
+        return Plan::standby(StandbyStep::NoteSealed { position });
+    }
     let received = observed
         .fresh(cluster, switchover.to, policy)
         .and_then(|report| report.as_standby())

@@ -147,6 +147,9 @@ pub fn check_switchover(
     }
     match &cluster.leadership {
         Leadership::Confirmed { .. } => {}
+        Leadership::Following { .. } | Leadership::Sealed { .. } => {
+            block("no_leader", "the cluster serves only reads and has no leader; pgstead chooses its head".into());
+        }
         _ => block("no_leader", "the cluster has no confirmed leader now; it is already changing its leader".into()),
     }
     let primary = leading(cluster, observed, policy);

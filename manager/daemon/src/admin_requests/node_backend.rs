@@ -160,6 +160,12 @@ impl NodeBackend {
         self.check_format(pgstead_types::record::CONSOLE, what, pgstead_core::why_no_console)
     }
 
+    /// Refuses a feature until the record has the format for standby clusters, links and upgrades of Postgres.
+    pub(crate) async fn check_knows_moving(&self, what: &str) -> Result<(), Rejected> {
+        self.try_begin_format().await;
+        self.check_format(pgstead_types::record::MOVING, what, pgstead_core::why_no_moving)
+    }
+
     fn check_format(
         &self,
         form: u32,

@@ -165,7 +165,7 @@ fn has_loaded(report: &NodeReport, serial: u64) -> bool {
 fn must_wait(record: &Record, cluster: &ClusterRecord, waited: Duration) -> bool {
     let leader = cluster.leadership.leader().and_then(|leader| cluster.members.get(&leader));
     let keeps_leader = leader.is_some_and(|leader| !record.is_locked_out(leader.node));
-    let is_calm = keeps_leader && cluster.is_confirmed() && cluster.switchover.is_none();
+    let is_calm = keeps_leader && cluster.has_stable_roles() && cluster.switchover.is_none();
     !is_calm && waited < ELECTION_PATIENCE
 }
 

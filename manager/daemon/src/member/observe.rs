@@ -85,6 +85,7 @@ impl Observer {
             kept,
             troubles: Vec::new(),
             findings: Vec::new(),
+            following: None,
             trust_serial: 0,
         };
         let stays_down = cluster.deleted().is_some() && matches!(report.postgres, PostgresSeen::Down { .. });

@@ -359,7 +359,7 @@ impl MemberTask {
                 seen.volume_present = true;
             }
             self.discard_previous(cluster, &seen).await;
-            let needs_start = cluster.is_confirmed() && self.replay.needs_start(&self.instance, &seen).await;
+            let needs_start = cluster.has_stable_roles() && self.replay.needs_start(&self.instance, &seen).await;
             self.reports.put(seen);
             if needs_start {
                 self.stop_to_resume_replay(cluster).await;
@@ -436,10 +436,10 @@ impl MemberTask {
         let streams = seen.as_standby().is_some_and(|s| s.receiver.is_some_and(|receiver| receiver.streaming));
         let leads = cluster.leadership.leader() == Some(self.member);
         if let Some(member) = cluster.held(self.member) {
-            let settled = cluster.is_confirmed() && (streams || leads);
+            let settled = cluster.may_change_members() && (streams || leads);
             self.context.storage.note_settled(member.volume, settled);
         }
-        if !cluster.is_confirmed() || !streams || !pgstead_nofollow::exists(self.instance.kept_data()) {
+        if !cluster.may_change_members() || !streams || !pgstead_nofollow::exists(self.instance.kept_data()) {
             return;
         }
         if let Err(error) = self.instance.discard_kept_data().await {
@@ -547,5 +547,5 @@ impl MemberTask {
 }
 
 fn changes_leader(cluster: &ClusterRecord) -> bool {
-    cluster.deleted().is_none() && (!cluster.is_confirmed() || cluster.switchover.is_some())
+    cluster.deleted().is_none() && (!cluster.has_stable_roles() || cluster.switchover.is_some())
 }

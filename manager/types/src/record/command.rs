@@ -3,6 +3,7 @@
 
 use super::state::cluster::{ClusterPorts, Forked};
 use super::state::event_data::Evidence;
+use super::state::following::{Source, StandbyStep};
 use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
 use super::state::member::is_false;
 use super::state::notices::Notice;
@@ -179,6 +180,18 @@ pub enum Command {
     BeginConsole {
         at: WallTime,
     },
+    /// Begins the format version [`super::MOVING`].
+    BeginMoving {
+        at: WallTime,
+    },
+    /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
+    CreateStandby {
+        at: WallTime,
+        cluster: Box<NewCluster>,
+        source: Source,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restored: Option<Restored>,
+    },
     Webhook {
         at: WallTime,
         change: WebhookChange,
@@ -266,6 +279,9 @@ pub enum ClusterChange {
     /// Records that `k` standbys of the sync set have flushed past the promotion, so the epoch contains every earlier acknowledged commit.
     Confirm {
         epoch: Epoch,
+    },
+    Standby {
+        step: StandbyStep,
     },
     /// Adds a standby that has caught up to the sync set. The record changes before `synchronous_standby_names` does.
     AddToSyncSet {

@@ -69,7 +69,7 @@ fn directory_edge(edge: &EdgeRecord) -> DirectoryNode {
 
 fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> DirectoryCluster {
     // A cluster takes no clients while it is deleted, or kept aside by a rollback.
-    let takes_clients = cluster.lifecycle == Lifecycle::Active && cluster.aside.is_none();
+    let takes_clients = cluster.lifecycle == Lifecycle::Active && !cluster.refuses_readers();
     DirectoryCluster {
         name: cluster.spec.name.clone(),
         epoch: cluster.epoch,

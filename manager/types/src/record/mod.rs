@@ -16,6 +16,9 @@ pub use command::{ClusterChange, Command, NewCluster};
 pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::following::{
+    Following, FollowingEnd, RepositorySource, Seal, ServerSource, Source, StandbyStep, Successor,
+};
 pub use state::home::Home;
 pub use state::leadership::{
     EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
@@ -59,7 +62,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = CONSOLE;
+pub const FORM: u32 = MOVING;
+/// The format version for standby clusters, followers, links, and upgrades of Postgres.
+pub const MOVING: u32 = 9;
 /// The format version for projects, webhooks, and events with fields for programs.
 pub const CONSOLE: u32 = 8;
 /// The format version for the network settings, home regions, and the keys of a spec that choose where clients are served.

@@ -1,6 +1,7 @@
 //! The reports that a node sends to the controller about its members. The node's own agent uses the same observations, so both decide from
 //! the same facts.
 
+pub mod following;
 pub(crate) mod member_trouble;
 pub mod sessions;
 pub mod software;
@@ -145,6 +146,9 @@ pub struct MemberReport {
     /// The trust serial for which the member's Postgres has loaded its certificates and roots. Older daemons report 0.
     #[serde(default)]
     pub trust_serial: u64,
+    /// Set on a running standby whose cluster has a head, once the end of its WAL is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub following: Option<following::FollowingSeen>,
     /// The member's lasting health problems.
     #[serde(default)]
     pub troubles: Vec<Trouble>,
@@ -337,7 +341,8 @@ pub enum Unfinished {
     Relay,
 }
 
-/// The source of a standby's WAL: the leader of an epoch, possibly through a relay.
+/// The source of a standby's WAL: the leader of an epoch, possibly through a relay. In a cluster with a head, `leader` is the head, and
+/// the head's own upstream names itself.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Upstream {
     pub leader: MemberId,

@@ -149,7 +149,7 @@ impl Preflight<'_> {
                      intruder can ignore the lease and go on serving clients that connect there"
                 )
             }),
-            active(&|cluster| !cluster.is_confirmed()).map(|names| {
+            active(&|cluster| !cluster.has_stable_roles()).map(|names| {
                 format!(
                     "the epoch of {names} is not confirmed. A leader that is already chosen may rest on a promise of \
                      {name}, and if that was a lie, commits are lost"

@@ -45,7 +45,7 @@ pub async fn follow_to_new_address(
     };
     let record = context.consensus.record();
     let source = cluster.members.get(&of.source()).and_then(|source| record.nodes.get(&source.node));
-    if !cluster.is_confirmed() || source.is_none_or(|node| node.host == host && cluster.ports.postgres == port) {
+    if !cluster.has_stable_roles() || source.is_none_or(|node| node.host == host && cluster.ports.postgres == port) {
         return Ok(());
     }
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };

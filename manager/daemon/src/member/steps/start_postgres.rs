@@ -88,7 +88,7 @@ impl SettingsWatch {
         notes: &Notes,
         seen: &MemberReport,
     ) -> Option<SettingsSeen> {
-        if !is_steady(seen) || !cluster.is_confirmed() {
+        if !is_steady(seen) || !cluster.has_stable_roles() {
             return None;
         }
         let asked = cluster.spec.effective_settings();

@@ -150,7 +150,7 @@ impl Certificates {
         }
         // A standby looks for the role in every stage, so that it need not do so after a promotion. A new leader repairs the role itself.
         let is_open = seen.as_primary().is_none_or(|primary| primary.access == ClientAccess::Open);
-        let may_look = wanted.issuers.is_some() && cluster.is_confirmed() && is_steady(seen) && is_open;
+        let may_look = wanted.issuers.is_some() && cluster.has_stable_roles() && is_steady(seen) && is_open;
         let has_role = may_look && instance.has_gateway_role().await?;
         let lacks_role = cluster.secrets.trust.stage == TrustStage::BothTrusted && !has_role;
         if self.serial != wanted.serial

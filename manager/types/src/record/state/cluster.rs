@@ -1,5 +1,6 @@
 //! The record of one cluster: its members, epoch, leader and timeline history, and the sync sets that an election must satisfy.
 
+use super::following::{Following, Seal};
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
 use super::member::{Departed, MemberRecord, Moving, is_false};
 use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, TakesPlace, Unproven};
@@ -12,7 +13,7 @@ use crate::secret::Secret;
 use crate::spec::ClusterSpec;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct ClusterRecord {
@@ -86,6 +87,15 @@ pub struct ClusterRecord {
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
+    /// Set exactly while the leadership is [`Leadership::Following`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub following: Option<Following>,
+    /// Set while the leader is being stopped for a successor, and while the leadership is [`Leadership::Sealed`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seal: Option<Seal>,
+    /// The heads of other clusters of this deployment that stream from this one. They are in no sync set.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub guests: BTreeSet<Incarnation>,
     #[serde(default, skip_serializing_if = "OverridesNoted::is_empty")]
     pub overrides: OverridesNoted,
     /// `None` before the format version [`crate::record::SESSIONS`]. Every change of leader then ends all sessions.
@@ -202,7 +212,7 @@ impl ClusterRecord {
         let its_own = self.history.iter().rev().take_while(|entry| Some(entry.leader) == last);
         its_own.last().map_or(Epoch(0), |entry| entry.epoch)
     }
-    /// True until the cluster's first promotion. Until then it has no data, or only the data of its source.
+    /// True until the cluster's first promotion, or a standby cluster's first copy. Until then it has no data, or only the data of its source.
     pub fn begins(&self) -> bool {
         self.system_identifier.is_none() && self.history.is_empty()
     }

@@ -23,12 +23,23 @@ pub enum Leadership {
     Promoted { leader: MemberId },
     /// The change of leader is complete: the epoch is confirmed, and the leader accepts clients.
     Confirmed { leader: MemberId },
+    /// A standby cluster has no leader. Its head replays the source's WAL, and relays it to the other members.
+    Following { head: MemberId },
+    /// The last leader has stopped cleanly for a successor. All members run as standbys, and get the rest of the WAL from the head.
+    Sealed { head: MemberId },
 }
 
 impl Leadership {
+    pub fn head(&self) -> Option<MemberId> {
+        match self {
+            Leadership::Following { head } | Leadership::Sealed { head } => Some(*head),
+            _ => None,
+        }
+    }
+
     pub fn leader(&self) -> Option<MemberId> {
         match self {
-            Leadership::Electing { .. } => None,
+            Leadership::Electing { .. } | Leadership::Following { .. } | Leadership::Sealed { .. } => None,
             Leadership::Chosen { leader } | Leadership::Promoted { leader } | Leadership::Confirmed { leader } => {
                 Some(*leader)
             }
@@ -71,6 +82,10 @@ pub enum EpochReason {
     Undeleted,
     /// An operator locked the leader's node out as compromised.
     LockedOut,
+    /// A standby cluster is promoted.
+    FollowingEnded,
+    /// A sealed cluster takes writes again, because its successor does not take over.
+    Unsealed,
 }
 
 impl EpochReason {
@@ -78,7 +93,11 @@ impl EpochReason {
     pub fn is_planned(self) -> bool {
         matches!(
             self,
-            EpochReason::Switchover | EpochReason::Restart | EpochReason::SyncSetChange | EpochReason::DataCorruption
+            EpochReason::Switchover
+                | EpochReason::Restart
+                | EpochReason::SyncSetChange
+                | EpochReason::DataCorruption
+                | EpochReason::Unsealed
         )
     }
 }
@@ -118,6 +137,12 @@ impl EpochConfig {
 }
 
 impl EpochConfig {
+    /// True for the entry that stands for a promoted standby cluster's source. Its set has the members with all of the source's commits,
+    /// the head among them. A real leader is never in its own sync set.
+    pub fn stands_for_source(&self) -> bool {
+        self.sync_set.members.contains(&self.leader)
+    }
+
     /// True if commits wait for no standby: in an asynchronous cluster, after a forced failover with too few copies, or with one member.
     pub fn commits_without_standby(&self) -> bool {
         self.sync_set.needed == 0

@@ -2,6 +2,7 @@
 
 pub(super) mod cluster;
 pub mod event_data;
+pub(super) mod following;
 pub(super) mod home;
 pub(super) mod leadership;
 pub(super) mod member;

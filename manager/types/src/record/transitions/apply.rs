@@ -152,6 +152,10 @@ impl Record {
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
             Command::BeginConsole { at } => self.begin_console(*at)?,
+            Command::BeginMoving { at } => self.begin_moving(*at)?,
+            Command::CreateStandby { at, cluster, source, restored } => {
+                self.create_standby(*at, cluster, source, restored.as_ref())?
+            }
             Command::Project { at, change } => self.change_project(*at, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
             Command::Webhook { at, change } => {
@@ -171,6 +175,7 @@ impl Record {
         if matches!(command, Command::Access { .. } | Command::Audit { .. } | Command::Trust { .. }) {
             self.form = self.form.max(ACCESS);
         }
+        self.admit_guests();
         self.revision += 1;
         Ok(Applied { revision: self.revision })
     }

@@ -45,6 +45,7 @@ impl ClusterRecord {
                 self.note_promotion(entry, system_identifier, outcome)
             }
             ClusterChange::Confirm { epoch } => self.confirm(*epoch, outcome),
+            ClusterChange::Standby { step } => self.take_standby_step(step, outcome),
             ClusterChange::FetchLog { fetch } => self.order_fetch(*fetch, outcome),
             ClusterChange::AddToSyncSet { epoch, incarnation } => {
                 let leader = self.in_epoch(*epoch)?;
@@ -133,6 +134,10 @@ impl ClusterRecord {
             ClusterChange::VacateStandbys { members } => self.vacate(members),
             ClusterChange::SkipPatience { operation } => self.skip_patience(*operation),
             ClusterChange::AnnounceStop { member } => self.announce_stop(*member),
+            ClusterChange::EndSwitchover { failure } if self.is_sealing() => {
+                self.drop_unfinished_seal(failure.as_deref().unwrap_or("its leader was not stopped"), outcome);
+                Ok(())
+            }
             ClusterChange::EndSwitchover { failure } => {
                 let ended = self.switchover.take().ok_or_else(|| conflict("no switchover is under way"))?;
                 if failure.is_none() && !ended.for_restart {
@@ -250,7 +255,7 @@ impl ClusterRecord {
             return Err(conflict("a leader is never rebuilt"));
         }
         let current = held.current();
-        if !self.is_confirmed() {
+        if !self.may_change_members() {
             return Err(conflict("a member's data can be discarded only after the epoch is confirmed"));
         }
         if self.configs.iter().any(|config| config.sync_set.members.contains(&current)) {

@@ -22,8 +22,12 @@ impl ClusterRecord {
         self.upstreams.get(&current).filter(|_| self.is_confirmed()).map(|relay| relay.member)
     }
 
-    /// The cascaded standbys that the record tells to stream from the standby `relay`.
+    /// The standbys that the record tells to stream from the standby `relay`. A head relays to all other members.
     pub fn relayed_by(&self, relay: MemberId) -> BTreeSet<Incarnation> {
+        if self.leadership.head() == Some(relay) {
+            let others = self.members.values().filter(|other| other.id != relay);
+            return others.map(|other| other.current()).chain(self.guests.iter().copied()).collect();
+        }
         let fed = |(member, by): (&Incarnation, &Incarnation)| {
             (by.member == relay && self.relay_of(member.member).is_some()).then_some(*member)
         };

@@ -127,6 +127,9 @@ impl Record {
             takes_place: None,
             aside: None,
             unproven: None,
+            following: None,
+            seal: None,
+            guests: Default::default(),
             overrides: Default::default(),
             sessions: None,
         };

@@ -23,6 +23,25 @@ impl ClusterRecord {
             return Err(Refusal::StaleEpoch { asked: epoch, found: self.epoch });
         }
         self.check_active()?;
+        if self.leadership.head().is_some() {
+            return Err(conflict(format!(
+                "cluster {0} elects no leader, because another cluster or server may take the writes; \
+                 `pgstead cluster show {0}` says which",
+                self.spec.name
+            )));
+        }
+        self.drop_unfinished_seal("its leader failed before it had stopped cleanly", outcome);
+        self.open_election(epoch, reason, preferred, outcome);
+        Ok(())
+    }
+
+    pub(super) fn open_election(
+        &mut self,
+        epoch: Epoch,
+        reason: EpochReason,
+        preferred: Option<MemberId>,
+        outcome: &mut Outcome,
+    ) {
         self.epoch = epoch;
         self.leadership = Leadership::Electing { reason, preferred };
         self.fetch = None;
@@ -32,7 +51,6 @@ impl ClusterRecord {
             restart.leader_restarted_in = Some(epoch);
         }
         outcome.event("epoch_began", format!("epoch {epoch} began: {}", describe(reason)));
-        Ok(())
     }
 
     pub(crate) fn choose(
@@ -120,7 +138,8 @@ impl ClusterRecord {
         if self.history.iter().any(|entry| entry.timeline == timeline) {
             return;
         }
-        let Some(config) = self.configs.iter().find(|config| config.timeline == timeline) else { return };
+        let is_missed = |config: &&EpochConfig| config.timeline == timeline && !config.stands_for_source();
+        let Some(config) = self.configs.iter().find(is_missed) else { return };
         self.history.push(HistoryEntry {
             epoch: config.epoch,
             timeline,
@@ -204,6 +223,8 @@ fn describe(reason: EpochReason) -> &'static str {
         EpochReason::Restart => "a restart was asked for",
         EpochReason::Forced => "a failover was forced",
         EpochReason::Undeleted => "the cluster was deleted and is given back",
+        EpochReason::FollowingEnded => "the standby cluster is promoted",
+        EpochReason::Unsealed => "the seal was lifted",
         EpochReason::LockedOut => "the leader's node was locked out",
         EpochReason::RecordBehind => "the record was recovered and its members may know newer epochs",
     }

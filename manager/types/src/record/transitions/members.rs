@@ -52,7 +52,7 @@ impl ClusterRecord {
             return Ok(());
         }
         self.check_idle()?;
-        if !self.is_confirmed() {
+        if !self.may_change_members() {
             return Err(conflict("the cluster has no confirmed leader now; its members can change once it has one"));
         }
         if self.planned.scheduled.is_some() {
@@ -131,7 +131,7 @@ impl ClusterRecord {
         if marked >= self.members_surplus() {
             return Err(conflict("no more members need to leave; enough are already marked as leaving"));
         }
-        if !self.is_confirmed() || self.leadership.leader() == Some(member) {
+        if !self.may_change_members() || self.leadership.leader() == Some(member) {
             return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
         }
         let held = self.members.get_mut(&member).ok_or_else(|| not_found("member", member))?;
@@ -158,7 +158,7 @@ impl ClusterRecord {
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
         self.check_active()?;
-        if !self.is_confirmed() {
+        if !self.may_change_members() {
             return Err(conflict("nothing is removed before the epoch is confirmed"));
         }
         let held = self.departed.get_mut(&member).filter(|held| held.released != Some(session));
@@ -178,7 +178,7 @@ impl ClusterRecord {
         if !self.is_leaving(member) {
             return Err(conflict("only a member that is leaving can be removed"));
         }
-        if !self.is_confirmed() || self.leadership.leader() == Some(member) {
+        if !self.may_change_members() || self.leadership.leader().or(self.leadership.head()) == Some(member) {
             return Err(conflict("the leader does not leave, and nobody does before the epoch is confirmed"));
         }
         let counts = self.configs.iter().any(|config| {

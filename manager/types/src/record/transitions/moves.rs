@@ -94,7 +94,7 @@ impl ClusterRecord {
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
         self.check_active()?;
-        if !self.is_confirmed() || self.switchover.is_some() {
+        if !self.may_change_members() || self.switchover.is_some() {
             return Err(conflict("the cluster is changing its leader; its members can move after that"));
         }
         if !self.is_surplus_marked() {
@@ -126,7 +126,7 @@ impl ClusterRecord {
     fn check_can_move(&self) -> Result<(), Refusal> {
         self.check_active()?;
         self.check_idle()?;
-        if !self.is_confirmed() {
+        if !self.may_change_members() {
             return Err(conflict("the cluster has no confirmed leader now; its members can move once it has one"));
         }
         if self.planned.scheduled.is_some() {
@@ -178,7 +178,7 @@ impl ClusterRecord {
         self.check_active()?;
         let moving = self.moves().find(|moving| moving.operation == operation).copied();
         let Moving { member, to, .. } = moving.ok_or_else(|| conflict("no such move is under way"))?;
-        if !self.is_confirmed() {
+        if !self.may_change_members() {
             return Err(conflict("the cluster has no confirmed leader now; wait for one"));
         }
         if !self.members.contains_key(&member) {

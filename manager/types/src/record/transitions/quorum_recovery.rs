@@ -88,7 +88,17 @@ impl ClusterRecord {
                 format!("cluster {name} was deleted and kept by this copy, which may be out of date: delete it again"),
             );
         }
-        if !self.lifecycle.is_deleting() {
+        // The lost entries may have completed a seal, so a cluster that was stopping for one must not elect a leader either.
+        if let (true, Some(stop)) = (self.is_sealing(), self.switchover.as_ref().filter(|stop| stop.draining)) {
+            self.leadership = Leadership::Sealed { head: stop.from };
+            self.switchover = None;
+        }
+        if self.leadership.head().is_some() {
+            self.epoch = Epoch(self.epoch.0 + u64::from(NUMBERS_SKIPPED));
+            self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);
+            recovered.epoch = self.epoch;
+        } else if !self.lifecycle.is_deleting() {
+            self.drop_unfinished_seal("the record was recovered", outcome);
             let preferred = self.leader().filter(|leader| !lost.contains(&leader.node)).map(|leader| leader.id);
             self.epoch = Epoch(self.epoch.0 + u64::from(NUMBERS_SKIPPED));
             self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);

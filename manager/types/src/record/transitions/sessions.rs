@@ -74,6 +74,10 @@ impl ClusterRecord {
 
     /// The standbys that follow the leader closely. They serve readers during an election too, unless the record may be wrong about them.
     pub(in crate::record) fn following_standbys(&self) -> BTreeSet<MemberId> {
+        if self.leadership.head().is_some() {
+            let serving = self.members.values().filter(|member| member.standing != Standing::Joining && !self.begins());
+            return serving.map(|member| member.id).collect();
+        }
         let is_doubtful = matches!(
             self.leadership,
             Leadership::Electing {

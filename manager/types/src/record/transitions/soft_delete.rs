@@ -58,7 +58,10 @@ impl ClusterRecord {
             }));
         };
         self.lifecycle = Lifecycle::Active;
-        self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?;
+        match self.leadership.head() {
+            Some(_) => self.epoch = self.epoch.next(),
+            None => self.begin_epoch(self.epoch.next(), EpochReason::Undeleted, self.leadership.leader(), outcome)?,
+        }
         // The undelete operation ends as soon as the cluster serves clients. Other problems, such as a member that was lost while the
         // cluster was deleted, are repaired as usual.
         self.creating = Some(operation);

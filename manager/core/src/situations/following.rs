@@ -1,0 +1,59 @@
+//! The controller's work for a cluster that has a head instead of a leader: choose the head, rebuild members that cannot follow, and run
+//! requested operations. No member takes writes, so a change of head needs no promises.
+
+mod head;
+mod members;
+mod rebuilds;
+
+use super::settings;
+use crate::assessments::following::Replaying;
+use crate::assessments::{health, missing_software};
+use crate::memory::Memory;
+use crate::observed::Observed;
+use crate::plan::Plan;
+use crate::timeouts::Policy;
+use pgstead_types::record::{ClusterRecord, StandbyStep};
+use pgstead_types::report::following::SourceProblem;
+use pgstead_types::{Finding, MemberId};
+
+pub(crate) fn plan(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    head: MemberId,
+) -> Plan {
+    let copied = observed.fresh(cluster, head, policy).and_then(|report| report.identity());
+    if let Some(identity) = copied.filter(|_| cluster.begins()) {
+        return Plan::standby(StandbyStep::NoteCopied { system_identifier: identity.system_identifier.clone() });
+    }
+    let mut plan = head::plan(cluster, observed, policy, head);
+    if cluster.begins() {
+        return plan;
+    }
+    plan.findings.extend(findings(cluster, observed, policy, head));
+    plan.or_else(|| rebuilds::plan(cluster, observed, policy, memory, head))
+        .or_else(|| settings::plan(cluster, observed, policy))
+        .or_else(|| members::plan(cluster, observed, policy, head))
+}
+
+fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head: MemberId) -> Vec<Finding> {
+    let mut findings = health::findings(cluster, observed);
+    findings.extend(missing_software::findings(cluster, observed, policy));
+    // A sealed cluster gets no more WAL, and may be stopped.
+    for member in cluster.members.values().filter(|_| cluster.following.is_some()) {
+        let (name, seen) = (&member.name, Replaying::of(cluster, observed, policy, member.id));
+        let lost = |problem| format!("the head {name} gets no WAL: {problem}");
+        let finding = match seen.and_then(|member| member.seen.problem.as_ref()) {
+            _ if seen.is_some_and(|member| member.is_following()) => continue,
+            _ if member.id != head => {
+                Finding::warning("not_following", format!("{name} does not stream from the head"))
+            }
+            None => Finding::warning("not_following", format!("the head {name} does not stream from the source")),
+            Some(problem @ SourceProblem::Unavailable { .. }) => Finding::warning("source_unavailable", lost(problem)),
+            Some(problem) => Finding::error("source_mismatch", lost(problem)),
+        };
+        findings.push(finding.on_cluster(cluster.id).on_member(member.id));
+    }
+    findings
+}
