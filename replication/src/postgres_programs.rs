@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Program {
     Postgres,
+    Psql,
     Initdb,
     PgBasebackup,
     PgConfig,
@@ -24,6 +25,7 @@ impl Program {
     pub fn name(self) -> &'static str {
         match self {
             Self::Postgres => "postgres",
+            Self::Psql => "psql",
             Self::Initdb => "initdb",
             Self::PgBasebackup => "pg_basebackup",
             Self::PgConfig => "pg_config",

@@ -19,6 +19,9 @@ pub enum InstanceError {
         super::RUN_DIR_BYTES_MAX
     )]
     RunDirTooLong { run_dir: PathBuf, length: usize },
+    /// The source of a standby cluster is unreachable, refuses the head, or is not the expected one.
+    #[error("{why}")]
+    Source { why: String },
     #[error("there is no {program} in {bin_dir}; expected the programs of Postgres {major} there")]
     NoProgram { program: &'static str, bin_dir: PathBuf, major: u16 },
     #[error("{program} is {found}; expected Postgres {major}")]

@@ -2,7 +2,7 @@
 //! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
 //!
 //! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
-//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `restore`, `observe`.
+//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `observe`.
 
 mod clients;
 mod config;
@@ -11,6 +11,7 @@ mod copy;
 mod data_directory;
 mod disk;
 mod error;
+mod following;
 mod handle;
 mod instance_config;
 mod lifecycle;
@@ -35,6 +36,8 @@ pub use copy::snapshot_wal_check::WalNeeded;
 pub use disk::directory_copy::{CloneProgress, copy_directory};
 pub use disk::promotion_file::{Promoted, Promotion};
 pub use error::InstanceError;
+pub use following::source_check::SourceAnswer;
+pub use following::source_login::SourceLogin;
 pub use handle::guard_lease::LeaseEnforcement;
 pub use handle::instance::Instance;
 pub use handle::upstream_source::{UpstreamCertificate, UpstreamSource};

@@ -6,6 +6,7 @@ pub mod candidate_ranking;
 pub mod evacuation;
 pub mod evidence;
 pub mod far_standbys;
+pub mod following;
 pub mod gateways;
 pub mod health;
 pub mod healthy_since;

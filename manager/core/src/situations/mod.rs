@@ -6,6 +6,7 @@ pub mod change_leader;
 pub mod deletion;
 pub mod election;
 pub mod fetch_wal;
+pub mod following;
 pub mod forced_failover;
 pub mod hanging_commits;
 pub mod isolated_leader;

@@ -5,9 +5,9 @@ use super::killpoint::{self, When};
 use crate::io_limits::Group;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
-use pgstead_replication::instance::{ServerTls, UpstreamSource};
+use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
-use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
 use pgstead_types::report::Upstream;
 use pgstead_types::timing::TimingConfig;
 use pgstead_types::{MemberId, Step};
@@ -126,4 +126,22 @@ pub fn upstream(
         cert_pem: pair.cert_pem,
         key_pem: pair.key_pem,
     })
+}
+
+/// The login of a head at its source. `None` if there is no server to stream from now.
+pub fn source_login(
+    context: &NodeContext,
+    cluster: &ClusterRecord,
+    head: &MemberRecord,
+) -> Result<Option<SourceLogin>, SetupError> {
+    let id = match cluster.source() {
+        None | Some(Source::Repository(_)) => return Ok(None),
+        Some(Source::Server(server)) => return Ok(Some(SourceLogin::outside(server, cluster.id))),
+        Some(Source::Cluster(id)) => id,
+    };
+    let record = context.consensus.record();
+    let Some(source) = record.clusters.get(id).filter(|source| source.has_stable_roles()) else { return Ok(None) };
+    let Some(sender) = source.leader().or(source.head()) else { return Ok(None) };
+    let sender = upstream(context, source, head, Upstream::of(sender.id, source.epoch))?;
+    Ok(Some(SourceLogin::as_guest(sender, source.secrets.authorities().bundle(), head.current())))
 }

@@ -20,11 +20,14 @@ pub use task::MemberTask;
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 
-/// Whether Postgres is in a steady state: a primary, or a standby that streams. Such a member is probed less often.
+/// Whether Postgres is in a steady state: a primary, a head, or a standby that streams. Such a member is probed less often.
 fn is_steady(seen: &MemberReport) -> bool {
     match &seen.postgres {
         PostgresSeen::Primary(_) => true,
-        PostgresSeen::Standby(standby) => standby.receiver.is_some_and(|receiver| receiver.streaming),
+        PostgresSeen::Standby(standby) => {
+            let is_head = standby.upstream.is_some_and(|of| of.leader == seen.member) && standby.position.is_some();
+            is_head || standby.receiver.is_some_and(|receiver| receiver.streaming)
+        }
         PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Unresponsive { .. } => false,
     }
 }

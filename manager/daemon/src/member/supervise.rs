@@ -140,6 +140,7 @@ async fn task(
         objects: ObjectsWatch::default(),
         collations: Default::default(),
         replay: Default::default(),
+        source: Default::default(),
         pace: Default::default(),
         logins: Default::default(),
         refusal_requests: context.refusal_requests.of(member.id),

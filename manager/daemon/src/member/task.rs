@@ -63,6 +63,7 @@ pub struct MemberTask {
     pub(super) objects: roles_and_databases::ObjectsWatch,
     pub(super) collations: collations::CollationWatch,
     pub(super) replay: stalled_replay::ReplayWatch,
+    pub(super) source: super::upkeep::source_watch::SourceWatch,
     pub(super) logins: super::checks::logins::LoginWatch,
     pub(super) growth: volume_growth::Growth,
     pub(super) limiter: Limiter,
@@ -289,8 +290,10 @@ impl MemberTask {
         }
         self.growth.note_copying(seen.data == DataSeen::Partial);
         seen.working = self.backoff.working();
-        let source =
-            |of| instance_config::upstream(&self.context, cluster, cluster.members.get(&self.member)?, of).ok();
+        seen.following = self.source.look(&self.context, &self.instance, cluster, &seen).await;
+        // Under a head, the controller compares the members' WAL instead. A member may rightly be ahead of its upstream there.
+        let under_leader = cluster.members.get(&self.member).filter(|_| cluster.head().is_none());
+        let source = |of| instance_config::upstream(&self.context, cluster, under_leader?, of).ok();
         seen.troubles = self.watch.look(&self.instance, &seen, &mut self.notes, source).await;
         let volume = cluster.held(self.member).map(|member| member.volume);
         seen.troubles.extend(volume.and_then(|volume| self.context.storage.trouble(volume, &seen.postgres)));

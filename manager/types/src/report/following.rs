@@ -66,12 +66,24 @@ pub enum SourceProblem {
     Unavailable { why: String },
     /// Another Postgres system answers at the source's address.
     OtherSystem { system_identifier: String },
-    /// The source's WAL is a prefix of the head's.
+    /// The source lacks some of the head's WAL, and has no newer timeline.
     Behind { end: Position },
     /// The source has failed over to a server that lacked some of the head's WAL.
     Diverged { source: WalHistory },
     /// The source no longer has the WAL that the head needs next.
     WalRemoved,
+}
+
+impl SourceProblem {
+    /// Compares a head's replayed WAL with its source's. A source on an older timeline is never a reason to discard WAL: it may be a
+    /// former primary that was started again.
+    pub fn between(head: &WalHistory, source: WalHistory) -> Option<Self> {
+        match () {
+            () if source.contains(head) => None,
+            () if source.end.timeline <= head.end.timeline => Some(Self::Behind { end: source.end }),
+            () => Some(Self::Diverged { source }),
+        }
+    }
 }
 
 impl fmt::Display for SourceProblem {
@@ -81,7 +93,7 @@ impl fmt::Display for SourceProblem {
             Self::OtherSystem { system_identifier } => {
                 write!(f, "another Postgres, with the system identifier {system_identifier}, has the source's address")
             }
-            Self::Behind { end } => write!(f, "the source's WAL ends at {end}, before the head's"),
+            Self::Behind { end } => write!(f, "the source's WAL ends at {end}, and lacks some of the head's"),
             Self::Diverged { source } => {
                 write!(f, "the source went on with timeline {}, without the head's last WAL", source.end.timeline)
             }

@@ -63,7 +63,9 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     set("max_replication_slots", &MAX_SLOTS.to_string());
     set("hot_standby", "on");
     let follow = dynamic.upstream.as_ref();
-    let cascaded = follow.is_some_and(|follow| follow.of.relay.is_some());
+    let source = follow.and_then(|follow| follow.source.as_ref());
+    let cascaded =
+        follow.is_some_and(|follow| follow.of.relay.is_some() || follow.source.is_some() || follow.from_head);
     // Copies of logical slots on a standby need catalog rows that the leader would otherwise vacuum. A cascaded standby's copies are never
     // advanced, so its feedback would retain rows for nothing.
     set("hot_standby_feedback", if applied.logical && !cascaded { "on" } else { "off" });
@@ -82,7 +84,8 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     if !applied.leads {
         // With the default of 5 s, a standby that has lost its upstream would delay every failover by that long before reconnecting. A
         // promotion is confirmed only when standbys stream, and their first attempts come before the new leader admits them.
-        set("wal_retrieve_retry_interval", "50ms");
+        // A head redials less often, because each refused attempt goes into the server log of its source.
+        set("wal_retrieve_retry_interval", if source.is_some() { "500ms" } else { "50ms" });
         // A WAL receiver requests a keepalive after half of this timeout, and disconnects after all of it. A shorter timeout would break
         // streams at every disk stall. A longer one would make a dead network look like a live stream.
         let timeout_ms = follow.and_then(|follow| follow.receiver_timeout_ms).unwrap_or(SILENCE_MS_DEFAULT);
@@ -95,8 +98,12 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     // Only the slot synchronization worker uses `dbname`. The WAL receiver ignores it.
     let database = if copies_slots { " dbname='postgres'" } else { "" };
     let conninfo = |follow: &Follow| format!("{}{database}", follow.conninfo(config));
-    set("primary_conninfo", &follow.map_or_else(String::new, conninfo));
-    let slot = follow.map_or_else(String::new, |_| config.incarnation.to_string());
+    let (conninfo, slot) = match (source, follow) {
+        (Some(source), _) => (source.conninfo.clone(), source.slot.clone()),
+        (None, Some(follow)) => (conninfo(follow), config.incarnation.to_string()),
+        (None, None) => Default::default(),
+    };
+    set("primary_conninfo", &conninfo);
     set("primary_slot_name", &slot);
 
     // The guard writes Postgres' stderr to the server log and rotates it.

@@ -10,7 +10,7 @@ use crate::instance::handle::upstream_source::{
     UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
 };
 use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option};
-use crate::instance::{Instance, InstanceError};
+use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::run::RunError;
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -93,28 +93,8 @@ impl Instance {
         mark_partial(&self.config(), "copy").await?;
         create_data_directory(&self.config()).await?;
         write_upstream_certificates(&self.config(), source)?;
-        let args = [
-            "--pgdata",
-            &config.data_dir.to_string_lossy(),
-            "--dbname",
-            &source.follow().copy_conninfo(&config),
-            "--slot",
-            &config.incarnation.to_string(),
-            "--wal-method=stream",
-            "--checkpoint=fast",
-            "--progress",
-            "--no-password",
-        ]
-        .map(str::to_string);
-        let on_line = |line: &str| {
-            if let Some(percent) = percent_in(line) {
-                progress(percent);
-            }
-        };
-        let compress = compression.map(|method| format!("--compress=server-{method}:level=1"));
-        let args = args.into_iter().chain(compress).chain(prepare_waldir_option(&self.config()).await?);
-        let run = config.programs().command(Program::PgBasebackup, args);
-        let copied = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
+        let (conninfo, slot) = (source.follow().copy_conninfo(&config), config.incarnation.to_string());
+        let copied = pg_basebackup(&config, &conninfo, &slot, compression, progress).await;
         // Remove the client certificate that `pg_basebackup` used. `Instance::follow` later writes the certificate for streaming, for the
         // epoch that is current then.
         remove_upstream_certificates(&self.config(), None)?;
@@ -122,6 +102,38 @@ impl Instance {
         finish_wal_link(&self.config()).await?;
         mark_complete(&self.config()).await
     }
+}
+
+pub(crate) async fn pg_basebackup(
+    config: &InstanceConfig,
+    conninfo: &str,
+    slot: &str,
+    compression: Option<&str>,
+    progress: CloneProgress<'_>,
+) -> Result<(), InstanceError> {
+    let args = [
+        "--pgdata",
+        &config.data_dir.to_string_lossy(),
+        "--dbname",
+        conninfo,
+        "--slot",
+        slot,
+        "--wal-method=stream",
+        "--checkpoint=fast",
+        "--progress",
+        "--no-password",
+    ]
+    .map(str::to_string);
+    let on_line = |line: &str| {
+        if let Some(percent) = percent_in(line) {
+            progress(percent);
+        }
+    };
+    let compress = compression.map(|method| format!("--compress=server-{method}:level=1"));
+    let args = args.into_iter().chain(compress).chain(prepare_waldir_option(config).await?);
+    let run = config.programs().command(Program::PgBasebackup, args);
+    run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await?;
+    Ok(())
 }
 
 /// Whether `pg_basebackup` failed because of its compression. The messages of both ends name the method, in any language.

@@ -55,6 +55,19 @@ pub struct Follow {
     /// A longer `wal_receiver_timeout`, if the round trip to the upstream is too long for the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receiver_timeout_ms: Option<u64>,
+    /// The upstream is a head. It is a standby, so logical slots cannot be synchronized from it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub from_head: bool,
+    /// Set on a head. It replaces `host` and `port`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<SourceStream>,
+}
+
+/// A head's `primary_conninfo` and `primary_slot_name`. They hold no secret, and are empty if the head has no server to stream from.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct SourceStream {
+    pub conninfo: String,
+    pub slot: String,
 }
 
 impl DynamicConfig {
@@ -343,7 +356,14 @@ mod tests {
 
     fn following() -> DynamicConfig {
         let of = Upstream::of(MemberId::from_u128(1), Epoch(1));
-        let upstream = Some(Follow { of, host: "a".to_string(), port: 1, receiver_timeout_ms: None });
+        let upstream = Some(Follow {
+            of,
+            host: "a".to_string(),
+            port: 1,
+            receiver_timeout_ms: None,
+            from_head: false,
+            source: None,
+        });
         DynamicConfig { upstream, ..DynamicConfig::at_start(ClientAccess::Holding) }
     }
 

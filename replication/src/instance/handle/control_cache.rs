@@ -41,6 +41,16 @@ impl Instance {
         }
     }
 
+    /// The size of a WAL segment. It never changes, so any earlier reading of the control file serves.
+    pub(crate) async fn segment_bytes(&self) -> Result<u64, InstanceError> {
+        let known =
+            self.control.0.lock().unwrap_or_else(PoisonError::into_inner).as_ref().map(|(_, data)| data.segment_bytes);
+        match known {
+            Some(known) => Ok(known),
+            None => Ok(self.control_data().await?.segment_bytes),
+        }
+    }
+
     /// The shutdown checkpoint of a stopped Postgres. `None` unless it was shut down cleanly as a primary.
     pub async fn clean_stop(&self) -> Option<CleanStop> {
         self.control_data().await.ok().and_then(|data| data.clean_stop())

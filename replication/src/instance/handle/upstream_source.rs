@@ -22,7 +22,10 @@ const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// `wal_sender_timeout` for members' streams. It only cleans up after vanished standbys and decides no failover, so it can be far above the
 /// receivers' status interval. It does not apply to consumers of logical slots, which may pause for longer.
-const SENDER_TIMEOUT: &str = "10s";
+pub(crate) const SENDER_TIMEOUT: &str = "10s";
+
+/// The directory, in the run directory, with a head's password and certificates for its source.
+pub(crate) const SOURCE_CREDENTIALS: &str = "source";
 
 /// The upper limit of `wal_receiver_timeout`. With more, an idle standby would be silent for so long that the controller considers it
 /// disconnected (`witness_silence`).
@@ -51,7 +54,14 @@ pub struct UpstreamSource {
 impl UpstreamSource {
     pub(crate) fn follow(&self) -> Follow {
         let receiver_timeout_ms = far_receiver_timeout_ms(self.round_trip);
-        Follow { of: self.of, host: self.host.clone(), port: self.port, receiver_timeout_ms }
+        Follow {
+            of: self.of,
+            host: self.host.clone(),
+            port: self.port,
+            receiver_timeout_ms,
+            from_head: false,
+            source: None,
+        }
     }
 }
 
@@ -178,8 +188,12 @@ pub(crate) fn write_upstream_certificates(
 }
 
 /// Removes the client certificates of every epoch except `keep`. No process of this member can then connect to an upstream in another
-/// epoch.
+/// epoch. A head's credentials for its source are removed too.
 pub(crate) fn remove_upstream_certificates(config: &InstanceConfig, keep: Option<Epoch>) -> Result<(), InstanceError> {
+    let source = config.run_file(SOURCE_CREDENTIALS);
+    if fs::exists(&source) {
+        fs::remove_dir_all(&source).map_err(InstanceError::file("remove", &source))?;
+    }
     let directory = config.run_file("tls");
     let kept: Vec<PathBuf> =
         keep.iter().flat_map(|epoch| certificate_names(*epoch).map(|name| config.run_file(&name))).collect();
@@ -273,8 +287,14 @@ mod tests {
             let run_dir = PathBuf::from(format!("/{}", "r".repeat(RUN_DIR_BYTES_MAX - 1)));
             let config = InstanceConfig { major, run_dir, port: 65535, ..config(major) };
             let of = Upstream::of(MemberId::from_u128(u128::MAX), Epoch(99_999));
-            let follow =
-                Follow { of, host: format!("{}.example", "h".repeat(60)), port: 65535, receiver_timeout_ms: None };
+            let follow = Follow {
+                of,
+                host: format!("{}.example", "h".repeat(60)),
+                port: 65535,
+                receiver_timeout_ms: None,
+                from_head: false,
+                source: None,
+            };
             let text = format!("{} dbname='postgres'", follow.conninfo(&config));
             assert!(text.len() <= CONNINFO_BYTES_MAX, "{major}: {} bytes", text.len());
         }

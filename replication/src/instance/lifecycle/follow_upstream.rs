@@ -1,7 +1,7 @@
 //! Makes a standby stream from the leader of an epoch, or from a relay.
 
 use crate::instance::connection::local_sql::NoConnection;
-use crate::instance::handle::applied_config::DynamicConfig;
+use crate::instance::handle::applied_config::{DynamicConfig, Follow};
 use crate::instance::handle::upstream_source::{
     UpstreamSource, remove_upstream_certificates, write_upstream_certificates,
 };
@@ -23,7 +23,20 @@ impl Instance {
         source: &UpstreamSource,
         start: Option<&TimelineStart>,
     ) -> Result<(), InstanceError> {
-        let follow = source.follow();
+        self.follow_as(source, source.follow(), start).await
+    }
+
+    /// Like [`Instance::follow`], for an upstream that is the head of a cluster without a leader.
+    pub async fn follow_head(&self, head: &UpstreamSource) -> Result<(), InstanceError> {
+        self.follow_as(head, Follow { from_head: true, ..head.follow() }, None).await
+    }
+
+    async fn follow_as(
+        &self,
+        source: &UpstreamSource,
+        follow: Follow,
+        start: Option<&TimelineStart>,
+    ) -> Result<(), InstanceError> {
         let applied = self.applied();
         // Also cut all replication if other standbys may stream from this member, for example after an abandoned promotion. They must be
         // disconnected before the WAL of another leader arrives.

@@ -14,8 +14,11 @@ impl Instance {
         text.lines().nth(LISTEN_LINE).map(|host| host.trim().to_string()).filter(|host| !host.is_empty())
     }
 
-    /// The upstream that the standby is configured to stream from, with its host and port.
+    /// The member that the standby is configured to stream from, with its host and port.
     pub fn upstream_address(&self) -> Option<(Upstream, String, u16)> {
-        self.wanted().upstream.map(|follow| (follow.of, follow.host, follow.port))
+        self.wanted()
+            .upstream
+            .filter(|follow| follow.source.is_none())
+            .map(|follow| (follow.of, follow.host, follow.port))
     }
 }

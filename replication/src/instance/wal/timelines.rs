@@ -3,7 +3,7 @@
 //! A *burned* timeline has only a placeholder history file. It makes Postgres skip that number when it chooses a timeline at promotion.
 
 use pgstead_nofollow as fs;
-use pgstead_types::{Lsn, Timeline};
+use pgstead_types::{Lsn, Position, Timeline};
 use std::collections::BTreeSet;
 use std::io;
 use std::ops::RangeInclusive;
@@ -38,6 +38,11 @@ pub fn parse_history(text: &str) -> Option<Fork> {
     let parent = Timeline(columns.next()?.trim().parse().ok()?);
     let at = columns.next()?.trim().parse().ok()?;
     Some(Fork { parent, at, burned: columns.next().is_some_and(|reason| reason.contains(BURNED)) })
+}
+
+/// All ancestors in a history file, oldest first, each with the LSN at which the history leaves it.
+pub fn parse_forks(text: &str) -> Vec<Position> {
+    text.lines().filter_map(parse_history).map(|fork| Position { timeline: fork.parent, lsn: fork.at }).collect()
 }
 
 /// Reads a timeline's branch point. Returns `Ok(None)` if its history file is missing or cannot be parsed.

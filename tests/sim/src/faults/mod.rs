@@ -187,7 +187,7 @@ impl Phase {
             Leadership::Electing { .. } => Phase::Electing,
             Leadership::Chosen { .. } => Phase::Chosen,
             Leadership::Promoted { .. } => Phase::Promoted,
-            Leadership::Confirmed { .. } => Phase::Confirmed,
+            Leadership::Confirmed { .. } | Leadership::Following { .. } | Leadership::Sealed { .. } => Phase::Confirmed,
         }
     }
 }

@@ -49,7 +49,11 @@ pub async fn follow_to_new_address(
         return Ok(());
     }
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };
-    instance.follow(&instance_config::upstream(context, cluster, held, of)?).await?;
+    let upstream = instance_config::upstream(context, cluster, held, of)?;
+    match cluster.head() {
+        Some(_) => instance.follow_head(&upstream).await?,
+        None => instance.follow(&upstream).await?,
+    }
     tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has a new address");
     Ok(())
 }

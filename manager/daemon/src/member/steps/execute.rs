@@ -134,6 +134,7 @@ impl Executor<'_> {
                 self.instance.discard_partial().await?;
                 Ok(())
             }
+            Action::Clone { from, .. } if *from == self.member => self.copy_source().await,
             Action::Clone { from, epoch, .. } => self.clone_data(*from, *epoch).await,
             Action::Rewind { from, epoch, .. } => self.rewind(*from, *epoch).await,
             Action::StartStandby { access, alone, restarts } => {
@@ -179,6 +180,7 @@ impl Executor<'_> {
                 self.isolate().await?;
                 Ok(self.instance.update_sync_set_within(*epoch, sync_set, admitted, CHECKPOINT_WAIT).await?)
             }
+            Action::Follow { of } if self.cluster.head().is_some() => self.follow_without_leader(*of).await,
             Action::Follow { of } => {
                 let source = self.source(*of)?;
                 let incarnation = self.record()?.current();
@@ -411,6 +413,15 @@ impl Executor<'_> {
 
     async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
+        self.set_old_data_aside()?;
+        let progress = |percent: u8| self.reports.progress(self.member, percent);
+        let backups = &self.context.backups;
+        backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
+        // This does nothing if the standby has just been restored completely from a repository.
+        self.copy_from_nearest(&source, &progress).await
+    }
+
+    pub(super) fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
         let data_dir = self.instance.config().data_dir.clone();
         let previous = self.instance.kept_data();
         let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
@@ -424,11 +435,7 @@ impl Executor<'_> {
             let _ = pgstead_nofollow::remove_dir_all(&previous);
             pgstead_nofollow::rename(&data_dir, &previous).map_err(set_aside)?;
         }
-        let progress = |percent: u8| self.reports.progress(self.member, percent);
-        let backups = &self.context.backups;
-        backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
-        // This does nothing if the standby has just been restored completely from a repository.
-        self.copy_from_nearest(&source, &progress).await
+        Ok(())
     }
 
     async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {

@@ -3,6 +3,7 @@
 pub mod address_change;
 pub mod execute;
 pub mod fetch_wal;
+mod following;
 pub mod keep_abandoned_data;
 pub mod leader_change_pace;
 pub mod near_copy;

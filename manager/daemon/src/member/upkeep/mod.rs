@@ -6,4 +6,5 @@ pub mod refused_sessions;
 pub mod replication_slots;
 pub mod roles_and_databases;
 pub mod setting_overrides;
+pub mod source_watch;
 pub mod volume_growth;

@@ -37,7 +37,7 @@ pub enum Source {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServerSource {
     pub address: ServerAddress,
-    /// The physical slot on the source. The head also uses this name as its `application_name`.
+    /// The physical slot on the source.
     pub slot: String,
     /// The hosts are the gateways of another deployment, which choose the member and maintain the slot. Otherwise the head looks for the
     /// primary among the hosts, and creates the slot there.

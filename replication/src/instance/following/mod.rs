@@ -1,0 +1,7 @@
+//! The Postgres of a standby cluster: the head's copy of its source, its stream, and the comparison of WAL histories.
+
+mod own_wal;
+mod shutdown_checkpoint;
+pub mod source_check;
+mod source_copy;
+pub mod source_login;
