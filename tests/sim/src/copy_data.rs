@@ -27,7 +27,7 @@ impl World {
         Part::Done
     }
 
-    /// The machine to copy from: the leader of `epoch`, if it runs as primary, admits this member and has not restarted during the copy.
+    /// The machine to copy from: the leader or head of `epoch`, if it runs as such, admits this member and has not restarted during the copy.
     fn source(
         &self,
         n: usize,
@@ -43,7 +43,9 @@ impl World {
         let run = self.machines[leader].run.as_ref()?;
         // A base backup verifies page checksums, so it fails on a corrupt source.
         let sound = self.machines[leader].data().is_some_and(|data| !data.corrupted);
-        let serves = sound && run.postmaster && run.is_primary() && !run.stopping && run.serving == Some(epoch);
+        let is_head = run.upstream.is_some_and(|of| of.leader == from) && run.relaying == Some(epoch);
+        let serves =
+            sound && run.postmaster && !run.stopping && (is_head || (run.is_primary() && run.serving == Some(epoch)));
         let same = work.source.is_none_or(|id| id == run.id);
         work.source = Some(run.id);
         (serves && same && run.admitted.contains(&incarnation)).then_some(leader)
@@ -70,7 +72,14 @@ impl World {
             Some(standby) => self.serves_copy(n, standby, work, incarnation, epoch).then_some(standby),
             None => self.source(n, work, incarnation, from, epoch),
         };
-        let Some(source) = source else {
+        let outside = self.outside.as_ref().filter(|outside| outside.is_reachable && from == incarnation.member);
+        let of_outside = outside.map(|outside| Data {
+            wal: outside.wal.clone(),
+            flushed: outside.wal.len(),
+            history_files: outside.wal.timelines().into_iter().collect(),
+            ..Data::begun(incarnation)
+        });
+        let Some(source) = of_outside.or_else(|| self.machines[source?].data().cloned()) else {
             return Part::Failed("the source cannot be copied from now".into());
         };
         if self.machines[n].full {
@@ -95,8 +104,7 @@ impl World {
         Part::Done
     }
 
-    fn become_copy(&mut self, n: usize, source: usize, incarnation: Incarnation) {
-        let Some(source) = self.machines[source].data().cloned() else { return };
+    fn become_copy(&mut self, n: usize, source: Data, incarnation: Incarnation) {
         let copy = Data {
             complete: true,
             wal: source.wal.first(source.flushed),
@@ -144,7 +152,9 @@ impl World {
                 Part::Next(took)
             }
             _ => {
-                self.become_copy(n, leader, incarnation);
+                if let Some(source) = self.machines[leader].data().cloned() {
+                    self.become_copy(n, source, incarnation);
+                }
                 Part::Done
             }
         }

@@ -27,7 +27,7 @@ every!(REASONS: EpochReason = Created, PostgresEnded, NodeLost, NodeSilent, CutF
 fn never_recorded(reason: EpochReason) -> Option<&'static str> {
     match reason {
         EpochReason::RecordBehind => Some("recoveries of the record are drawn in few seeds"),
-        EpochReason::FollowingEnded | EpochReason::Unsealed => Some("handovers have runs of their own"),
+        EpochReason::FollowingEnded | EpochReason::Unsealed => Some("only the runs of `--standby` seal a cluster"),
         EpochReason::LockedOut => Some("only the runs of `--lock-out` lock a node out"),
         _ => None,
     }

@@ -139,7 +139,7 @@ impl World {
             kept: machine.disk.kept.clone(),
             troubles: machine.troubles(),
             findings: Vec::new(),
-            following: None,
+            following: self.following_seen(n, cluster),
             trust_serial: 0,
         }
     }

@@ -11,6 +11,7 @@ pub mod daemon;
 mod far_members;
 pub mod faults;
 mod fetch_wal;
+pub mod following;
 pub mod gateways;
 pub mod home;
 pub mod hooks;

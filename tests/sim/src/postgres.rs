@@ -297,7 +297,8 @@ impl World {
         let connection = self.serial;
         let now = self.own(n);
         let Some((run, data)) = self.machines[n].live() else { return };
-        let Some(upstream) = run.upstream else { return };
+        // A head is fed by `following`.
+        let Some(upstream) = run.upstream.filter(|of| of.leader != data.incarnation.member) else { return };
         if !run.certificate
             || run.receiver.is_some()
             || !run.recovered

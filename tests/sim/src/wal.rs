@@ -1,6 +1,7 @@
 //! The simulated WAL: a list of records with their end positions and timelines. Two members' WAL is the same as far as their records are
 //! equal.
 
+use pgstead_types::report::following::WalHistory;
 use pgstead_types::{Lsn, Position, Timeline};
 
 /// One WAL record. It begins where the previous record ends.
@@ -57,6 +58,10 @@ impl Wal {
     }
     pub fn position(&self, count: usize) -> Position {
         Position { timeline: Timeline(self.timeline(count)), lsn: self.lsn(count) }
+    }
+    pub fn history(&self, count: usize) -> WalHistory {
+        let forks = (1..count).filter(|n| self.timeline(*n) != self.timeline(n + 1)).map(|n| self.position(n));
+        WalHistory { end: self.position(count), forks: forks.collect() }
     }
     /// Appends a record, and returns the LSN of its end.
     pub fn write(&mut self, timeline: u32, what: WalContent) -> Lsn {

@@ -188,6 +188,8 @@ pub struct World {
     pub row: u64,
     /// The rows that may be lost without a violation, such as those lost by a failover that recorded a possible loss.
     pub given_up: BTreeSet<u64>,
+    /// The cluster's source, in the runs that demote it.
+    pub outside: Option<crate::following::Outside>,
     /// The cluster began as an asynchronous one, and faults may make it asynchronous again.
     pub asynchronous: bool,
     /// A rollback was started. Its replacement cluster must be deleted before the run ends.
@@ -262,6 +264,7 @@ impl World {
             serial: 0,
             row: 0,
             given_up: BTreeSet::new(),
+            outside: None,
             asynchronous: spec.is_asynchronous(),
             rolled_back: false,
             lost_hosts: BTreeSet::new(),

@@ -1,5 +1,6 @@
 //! The simulation seeds that every `cargo test` runs: fixed ranges, and each seed that has ever shown a bug.
 
+use pgstead_sim::following::run_standby_seed;
 use pgstead_sim::home::run_home_seed;
 use pgstead_sim::lock_out::run_lock_out_seed;
 use pgstead_sim::lost_hosts::run_lost_seed;
@@ -105,6 +106,11 @@ fn clusters_whose_settings_change_hold() {
 #[test]
 fn overridden_sync_sets_are_repaired_and_lose_no_row_once_recorded() {
     hold("--overrides", run_overrides_seed, 1..=40);
+}
+
+#[test]
+fn sealed_and_following_clusters_lose_no_row() {
+    hold("--standby", run_standby_seed, 1..=40);
 }
 
 /// The number of members changes throughout the run.

@@ -1,6 +1,7 @@
 //! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
 
 use pgstead_sim::coverage::{Tally, required};
+use pgstead_sim::following::run_standby_seed;
 use pgstead_sim::home::run_home_seed;
 use pgstead_sim::hooks::run_hooks_seed;
 use pgstead_sim::lock_out::run_lock_out_seed;
@@ -42,6 +43,8 @@ struct Wanted {
     home: bool,
     /// Simulate an `ALTER SYSTEM` that empties the leader's `synchronous_standby_names`.
     overrides: bool,
+    /// Simulate a cluster that is sealed, follows its successor, and is promoted.
+    standby: bool,
 }
 
 fn wanted() -> Result<Wanted, String> {
@@ -63,6 +66,7 @@ fn wanted() -> Result<Wanted, String> {
         regions: false,
         home: false,
         overrides: false,
+        standby: false,
     };
     while let Some(argument) = arguments.next() {
         let mut number = || {
@@ -78,6 +82,7 @@ fn wanted() -> Result<Wanted, String> {
             "--regions" => wanted.regions = true,
             "--home" => wanted.home = true,
             "--overrides" => wanted.overrides = true,
+            "--standby" => wanted.standby = true,
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
             "--pending" => wanted.pending = true,
@@ -87,7 +92,7 @@ fn wanted() -> Result<Wanted, String> {
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --hooks, --sessions, --settings, --overrides, --regions, --home"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
                 ));
             }
         }
@@ -107,6 +112,7 @@ fn main() -> ExitCode {
         () if wanted.regions => run_region_seed,
         () if wanted.home => run_home_seed,
         () if wanted.overrides => run_overrides_seed,
+        () if wanted.standby => run_standby_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
         () if wanted.pending => run_pending_seed,
@@ -162,6 +168,7 @@ fn main() -> ExitCode {
         || wanted.settings
         || wanted.regions
         || wanted.home
+        || wanted.standby
         || wanted.overrides);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);

@@ -13,7 +13,10 @@ pub fn check(world: &mut World) -> Result<(), String> {
     // After a forced failover, the recorded history may lack one of the leader's timelines. Only such a failover can elect a member on an
     // abandoned timeline.
     let forced = !cluster.forced.is_empty();
-    let noted = |timeline: &u32| cluster.history.iter().any(|entry| entry.timeline.0 == *timeline);
+    let of_source = world.outside.as_ref().map(|outside| outside.timelines.as_slice()).unwrap_or_default();
+    let noted = |timeline: &u32| {
+        of_source.contains(timeline) || cluster.history.iter().any(|entry| entry.timeline.0 == *timeline)
+    };
     let Some(data) = world.leader().and_then(|n| world.machines[n].data()) else { return Ok(()) };
     // `initdb` writes timeline 1, which no promotion creates and the history does not list.
     let unknown = data.wal.timelines().into_iter().filter(|timeline| *timeline > 1).find(|timeline| !noted(timeline));

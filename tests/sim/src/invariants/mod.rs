@@ -17,6 +17,7 @@ mod no_row_lost;
 mod one_leader_per_epoch;
 mod regions_are_respected;
 mod rpo_zero_is_true;
+pub(crate) mod seal_is_final;
 mod set_covers_senders;
 
 use crate::wal::Wal;
@@ -80,6 +81,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         regions_are_respected::check(world)?;
         enough_copies::note(world);
         rpo_zero_is_true::check(world)?;
+        seal_is_final::check(world)?;
         world.spring_traps();
     }
     never_streams_older_epoch::check(world)?;
