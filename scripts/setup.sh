@@ -14,6 +14,8 @@
 #   package    the tools that build a Debian package
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
+#   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
+#   pinned-18  the same for Postgres 18
 #   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
@@ -39,6 +41,7 @@ parts=("$@")
 [ ${#parts[@]} -gt 0 ] || parts=(build postgres test vm verify)
 packages=() # Debian packages.
 rust=()     # Any of: toolchain, components.
+pinned=()   # Versions of Postgres, under target/.
 deny=no
 linters=no
 seaweedfs=no
@@ -148,16 +151,20 @@ check_docker() {
     /usr/bin/python3 -c 'import yaml' 2>/dev/null || packages+=(python3-yaml)
 }
 
+check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
+
 for part in "${parts[@]}"; do
     case "$part" in
     build | postgres | test | vm | verify | faults | package | docker) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
+    pinned) check_pinned 15.17 15.18 17.10 ;;
+    pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, seaweedfs or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ ${#rust[@]} -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe" = nonononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe" = nonononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -290,6 +297,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.
 [ "$newer" = no ] || scripts/newer-postgres.sh
+[ ${#pinned[@]} -eq 0 ] || scripts/pinned-postgres.sh "${pinned[@]}"
 [ "$vm" = no ] || scripts/vm-root.sh
 
 # A package may be there and not bring what it was installed for (another release of Debian).

@@ -4,6 +4,7 @@
 mod command;
 mod diagnostics;
 pub mod figures;
+pub mod fixtures;
 mod foreign_postgres;
 mod lab;
 pub mod outage;
