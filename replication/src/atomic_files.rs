@@ -136,7 +136,7 @@ pub fn sync_parent(path: &Path) -> io::Result<()> {
     fs::open_dir(path.parent().unwrap_or(Path::new("/")))?.sync_all()
 }
 
-fn give_to(file: &File, owner: RunAs) -> io::Result<()> {
+pub fn give_to(file: &File, owner: RunAs) -> io::Result<()> {
     if owner.is_someone_else() {
         rustix::fs::fchown(file, Some(Uid::from_raw(owner.uid)), Some(Gid::from_raw(owner.gid)))?;
     }

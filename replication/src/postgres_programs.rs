@@ -19,6 +19,7 @@ pub enum Program {
     PgControldata,
     PgResetwal,
     PgRewind,
+    PgUpgrade,
 }
 
 impl Program {
@@ -32,6 +33,7 @@ impl Program {
             Self::PgControldata => "pg_controldata",
             Self::PgResetwal => "pg_resetwal",
             Self::PgRewind => "pg_rewind",
+            Self::PgUpgrade => "pg_upgrade",
         }
     }
 }

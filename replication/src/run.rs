@@ -46,6 +46,9 @@ pub struct Run<'a> {
     run_as: Option<RunAs>,
     stdin: Vec<u8>,
     deadline: Duration,
+    directory: Option<PathBuf>,
+    session_options: Option<String>,
+    errors_on_stdout: bool,
     on_line: Option<&'a (dyn Fn(&str) + Send + Sync)>,
 }
 
@@ -57,6 +60,9 @@ impl<'a> Run<'a> {
             run_as: None,
             stdin: Vec::new(),
             deadline: Duration::from_secs(60),
+            directory: None,
+            session_options: None,
+            errors_on_stdout: false,
             on_line: None,
         }
     }
@@ -72,6 +78,20 @@ impl<'a> Run<'a> {
         self.deadline = deadline;
         self
     }
+    pub fn in_directory(mut self, directory: &Path) -> Self {
+        self.directory = Some(directory.to_path_buf());
+        self
+    }
+    /// Sets `PGOPTIONS` for the sessions that the program and its children open.
+    pub fn session_options(mut self, options: String) -> Self {
+        self.session_options = Some(options);
+        self
+    }
+    /// For a program that explains its failures on stdout. [`RunError::Failed`] then has the end of stdout too.
+    pub fn errors_on_stdout(mut self) -> Self {
+        self.errors_on_stdout = true;
+        self
+    }
     /// Sets a callback that receives each line of stderr while the program runs.
     pub fn on_line(mut self, on_line: &'a (dyn Fn(&str) + Send + Sync)) -> Self {
         self.on_line = Some(on_line);
@@ -84,6 +104,10 @@ impl<'a> Run<'a> {
         let begun = Tick::now();
         let mut command = Command::new(&self.program);
         command.args(&self.args).env_clear().envs(plain_environment());
+        command.envs(self.session_options.iter().map(|options| ("PGOPTIONS", options)));
+        if let Some(directory) = &self.directory {
+            command.current_dir(directory);
+        }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         // Use a new process group, so that pg_basebackup's WAL-streaming child is killed together with its parent.
         command.process_group(0).kill_on_drop(true);
@@ -128,6 +152,9 @@ impl<'a> Run<'a> {
                 group.disarm();
                 if status.success() {
                     return Ok(Output { stderr: stderr_tail, stdout });
+                }
+                if self.errors_on_stdout {
+                    keep_end(&mut stderr_tail, &stdout);
                 }
                 Err(RunError::Failed { program, args, status, stderr: stderr_tail.trim().to_string(), elapsed })
             }

@@ -3,7 +3,7 @@
 
 use super::disk::blocking_io::on_disk;
 use super::disk::control_data::ControlData;
-use super::handle::processes::kill_leftover_programs;
+use super::handle::processes::{end_leftover_upgrade, kill_leftover_programs};
 use super::{Instance, InstanceConfig, InstanceError};
 use crate::atomic_files::{self, Survives};
 use pgstead_nofollow as fs;
@@ -105,6 +105,7 @@ impl Instance {
         if !fs::exists(config.marker()) {
             return Ok(false);
         }
+        end_leftover_upgrade(&config).await?;
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;
         on_disk("discard", &config.data_dir.clone(), move || {
@@ -116,6 +117,8 @@ impl Instance {
                 Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                 _ => {}
             }
+            // Its hard links would keep the space of the table files.
+            atomic_files::remove_directory(&config.staging_dir())?;
             config.remove_unused_wal()?;
             atomic_files::remove(&config.identity_file())?;
             atomic_files::sync_parent(&config.data_dir)?;

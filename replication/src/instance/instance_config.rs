@@ -84,6 +84,10 @@ impl InstanceConfig {
         name.push(suffix);
         PathBuf::from(name)
     }
+    /// The second data directory during a major upgrade: first the new version's, and after their exchange the old version's.
+    pub(crate) fn staging_dir(&self) -> PathBuf {
+        self.beside_data("staging")
+    }
     pub(crate) fn run_file(&self, name: &str) -> PathBuf {
         self.run_dir.join(name)
     }

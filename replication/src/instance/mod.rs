@@ -2,7 +2,7 @@
 //! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
 //!
 //! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
-//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `observe`.
+//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`.
 
 mod clients;
 mod config;
@@ -18,6 +18,7 @@ mod lifecycle;
 mod observe;
 mod restore;
 mod slots;
+mod upgrade;
 mod wal;
 
 pub use clients::consumer_role::Consumer;
@@ -51,6 +52,10 @@ pub use observe::query_text::password_start;
 pub use observe::statistics::{OldSession, Statistics};
 pub use restore::prepared_transactions::PreparedTransaction;
 pub use restore::replay::Replayed;
+pub use upgrade::outcome::{Obstacle, UpgradeError};
+pub use upgrade::prepare::{ChangedCollations, UpgradeSurvey};
+pub use upgrade::slots::CarriedSlot;
+pub use upgrade::workspace::{Converted, NewVersion};
 pub use wal::copy_segments::Segment;
 pub use wal::repository_wal::WalOnDisk;
 pub use wal::timeline_start::{StartOffer, TimelineStart};

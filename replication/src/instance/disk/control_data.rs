@@ -20,6 +20,10 @@ pub struct ControlData {
     pub segment_bytes: u64,
     /// The timeline of the minimum recovery point, which a standby must replay to after a restart. 0 if there is none.
     pub recovered_timeline: Timeline,
+    /// The minimum recovery point. No page on a standby's disk is newer.
+    pub recovered: Lsn,
+    /// The next transaction id at the latest checkpoint, with its epoch.
+    pub next_xid: u64,
     /// The last primary's values of the settings that a standby must not have lower, such as `max_connections`.
     pub floors: BTreeMap<String, u64>,
     /// True if the last primary had `wal_level = logical`.
@@ -67,6 +71,7 @@ impl ControlData {
         }
         let field =
             |name: &str| text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':')).map(str::trim);
+        let (epoch, xid) = field("Latest checkpoint's NextXID")?.split_once(':')?;
         Some(Self {
             system_identifier: field("Database system identifier")?.to_string(),
             state: field("Database cluster state")?.to_string(),
@@ -75,6 +80,8 @@ impl ControlData {
             timeline: Timeline(field("Latest checkpoint's TimeLineID")?.parse().ok()?),
             segment_bytes: field("Bytes per WAL segment")?.parse().ok().filter(|bytes| *bytes > 0)?,
             recovered_timeline: Timeline(field("Min recovery ending loc's timeline")?.parse().ok()?),
+            recovered: field("Minimum recovery ending location")?.parse().ok()?,
+            next_xid: epoch.parse::<u64>().ok()? << 32 | xid.parse::<u64>().ok()?,
             floors: FLOORS
                 .iter()
                 .map(|(name, called)| Some((name.to_string(), field(called)?.parse().ok()?)))
@@ -103,6 +110,7 @@ mod tests {
                     Latest checkpoint's REDO location:    0/1600000\n\
                     Latest checkpoint's TimeLineID:       3\n\
                     Latest checkpoint's PrevTimeLineID:   1\n\
+                    Latest checkpoint's NextXID:          1:5\n\
                     Bytes per WAL segment:                16777216\n\
                     Minimum recovery ending location:     0/1700090\n\
                     Min recovery ending loc's timeline:   2\n\
@@ -116,6 +124,7 @@ mod tests {
         assert_eq!((data.timeline, data.redo), (Timeline(3), Lsn(0x160_0000)));
         assert_eq!(data.recovered_timeline, Timeline(2));
         assert_eq!(data.floors["max_wal_senders"], 20);
+        assert_eq!((data.recovered, data.next_xid), (Lsn(0x170_0090), (1 << 32) + 5));
         assert!(data.logical);
         assert_eq!(data.clean_stop().unwrap().checkpoint, Lsn(0x170_0028));
         let running = ControlData { state: "in production".to_string(), ..data };

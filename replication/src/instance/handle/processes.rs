@@ -51,6 +51,28 @@ pub(crate) async fn kill_leftover_programs(config: &InstanceConfig) -> Result<()
     }
 }
 
+/// Ends `pg_upgrade` and the servers of an upgrade that a dead daemon has left running. They would keep the volume busy.
+pub(crate) async fn end_leftover_upgrade(config: &InstanceConfig) -> Result<(), InstanceError> {
+    if !fs::exists(config.staging_dir()) {
+        return Ok(());
+    }
+    let staging = InstanceConfig { data_dir: config.staging_dir(), ..config.clone() };
+    // The member's own Postgres may run until the data is marked as unfinished.
+    for side in std::iter::once(&staging).chain(fs::exists(config.marker()).then_some(config)) {
+        kill_leftover_programs(side).await?;
+        let begun = Tick::now();
+        while let Some(left) = postgres_processes(side)?.first() {
+            left.id().signal(Signal::KILL).map_err(looking(&side.data_dir))?;
+            let waited = Tick::now().since(begun);
+            if waited > KILL_TIME_MAX {
+                return Err(InstanceError::DidNotStop { waited });
+            }
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+    Ok(())
+}
+
 /// True if the status in line 8 of `postmaster.pid` says that Postgres is ready, as `pg_ctl` checks it. Polling with connections would make
 /// a recovering Postgres fork a process each time.
 pub(crate) async fn takes_connections(config: &InstanceConfig) -> bool {

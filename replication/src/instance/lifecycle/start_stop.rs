@@ -9,7 +9,9 @@ use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::promotion_file::forget_promotion;
 use crate::instance::handle::applied_config::{DynamicConfig, SyncNames};
-use crate::instance::handle::processes::{kill_leftover_programs, postgres_processes, takes_connections};
+use crate::instance::handle::processes::{
+    end_leftover_upgrade, kill_leftover_programs, postgres_processes, takes_connections,
+};
 use crate::instance::handle::upstream_source::remove_upstream_certificates;
 use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -186,6 +188,7 @@ impl Instance {
 
     /// Makes the guard exit. This is for a stopped member that is being removed.
     pub async fn release_guard(&self) -> Result<(), InstanceError> {
+        end_leftover_upgrade(&self.config()).await?;
         if let Some(guard) = self.guard_if_any().await {
             guard.quit().await?;
         }

@@ -26,7 +26,7 @@ pub(crate) const OUTDATED: &str = "WITH used AS MATERIALIZED (SELECT oid, collve
     FROM pg_database WHERE datname = current_database() AND datcollversion <> pg_database_collation_actual_version(oid)";
 
 /// The users' indexes that may compare text. The catalog names no collation for text within jsonb, a range or a composite type.
-const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name, relowner FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
+pub(crate) const TEXT_INDEXES: &str = "SELECT indexrelid::regclass AS name, relowner FROM pg_index JOIN pg_class c ON c.oid = indexrelid \
     WHERE c.oid >= 16384 AND indisvalid AND relkind = 'i' AND relpersistence = 'p' AND (indexprs IS NOT NULL OR indpred IS NOT NULL \
     OR EXISTS (SELECT FROM pg_attribute WHERE attrelid = indrelid AND attnum = ANY (indkey) AND (attlen < 0 OR attcollation <> 0)))";
 
@@ -144,7 +144,7 @@ impl Instance {
 
 /// An SQL expression for the `search_path` that a login of the role gets in the current database. `role` is an expression for
 /// its OID. Single-user mode applies no settings of roles and databases, so this repeats the order of `process_settings`.
-fn search_path_of(config: &InstanceConfig, role: &str) -> String {
+pub(crate) fn search_path_of(config: &InstanceConfig, role: &str) -> String {
     let of_spec = config.settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("search_path"));
     format!(
         "coalesce((SELECT substr(setting, 13) FROM pg_db_role_setting, unnest(setconfig) setting \

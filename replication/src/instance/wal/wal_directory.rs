@@ -75,7 +75,7 @@ impl InstanceConfig {
     }
 
     /// Chooses an unused path on the WAL volume for a new data directory. `initdb` or `pg_basebackup` creates the directory itself.
-    fn new_wal_directory(&self) -> io::Result<Option<PathBuf>> {
+    pub(crate) fn new_wal_directory(&self) -> io::Result<Option<PathBuf>> {
         let Some(wal_dir) = &self.wal_dir else { return Ok(None) };
         self.remove_unused_wal()?;
         // A WAL directory named after this incarnation may exist, so a number is appended if needed. A rewind keeps the previous

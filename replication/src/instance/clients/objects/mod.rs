@@ -7,7 +7,7 @@ mod roles;
 mod statements;
 
 pub(crate) use requests::take_verifier;
-pub(crate) use statements::name;
+pub(crate) use statements::{name, text as literal};
 
 use super::stored_passwords;
 use crate::instance::connection::local_sql::Sql;

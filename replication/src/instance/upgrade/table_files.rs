@@ -1,0 +1,122 @@
+//! Lists a data directory, and tells the relations that `pg_upgrade` has linked from the files that it has written. Since Postgres 15 a
+//! linked file has the same path in both data directories.
+
+use pgstead_nofollow as fs;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::os::unix::fs::MetadataExt;
+use std::path::Path;
+
+/// A file system commits concurrent fsyncs together, and an empty cluster has a thousand files.
+const SYNC_THREADS: usize = 16;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) struct FileSeen {
+    inode: u64,
+    pub bytes: u64,
+    modified: (i64, i64),
+}
+
+/// Paths relative to the data directory. A directory comes before its subdirectories.
+#[derive(Default)]
+pub(super) struct Listing {
+    pub directories: Vec<String>,
+    pub files: BTreeMap<String, FileSeen>,
+}
+
+/// The path of a relation's first file, for any of its forks and segments: `base/5/16384` for `base/5/16384_vm.1`.
+pub(super) fn relation_of(path: &str) -> Option<&str> {
+    let (_, name) = path.strip_prefix("base/")?.split_once('/')?;
+    let suffix = name.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    (suffix.len() < name.len()).then(|| &path[..path.len() - suffix.len()])
+}
+
+impl Listing {
+    pub fn of(data_dir: &Path) -> io::Result<Self> {
+        let mut listing = Self::default();
+        let mut unread = vec![String::new()];
+        while let Some(prefix) = unread.pop() {
+            for entry in fs::read_dir(data_dir.join(&prefix))? {
+                let entry = entry?;
+                let (path, found) = (format!("{prefix}{}", entry.file_name().to_string_lossy()), entry.metadata()?);
+                if found.is_dir() || path == "pg_wal" {
+                    unread.push(format!("{path}/"));
+                    listing.directories.push(path);
+                } else {
+                    let modified = (found.mtime(), found.mtime_nsec());
+                    listing.files.insert(path, FileSeen { inode: found.ino(), bytes: found.len(), modified });
+                }
+            }
+        }
+        Ok(listing)
+    }
+
+    /// Removes the logged relations that share a file with `old`, and returns them. Standbys have no files of unlogged relations, so those
+    /// stay. The error is a file that has changed since `old` was listed.
+    pub fn take_linked(&mut self, old: &Self) -> Result<BTreeSet<String>, String> {
+        let is_shared = |path: &String, file: &FileSeen| old.files.get(path).is_some_and(|was| was.inode == file.inode);
+        let shared =
+            self.files.iter().filter(|(path, file)| is_shared(path, file)).filter_map(|(path, _)| relation_of(path));
+        let linked: BTreeSet<String> = shared
+            .filter(|relation| !self.files.contains_key(&format!("{relation}_init")))
+            .map(str::to_string)
+            .collect();
+        let is_linked = |path: &str| relation_of(path).is_some_and(|relation| linked.contains(relation));
+        if let Some((path, _)) =
+            self.files.iter().find(|(path, file)| is_linked(path) && old.files.get(*path) != Some(file))
+        {
+            return Err(path.clone());
+        }
+        self.files.retain(|path, _| !is_linked(path));
+        Ok(linked)
+    }
+
+    pub fn sync(&self, data_dir: &Path) -> io::Result<()> {
+        sync_all(data_dir, &self.files.keys().collect::<Vec<_>>(), &self.directories)
+    }
+}
+
+pub(super) fn sync_all(data_dir: &Path, files: &[&String], directories: &[String]) -> io::Result<()> {
+    let sync = |share: &[&String]| share.iter().try_for_each(|file| fs::open(data_dir.join(file))?.sync_all());
+    std::thread::scope(|scope| {
+        let shares = files.chunks(files.len().div_ceil(SYNC_THREADS).max(1));
+        let threads: Vec<_> = shares.map(|share| scope.spawn(move || sync(share))).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("syncing does not panic"))
+    })?;
+    directories.iter().try_for_each(|directory| fs::open_dir(data_dir.join(directory))?.sync_all())?;
+    fs::open_dir(data_dir)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listing(files: &[(&str, u64, i64)]) -> Listing {
+        let file = |&(name, inode, at): &(&str, u64, i64)| {
+            (format!("base/5/{name}"), FileSeen { inode, bytes: 8192, modified: (at, 0) })
+        };
+        Listing { directories: Vec::new(), files: files.iter().map(file).collect() }
+    }
+
+    #[test]
+    fn catalogs_and_unlogged_tables_stay_for_the_delta() {
+        let old = listing(&[("1259", 1, 0), ("20000", 2, 0), ("20000.1", 3, 0), ("20000_vm", 4, 0), ("30000", 5, 0)]);
+        let mut new = listing(&[
+            ("1259", 9, 1),
+            ("20000", 2, 0),
+            ("20000.1", 3, 0),
+            ("20000_vm", 4, 0),
+            ("30000", 5, 1),
+            ("30000_init", 8, 1),
+        ]);
+        assert_eq!(new.take_linked(&old), Ok(["base/5/20000".to_string()].into()));
+        assert_eq!(new.files.keys().collect::<Vec<_>>(), ["base/5/1259", "base/5/30000", "base/5/30000_init"]);
+    }
+
+    #[test]
+    fn a_write_or_a_new_segment_of_a_linked_table_is_found() {
+        let old = listing(&[("20000", 2, 0)]);
+        assert_eq!(listing(&[("20000", 2, 1)]).take_linked(&old), Err("base/5/20000".to_string()));
+        assert_eq!(listing(&[("20000", 2, 0), ("20000.1", 7, 1)]).take_linked(&old), Err("base/5/20000.1".to_string()));
+    }
+}
