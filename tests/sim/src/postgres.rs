@@ -535,6 +535,8 @@ impl World {
                     return;
                 }
                 data.history_files.extend(records.iter().map(|record| record.timeline));
+                // A head relays across its source's change of timeline, and the standby then takes the new one as its target.
+                run.recovery_target = records.iter().map(|record| record.timeline).fold(run.recovery_target, u32::max);
                 data.wal.extend(&records);
                 self.flush(n);
                 return;

@@ -110,7 +110,7 @@ fn overridden_sync_sets_are_repaired_and_lose_no_row_once_recorded() {
 
 #[test]
 fn sealed_and_following_clusters_lose_no_row() {
-    hold("--standby", run_standby_seed, 1..=40);
+    hold("--standby", run_standby_seed, (1..=40).chain([129, 153, 224]));
 }
 
 /// The number of members changes throughout the run.
