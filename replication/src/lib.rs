@@ -5,6 +5,7 @@
 mod atomic_files;
 pub mod cgroup;
 pub mod guard;
+pub mod import;
 pub mod instance;
 mod postgres_programs;
 pub use pgstead_proc as proc;

@@ -75,10 +75,14 @@ pub async fn require_token(State(app): State<App>, request: Request, next: Next)
     }
 }
 
-/// Refuses a request for a cluster outside the caller's scope.
+/// Refuses a request for a cluster outside the caller's scope, and one that a standby cluster cannot serve.
 pub async fn require_scope(State(app): State<App>, caller: Caller, request: Request, next: Next) -> Response {
     let denied = request.extensions().get::<Target>().and_then(|target| outside_scope(&app.record(), &caller, target));
-    match denied {
+    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
+    let target = request.extensions().get::<Target>();
+    let leaderless =
+        target.and_then(|target| crate::needs_leader::refusal(&app.record(), &target.cluster, request.method(), route));
+    match denied.or(leaderless.map(|problem| Denied(problem, None))) {
         Some(denied) => denied.into_response(),
         None => next.run(request).await,
     }

@@ -44,6 +44,8 @@ pub trait Backend: Send + Sync + 'static {
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
     async fn observed(&self) -> Option<Observations>;
+    /// Imports, and the promotion of standby clusters.
+    fn imports(&self) -> &dyn crate::imports::ImportService;
     /// For how long requests for the status share a survey that `took` this long. Surveys then take about 5 % of a core, however
     /// many clients poll. The time stays under the second after which a page asks again.
     fn survey_reuse(&self, took: Duration) -> Duration {

@@ -14,7 +14,9 @@ pub mod client;
 pub mod console;
 pub mod events;
 pub mod history;
+pub mod imports;
 pub mod lock_outs;
+mod needs_leader;
 pub mod network;
 
 mod app;

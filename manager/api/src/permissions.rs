@@ -30,6 +30,12 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/tokens", Admin, Deployment),
     ("POST", "/v1/tokens", Admin, Deployment),
     ("DELETE", "/v1/tokens/{token}", Admin, Deployment),
+    // Imports and promotions.
+    ("POST", "/v1/check-import", Admin, Deployment),
+    ("POST", "/v1/imports", Admin, Deployment),
+    ("DELETE", "/v1/imports/{import}", Admin, Deployment),
+    ("POST", "/v1/clusters/{cluster}/promotion", Admin, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/promotion", Admin, Cluster),
     // Projects.
     ("GET", "/v1/projects", Viewer, Filtered),
     ("POST", "/v1/projects", Admin, Deployment),

@@ -15,6 +15,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::tokens::routes())
         .merge(routes::access_tokens::routes())
         .merge(routes::webhooks::routes())
+        .merge(routes::imports::routes())
         .merge(routes::clusters::routes())
         .merge(routes::apply::routes())
         .merge(routes::clients::routes())

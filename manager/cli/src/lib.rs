@@ -3,6 +3,7 @@
 //! `args` defines the command line, `commands` calls the API, and `render` makes tables. `connection` writes connection strings, and `exit`
 //! has the exit codes.
 
+mod address_file;
 mod args;
 mod commands;
 mod connection;

@@ -22,9 +22,11 @@ const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
 
 /// Findings that hold an operation up.
-const OBSTACLES: [&str; 10] = [
+const OBSTACLES: &[&str] = &[
     "not_streaming",
     "promise_missing",
+    "promotion_waits",
+    "source_unavailable",
     "awaiting_confirmation",
     "member_leaving",
     "member_not_replaced",

@@ -34,7 +34,9 @@ pub use placement::{
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
+pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
+pub use situations::import_plan::{ImportObstacle, ImportPlan, plan_import, superuser_obstacle};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
 pub use situations::notices::{NoticeMemory, NoticeTimes, Sighting};
 pub use situations::regions::{RegionMemory, RegionPlan, RegionStep, decide_regions};

@@ -120,6 +120,7 @@ impl Backend for NodeBackend {
         let signing_time = self.peers.clock().now();
         observations.findings.extend(certificates::schedule::findings(&record, self.consensus.node(), signing_time));
         observations.findings.extend(certificates::own::findings(&record, signing_time));
+        observations.findings.extend(self.source_findings.all());
         observations.findings.extend(self.lines.findings());
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
@@ -132,6 +133,10 @@ impl Backend for NodeBackend {
         observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
         observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)
+    }
+
+    fn imports(&self) -> &dyn pgstead_api::imports::ImportService {
+        self
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {

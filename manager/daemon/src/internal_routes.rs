@@ -11,7 +11,7 @@ use crate::history;
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
 use crate::member::near_copy::{self, CopyRequest};
-use crate::member::settings_check::{SettingsCheck, SettingsQuestion};
+use crate::member::settings_check::{SOURCE_PATH, SettingsCheck, SettingsQuestion, SourceQuestion};
 use crate::member::timeline_start::{self, TimelineRequest};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
@@ -71,6 +71,8 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/report", post(report))
         .route("/internal/node", post(node))
         .route("/internal/nodes/{node}/cut", post(cut))
+        .route(SOURCE_PATH, post(check_source))
+        .route("/internal/members/{member}/minimums", post(standby_minimums))
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
@@ -378,6 +380,20 @@ async fn check_settings(State(internal): State<Internal>, Json(asked): Json<Sett
         Ok(answer) => Json(answer).into_response(),
         Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }
+}
+
+async fn check_source(State(internal): State<Internal>, Json(asked): Json<SourceQuestion>) -> Response {
+    internal.settings.check_source(&asked).await.map(Json).map_err(|why| (StatusCode::CONFLICT, why)).into_response()
+}
+
+async fn standby_minimums(State(internal): State<Internal>, Path(member): Path<MemberId>) -> Response {
+    internal
+        .instances
+        .standby_minimums(member)
+        .await
+        .map(Json)
+        .map_err(|why| (StatusCode::CONFLICT, why))
+        .into_response()
 }
 
 /// Records the events of the audit that have waited on another node's disk.

@@ -20,6 +20,7 @@ pub mod secret;
 pub mod server_address;
 pub mod settings;
 pub mod slots;
+pub mod source_facts;
 pub mod spec;
 mod spec_values;
 pub mod step;

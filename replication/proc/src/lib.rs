@@ -153,7 +153,7 @@ pub fn postgres_in(data_dir: &Path) -> io::Result<Vec<Stat>> {
 /// Lists the Postgres programs that have `data_dir` among their arguments, such as a `pg_basebackup` that a killed daemon left running.
 pub fn programs_on(data_dir: &Path) -> io::Result<Vec<Stat>> {
     const PROGRAMS: &[&str] =
-        &["initdb", "pg_basebackup", "pg_ctl", "pg_resetwal", "pg_rewind", "pg_upgrade", "postgres"];
+        &["initdb", "pg_basebackup", "pg_checksums", "pg_ctl", "pg_resetwal", "pg_rewind", "pg_upgrade", "postgres"];
     let data_dir = data_dir.to_string_lossy();
     let works_on = |stat: &Stat| {
         let comm = fs::read_to_string(format!("/proc/{}/comm", stat.pid)).unwrap_or_default();

@@ -22,6 +22,7 @@ mod upgrade;
 mod wal;
 
 pub use clients::consumer_role::Consumer;
+pub(crate) use clients::imported_roles;
 pub use clients::login_check::LoginResult;
 pub use clients::objects::{ObjectsWanted, PasswordsSeen};
 pub use clients::untrusted_sessions::{EarlierLogins, TrustedIssuers};

@@ -18,6 +18,7 @@ mod error;
 mod events;
 mod history;
 mod https;
+mod imports;
 mod known_nodes;
 mod lines;
 mod lock_outs;

@@ -36,6 +36,7 @@ mod edges;
 mod fleet;
 mod handle;
 mod history;
+mod imports;
 mod listener;
 mod network;
 mod placement;
@@ -91,6 +92,9 @@ impl Backend for Fake {
     }
     fn survey_reuse(&self, _: Duration) -> Duration {
         self.state().survey_reuse
+    }
+    fn imports(&self) -> &dyn crate::imports::ImportService {
+        self
     }
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         let id = ClusterId::from_u128(200 + self.record().clusters.len() as u128);

@@ -18,6 +18,7 @@ mod gateway_warnings;
 pub mod health;
 pub mod history;
 mod history_search;
+pub mod imports;
 pub mod join;
 pub mod leaders;
 pub mod lines;

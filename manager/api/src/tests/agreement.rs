@@ -53,6 +53,10 @@ const TIED: &[&str] = &[
     "checkUpdate.volume_size",
     "checkUpdate.wal_volume_size",
     "checkUpdate.maintenance_window",
+    "importCluster.spec",
+    "importCluster.source",
+    "checkImport.spec",
+    "checkImport.source",
     "addRepository.virtual_hosted",
     "previewRepository.virtual_hosted",
     "restoreCluster.spec.placement_weights",
@@ -72,6 +76,8 @@ pub(super) fn right_body(operation: &str) -> Value {
         "addRepository" | "previewRepository" => {
             json!({ "name": "near", "url": "/mnt/backups", "recovery_key": "none" })
         }
+        "importCluster" | "checkImport" => json!({ "spec": { "name": "new" },
+            "source": { "hosts": [{ "host": "old.example", "port": 5432 }], "user": "admin", "database": "app" } }),
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
         "addWebhook" => json!({ "name": "pager", "url": "https://hooks.example/in" }),
         "createRestorePoint" | "createProject" | "forkCluster" => json!({ "name": "new" }),
@@ -185,6 +191,7 @@ pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
     let path = path
         .replace("{address}", "db")
+        .replace("{import}", "app")
         .replace("{replay}", "web")
         .replace("{webhook}", "pager")
         .replace("{project}", "default");

@@ -4,6 +4,7 @@ use super::backups::{ProtectionView, RestoredView, protection};
 use super::durability;
 use super::losses::{LossView, losses};
 use super::spec_schema::SpecSchema;
+use super::standby::{ImportedView, StandbyView};
 use super::world::{cluster_named, cluster_ref, member_name, member_ref};
 use super::{
     ClusterRef, FindingView, ForcedView, MemberRef, MemberView, Role, ScheduledView, SlotsView, World, finding, writes,
@@ -59,6 +60,12 @@ pub struct ClusterView {
     #[schema(value_type = Option<String>)]
     pub electing_because: Option<EpochReason>,
     pub leader: Option<MemberRef>,
+    /// Set in the phases `following` and `sealed`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub standby: Option<StandbyView>,
+    /// Set from a physical import until it is finished.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub imported: Option<ImportedView>,
     /// The timeline that this epoch's leader uses or will use.
     #[schema(value_type = Option<u32>)]
     pub timeline: Option<Timeline>,
@@ -276,6 +283,8 @@ impl ClusterView {
                 _ => None,
             },
             leader: cluster.leader().map(member_ref),
+            standby: StandbyView::of(world, cluster),
+            imported: ImportedView::of(world, cluster),
             timeline: cluster.config().map(|config| config.timeline),
             sync_set: SyncSetView::new(world, cluster),
             rpo: RpoView::new(world, cluster),
@@ -385,6 +394,12 @@ impl SyncSetView {
 impl RpoView {
     pub(super) fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
         let of = |state, text: String| Self { state, text };
+        if cluster.following.is_some() {
+            return of(
+                RpoState::Asynchronous,
+                "the commits that have not arrived here, if the source is lost".to_string(),
+            );
+        }
         if let Some(why) = durability::at_risk(world, cluster) {
             return of(RpoState::Unbounded, format!("not 0: {why}"));
         }
@@ -468,6 +483,26 @@ impl HistoryView {
     }
 }
 
+/// A standby cluster or a demoted cluster is healthy if every member gets all WAL that it should.
+fn judge_with_head(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
+    let Some(standby) = StandbyView::of(world, cluster).filter(|_| world.observed.is_some()) else {
+        return (Health::Unknown, "the controller could not be asked".to_string());
+    };
+    let is_ill = |member: &&MemberView| !member.is_well() || writes::trouble(world, member.id).is_some();
+    let ill: Vec<&str> = members.iter().filter(is_ill).map(|member| member.name.as_str()).collect();
+    let stalled = finding::first_with(world, cluster, &["replay_stalled", "settings_refused"]);
+    let (health, detail) = match (&standby.problem, stalled) {
+        _ if cluster.creating.is_some() => (Health::Creating, "its members are being copied".to_string()),
+        _ if cluster.aside.is_some() => (Health::Healthy, "it is kept aside and takes no clients".to_string()),
+        _ if !cluster.serves_only_reads() => (Health::NoLeader, "clients wait".to_string()),
+        (Some(problem), _) => (Health::Degraded, format!("no WAL arrives: {problem}")),
+        _ if !ill.is_empty() => (Health::Degraded, format!("unhealthy: {}", ill.join(", "))),
+        (None, Some(found)) => (Health::Degraded, found.message.clone()),
+        (None, None) => (Health::Healthy, "it serves only reads".to_string()),
+    };
+    (health, format!("{}; {detail}", standby.in_words()))
+}
+
 pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
@@ -477,7 +512,7 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
     }
     let leader = cluster.leadership.leader().map(|id| member_name(cluster, id)).unwrap_or_default();
     match &cluster.leadership {
-        _ if cluster.creating.is_some() && !cluster.is_confirmed() => {
+        _ if cluster.creating.is_some() && !cluster.has_stable_roles() => {
             return (Health::Creating, format!("the first leader, {leader}, is being created"));
         }
         Leadership::Electing { .. } => {
@@ -497,7 +532,7 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
             );
         }
         Leadership::Following { .. } | Leadership::Sealed { .. } => {
-            return (Health::NoLeader, "the cluster serves only reads".to_string());
+            return judge_with_head(world, cluster, members);
         }
         Leadership::Confirmed { .. } => {}
     }

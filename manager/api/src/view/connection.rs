@@ -1,6 +1,7 @@
 //! How applications connect. The only answer with a password in it.
 
 use super::connection_hosts::Entry;
+use super::standby::ImportedView;
 use crate::authority::authority;
 use crate::percent::encode;
 use pgstead_types::record::{ClusterRecord, Record};
@@ -123,6 +124,23 @@ impl<'a> Login<'a> {
 }
 
 impl ConnectionView {
+    /// A URI with the source's hosts and then the gateways. One `sslmode` applies to all hosts, so it is that of the source.
+    pub fn url_with_source(&self, source: &ImportedView, ca: &str) -> String {
+        let gateways: Vec<String> =
+            self.read_write.hosts.iter().map(|host| authority(host, self.read_write.port)).collect();
+        let password = if self.password.is_empty() { String::new() } else { format!(":{}", encode(&self.password)) };
+        // Gateways admit no client without TLS.
+        let sslmode = if source.sslmode == "disable" { "prefer" } else { &source.sslmode };
+        let root = source.ca_pem.as_ref().map(|_| format!("&sslrootcert={}", encode(ca))).unwrap_or_default();
+        format!(
+            "postgresql://{}{password}@{},{}/{}?sslmode={sslmode}{root}&target_session_attrs=read-write&connect_timeout=5",
+            encode(&self.user),
+            source.hosts,
+            gateways.join(","),
+            encode(&self.database),
+        )
+    }
+
     /// The connection strings for the cluster's owner, which the application uses.
     pub fn of_owner(record: &Record, cluster: &ClusterRecord) -> Self {
         let (user, password) = (cluster.spec.owner.as_str(), &cluster.secrets.owner_password);
@@ -207,6 +225,7 @@ fn consumer(cluster: &ClusterRecord, database: &str, read_write: &Endpoints, ca:
 fn url(login: &Login<'_>, hosts: &[String], port: u16, ca: &str, more: &str) -> String {
     let hosts: Vec<String> = hosts.iter().map(|host| authority(host, port)).collect();
     let (password, certificate) = match login.method {
+        None if login.password.is_empty() => (String::new(), String::new()),
         None => (format!(":{}", encode(login.password)), String::new()),
         Some(Method::Cert) => (String::new(), format!("&sslcert={CERTIFICATE_FILE}&sslkey={KEY_FILE}")),
         Some(_) => (String::new(), String::new()),

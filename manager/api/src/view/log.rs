@@ -135,6 +135,9 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
         Leadership::Promoted { leader } => {
             format!("{} is promoted; waiting for its standbys to stream from it", member_name(cluster, *leader))
         }
+        Leadership::Following { head } if cluster.begins() => {
+            format!("{} copies the source", member_name(cluster, *head))
+        }
         Leadership::Following { head } => format!("{} follows the source", member_name(cluster, *head)),
         Leadership::Sealed { .. } => "the cluster is sealed".to_string(),
         Leadership::Confirmed { leader } => format!("{} leads", member_name(cluster, *leader)),

@@ -1,5 +1,6 @@
 //! A member as the API shows it: its recorded role and the observed state of its Postgres.
 
+use super::standby::{head_end, needs_no_stream};
 use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
 use crate::backend_answers::observations::MemberSeen;
@@ -134,6 +135,12 @@ pub struct WorkingView {
 }
 
 impl WorkingView {
+    /// The time that the step still needs at its pace so far.
+    pub fn left_ms(&self) -> Option<u64> {
+        let done = u64::from(self.percent.filter(|percent| (1..100).contains(percent) && self.elapsed_ms > 0)?);
+        Some(self.elapsed_ms.saturating_mul(100 - done) / done)
+    }
+
     fn new(working: &Working) -> Self {
         Self {
             step: working.step.to_string(),
@@ -244,17 +251,19 @@ impl MemberObserved {
 }
 
 fn upstream(cluster: &ClusterRecord, member: &MemberRecord) -> Option<String> {
-    let leader = cluster.leadership.leader().filter(|leader| *leader != member.id)?;
+    let leader = cluster.leadership.leader().or(cluster.leadership.head()).filter(|leader| *leader != member.id)?;
     let source = cluster.relay_of(member.id).unwrap_or(leader);
     cluster.members.get(&source).map(|source| source.name.clone())
 }
 
 /// Whether a standby streams. If it streams directly from an observed leader, the leader must confirm that, as a switchover requires.
 fn streams(world: &World<'_>, cluster: &ClusterRecord, member: &MemberRecord, standby: &StandbySeen) -> bool {
+    if cluster.leadership.head() == Some(member.id) && needs_no_stream(world, cluster) {
+        return true;
+    }
+    let sender = cluster.leadership.leader().or(cluster.leadership.head());
     let receives = standby.receiver.is_some_and(|receiver| receiver.streaming)
-        && standby
-            .upstream
-            .is_some_and(|up| up.epoch == cluster.epoch && cluster.leadership.leader() == Some(up.leader));
+        && standby.upstream.is_some_and(|up| up.epoch == cluster.epoch && sender == Some(up.leader));
     if standby.upstream.is_some_and(|upstream| upstream.relay.is_some()) {
         return receives;
     }
@@ -283,6 +292,10 @@ impl Lag {
     ) -> Self {
         if cluster.leadership.leader() == Some(member.id) {
             return Self::default();
+        }
+        if let Some(end) = head_end(world, cluster).filter(|_| state == MemberState::Streaming) {
+            let behind = |lsn: Lsn| end.bytes_since(lsn).0;
+            return Self { flush: flushed.map(behind), replay: replayed.map(behind) };
         }
         let Some(primary) = world.leading(cluster) else { return Self::default() };
         let behind = |lsn: Lsn| primary.flushed.bytes_since(lsn).0;

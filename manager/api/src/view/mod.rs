@@ -39,6 +39,7 @@ mod shared_port;
 mod slots;
 mod snapshot;
 mod spec_schema;
+mod standby;
 mod status;
 mod stores;
 mod volume;
@@ -95,6 +96,7 @@ pub use shared_port::{SharedClusterView, SharedPortView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
 pub use spec_schema::SpecSchema;
+pub use standby::{ImportedView, StandbyView};
 pub use status::all_findings;
 pub use status::{
     AffectedClusterView, AreaView, Condition, FindingsView, ForecastView, Impact, LeaderChangeView, Level,

@@ -40,6 +40,19 @@ pub enum ClusterCommands {
         --members 3\n  pgstead cluster fork app yesterday --snapshot 0193…"
     )]
     Fork(ForkArgs),
+    /// Copy a running Postgres server into a new cluster, which follows it until `cluster promote`
+    #[command(after_help = "Examples:\n  pgstead cluster import app --from-file source.uri --dry-run\n  \
+        pgstead cluster import app --from-file source.uri --allow-superuser admin\n  pgstead cluster import app --finish")]
+    Import {
+        #[command(flatten)]
+        import: super::ImportArgs,
+        #[command(flatten)]
+        create: CreateArgs,
+    },
+    /// Make a standby cluster take writes, as soon as its source has stopped; no commit is lost
+    #[command(after_help = "Examples:\n  pgstead cluster promote app\n  \
+        pgstead cluster promote app --stop-source 'ssh db1 sudo systemctl stop postgresql'\n  pgstead cluster promote app --cancel")]
+    Promote(super::PromoteArgs),
     /// Restore backups into a new cluster, to any point in time, and wait until it accepts connections
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]

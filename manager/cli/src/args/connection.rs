@@ -21,6 +21,9 @@ pub struct ConnectionArgs {
     /// List the nodes' hosts in the strings, although the cluster has a server name
     #[arg(long)]
     pub hosts: bool,
+    /// Print one URI with the hosts of an import's source too. It finds the side that takes writes
+    #[arg(long, conflicts_with_all = ["format", "save"])]
+    pub with_source: bool,
     /// Put the hosts of this region first, then the nearest others. With a domain, use the region's name
     #[arg(long, value_name = "REGION")]
     pub from_region: Option<String>,

@@ -21,6 +21,9 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     };
     let view = of(client, &args.name, &asked).await?;
     let mut view = if args.hosts { ConnectionView { named: None, ..view } } else { by_server_name(view) };
+    if args.with_source {
+        return super::with_source::run(args, &view, client, screen).await;
+    }
     if args.ca {
         return screen.text(&view.ca_pem);
     }

@@ -87,6 +87,10 @@ fn environment(connection: &ConnectionView, read_only: bool, files: &Files) -> V
         // A dead host must not hold up the next one for minutes.
         ("PGCONNECT_TIMEOUT", "10".into()),
     ];
+    // pgstead does not know an imported or LDAP password.
+    all.extend(
+        std::env::var_os("PGPASSWORD").filter(|_| connection.password.is_empty()).map(|own| ("PGPASSWORD", own)),
+    );
     all.extend(wanted.map(|wanted| ("PGTARGETSESSIONATTRS", OsString::from(wanted))));
     all
 }

@@ -39,7 +39,7 @@ impl Endpoint {
 #[derive(Clone, Copy)]
 pub struct Login<'a> {
     pub user: &'a str,
-    /// `None` for the methods `cert` and `ldap`.
+    /// `None` for the methods `cert` and `ldap`, and for the owner of an imported cluster.
     pub password: Option<&'a str>,
     /// For the method `cert`: the directory of the client's certificate and key. It is empty or ends with a slash.
     pub certificate_in: Option<&'a str>,
@@ -79,7 +79,7 @@ impl<'a> Login<'a> {
         };
         Some(Self {
             user,
-            password: method.is_none().then_some(password.as_str()),
+            password: (method.is_none() && !password.is_empty()).then_some(password.as_str()),
             certificate_in: uses_certificate.then_some(beside_ca),
             database: &view.database,
             hosts: &end.hosts,
@@ -104,7 +104,7 @@ impl<'a> Login<'a> {
                  {directory}{CERTIFICATE_FILE} and its key as {directory}{KEY_FILE}, with mode 600. The common name must be {user}."
             )),
             None if self.password.is_none() => Some(format!(
-                "Role {user} logs in with its LDAP password, which pgstead does not know. Give it to the driver, for example in PGPASSWORD."
+                "Role {user} logs in with an imported or LDAP password, which pgstead does not know. Give it to the driver, for example in PGPASSWORD."
             )),
             None => None,
         }

@@ -93,6 +93,14 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         ),
         ("created", format!("{}, revision {}", view.created_at, view.revision)),
     ];
+    if let Some(standby) = &view.standby {
+        facts.splice(2..4, super::import::standby_facts(view, standby));
+    } else if let Some(from) = &view.imported {
+        facts.push((
+            "imported from",
+            format!("{}, watched until `pgstead cluster import {} --finish`", from.hosts, view.name),
+        ));
+    }
     facts.extend(view.spec.project.clone().map(|project| ("project", project)));
     if let Some(by) = &view.kept_aside_by {
         facts.push(("kept aside", format!("takes no clients; replaced by {}", by.name)));
@@ -312,7 +320,7 @@ fn working(one: &WorkingView) -> String {
     text
 }
 
-/// The members' current steps in one line. It has no times, so the line changes only when a step does.
+/// The members' current steps in one line. It has no elapsed times, so the line changes only when a step advances.
 pub fn describe_steps(view: &ClusterView) -> String {
     if let Some(finding) = view.findings.iter().find(|finding| finding.code == "restoring") {
         return finding.message.clone();
@@ -321,7 +329,10 @@ pub fn describe_steps(view: &ClusterView) -> String {
         let working = one.observed.as_ref()?.working.as_ref()?;
         let percent = working.percent.map_or_else(String::new, |percent| format!(" {percent} %"));
         let failed = working.error.as_ref().map_or_else(String::new, |error| format!(" (failed: {error})"));
-        Some(format!("{}: {}{percent}{failed}", one.name, working.step.replace('_', " ")))
+        // Whole minutes keep a log of this line short.
+        let left = working.left_ms().filter(|ms| *ms >= 10_000);
+        let left = left.map_or_else(String::new, |ms| format!(", about {} min left", ms.div_ceil(60_000)));
+        Some(format!("{}: {}{percent}{left}{failed}", one.name, working.step.replace('_', " ")))
     });
     steps.collect::<Vec<_>>().join(", ")
 }

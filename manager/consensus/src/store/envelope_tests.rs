@@ -313,6 +313,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Audit { .. } => "audit",
         Command::Trust { .. } => "trust",
         Command::BeginConsole { .. } => "begin_console",
+        Command::Source { .. } => "source",
         Command::BeginMoving { .. } => "begin_moving",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",

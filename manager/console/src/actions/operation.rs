@@ -77,6 +77,7 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::UpdateCluster => "Update",
         OperationKind::Switchover => "Switchover",
         OperationKind::ForcedFailover => "Forced failover",
+        OperationKind::PromoteCluster => "Promotion",
         OperationKind::MoveMember => "Move",
         OperationKind::RollBackCluster => "Rollback",
     }

@@ -3,12 +3,14 @@
 pub mod cascade;
 pub mod certificate_stage;
 pub mod change_leader;
+pub mod cutover;
 pub mod deletion;
 pub mod election;
 pub mod fetch_wal;
 pub mod following;
 pub mod forced_failover;
 pub mod hanging_commits;
+pub mod import_plan;
 pub mod isolated_leader;
 pub mod lock_out;
 pub mod move_member;

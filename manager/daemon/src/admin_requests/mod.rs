@@ -26,5 +26,6 @@ pub mod queries;
 pub mod rollback;
 mod server_names;
 pub mod settings_change;
+mod sources;
 mod spec_checks;
 mod webhooks;

@@ -4,6 +4,7 @@ use super::in_progress::drains::Draining;
 use super::in_progress::drills::Drills;
 use super::in_progress::forks::Forks;
 use super::in_progress::rollbacks::PendingRollbacks;
+use super::in_progress::sources::SourceFindings;
 use super::new_cluster::{free_ports, make_secrets};
 use crate::audit::Audit;
 use crate::backups::Backups;
@@ -47,6 +48,7 @@ pub struct NodeBackend {
     pub instances: Instances,
     pub storage: Pools,
     pub draining: Draining,
+    pub source_findings: SourceFindings,
     pub rollbacks: PendingRollbacks,
     pub forks: Forks,
     /// Why leaders are not at home, and why members have not moved to their regions. Only the controller has entries.

@@ -1,10 +1,13 @@
-//! Tests new Postgres settings before they are recorded. The test runs on a member's node, with the Postgres installed there.
+//! Tests new Postgres settings, and the sources of imports, before they are recorded. The test runs on a member's node, with the Postgres installed there.
 
 use crate::member_state::instances::Instances;
 use crate::pki;
+use pgstead_replication::import::NodeTrial;
 use pgstead_replication::instance::{ServerTls, SettingsRefused, SettingsTrial};
 use pgstead_replication::{PostgresPrograms, RunAs};
+use pgstead_types::server_address::ServerAddress;
 use pgstead_types::settings::Settings;
+use pgstead_types::source_facts::CollationVersion;
 use pgstead_types::{Bytes, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,6 +40,23 @@ pub struct SettingsAnswer {
     /// was asked.
     #[serde(default)]
     pub of_libraries: Option<BTreeMap<String, bool>>,
+}
+
+pub const SOURCE_PATH: &str = "/internal/import-check";
+
+/// The controller's request that a node test whether it can be a member of an import.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SourceQuestion {
+    pub major: u16,
+    pub address: ServerAddress,
+    pub collations: BTreeSet<CollationVersion>,
+}
+
+/// The results of a [`NodeTrial`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct SourceVerdict {
+    pub replication_failure: Option<String>,
+    pub other_collations: Vec<String>,
 }
 
 /// Tests settings with the Postgres installations of this node.
@@ -90,6 +110,20 @@ impl SettingsCheck {
                 of_libraries: self.check_in_session(asked).await?,
             }),
         }
+    }
+
+    pub async fn check_source(&self, asked: &SourceQuestion) -> Result<SourceVerdict, String> {
+        let bin_dir =
+            self.postgres.get(&asked.major).ok_or_else(|| format!("this node has no Postgres {}", asked.major))?;
+        let failed = |error: pgstead_replication::InstanceError| {
+            format!("the source could not be checked: {}", crate::error_chain::chain(&error))
+        };
+        let _turn = self.turn.lock().await;
+        let trial = NodeTrial::new(PostgresPrograms::new(bin_dir, self.run_as), &self.scratch).map_err(failed)?;
+        Ok(SourceVerdict {
+            replication_failure: trial.replication_failure(&asked.address).await.map_err(failed)?,
+            other_collations: trial.other_collations(&asked.collations).await.map_err(failed)?,
+        })
     }
 
     /// Tests new Postgres settings in a session on the running member, and returns [`SettingsAnswer::of_libraries`]. If the member is down,

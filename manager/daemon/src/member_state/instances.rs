@@ -27,6 +27,9 @@ impl Instances {
     pub fn served_copies(&self) -> &ServedCopies {
         &self.served_copies
     }
+    pub async fn standby_minimums(&self, member: MemberId) -> Result<BTreeMap<String, u64>, String> {
+        self.get(member)?.standby_minimums().await.map_err(|error| error.to_string())
+    }
     pub fn put(&self, member: MemberId, instance: Arc<Instance>) {
         self.by_member.lock().expect("nothing panics while it holds the instances").insert(member, instance);
     }

@@ -1,7 +1,7 @@
 //! The latest report of each member on this node.
 
-use pgstead_types::MemberId;
 use pgstead_types::report::{MemberReport, PostgresSeen};
+use pgstead_types::{MemberId, Tick};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
@@ -11,6 +11,8 @@ use tokio::sync::Notify;
 pub struct Reports {
     members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
     pub changed: Arc<Notify>,
+    /// When each report was put. A long step puts none until it ends.
+    put_at: Arc<Mutex<BTreeMap<MemberId, Tick>>>,
     /// For each member, the signal that wakes its task to observe it again.
     looks: Arc<Mutex<BTreeMap<MemberId, Arc<Notify>>>>,
 }
@@ -18,6 +20,7 @@ pub struct Reports {
 impl Reports {
     /// Replaces a member's report. If the report has changed, wakes the task that sends reports to the controller.
     pub fn put(&self, report: MemberReport) {
+        self.put_at.lock().expect("nothing panics while it holds the times").insert(report.member, Tick::now());
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         let news = members.get(&report.member).is_none_or(|held| without_clocks(held) != without_clocks(&report));
         members.insert(report.member, report);
@@ -27,9 +30,11 @@ impl Reports {
     }
     /// Updates the progress of the member's running step.
     pub fn progress(&self, member: MemberId, percent: u8) {
+        let begun = self.put_at.lock().expect("nothing panics while it holds the times").get(&member).copied();
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
         if let Some(working) = members.get_mut(&member).and_then(|report| report.working.as_mut()) {
             working.percent = Some(percent);
+            working.elapsed_ms = begun.map_or(0, |begun| Tick::now().as_millis().saturating_sub(begun.as_millis()));
         }
     }
     pub fn get(&self, member: MemberId) -> Option<MemberReport> {
@@ -43,6 +48,7 @@ impl Reports {
         self.looks.lock().expect("nothing panics while it holds the looks").entry(member).or_default().clone()
     }
     pub fn remove(&self, member: MemberId) {
+        self.put_at.lock().expect("nothing panics while it holds the times").remove(&member);
         self.members.lock().expect("nothing panics while it holds the reports").remove(&member);
         self.changed.notify_one();
     }

@@ -218,6 +218,7 @@ impl<'a> Services<'a> {
             instances: self.instances.clone(),
             storage: self.storage.clone(),
             draining: Draining::default(),
+            source_findings: Default::default(),
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
             region_findings: Default::default(),
@@ -310,6 +311,7 @@ impl<'a> Services<'a> {
         let sender = backend.webhook_sender.clone();
         tokio::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
         tokio::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
+        tokio::spawn(backend.clone().run_sources(stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));

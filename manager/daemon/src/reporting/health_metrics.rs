@@ -20,9 +20,9 @@ const HEALTHS: [(Health, &str); 7] = [
 
 /// The Prometheus metrics for the health of these clusters. They have no series unless `world` has the controller's observations of the
 /// members.
-pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 6] {
-    let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions] =
-        [const { Vec::new() }; 6];
+pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 7] {
+    let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions, mut source_lag] =
+        [const { Vec::new() }; 7];
     for cluster in clusters.filter(|_| world.observed.is_some()) {
         let view = ClusterView::new(world, cluster);
         let label = format!("cluster=\"{}\"", view.name);
@@ -31,6 +31,7 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             writable.push((label.clone(), f64::from(matches!(view.health, Health::Healthy | Health::Degraded))));
             rpo_zero.push((label.clone(), f64::from(matches!(view.rpo.state, RpoState::Zero | RpoState::WritesWait))));
         }
+        source_lag.extend(view.standby.as_ref().and_then(|standby| Some((label.clone(), standby.lag_bytes? as f64))));
         let mut counts: BTreeMap<String, f64> = BTreeMap::new();
         for finding in &view.findings {
             let severity = match finding.severity {
@@ -54,6 +55,11 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
         ("pgstead_cluster_health", "1 for the cluster's present health, and 0 for the others.", health),
         ("pgstead_cluster_writable", "Whether clients can log in and their commits are acknowledged.", writable),
         ("pgstead_cluster_rpo_zero", "Whether the loss of the leader would lose no acknowledged commit.", rpo_zero),
+        (
+            "pgstead_cluster_source_lag_bytes",
+            "WAL of a standby cluster's source that its head has not replayed.",
+            source_lag,
+        ),
         ("pgstead_finding", "Findings about the cluster with this code and severity.", findings),
         (
             "pgstead_member_replay_lag_bytes",
@@ -70,5 +76,6 @@ fn is_meant_to_commit(cluster: &ClusterRecord) -> bool {
     cluster.lifecycle == Lifecycle::Active
         && (cluster.creating.is_none() || cluster.is_confirmed())
         && cluster.aside.is_none()
+        && !cluster.serves_only_reads()
         && !cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on)
 }

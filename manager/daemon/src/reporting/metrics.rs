@@ -79,7 +79,7 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
     family(
         "pgstead_cluster_confirmed",
         "Whether the current epoch has a confirmed leader.",
-        in_service().map(|c| (label(c), flag(c.is_confirmed()))).collect(),
+        in_service().filter(|c| !c.serves_only_reads()).map(|c| (label(c), flag(c.is_confirmed()))).collect(),
     );
     family(
         "pgstead_cluster_sync_replicas_needed",
@@ -124,7 +124,11 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
                 report.member == member && is_here && receiver(report).is_some_and(|receiver| receiver.streaming)
             })
         };
-        for member in cluster.members.values().filter(|member| Some(member.id) != cluster.leadership.leader()) {
+        for member in cluster
+            .members
+            .values()
+            .filter(|member| Some(member.id) != cluster.leadership.leader().or(cluster.leadership.head()))
+        {
             streaming.push((format!("{},member=\"{}\"", label(cluster), member.name), flag(streams(member.id))));
         }
     }

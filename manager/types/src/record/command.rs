@@ -3,13 +3,14 @@
 
 use super::state::cluster::{ClusterPorts, Forked};
 use super::state::event_data::Evidence;
-use super::state::following::{Source, StandbyStep};
+use super::state::following::{FollowingEnd, Source, StandbyStep};
 use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
 use super::state::member::is_false;
 use super::state::notices::Notice;
 use super::state::pending_requests::{Deleted, ScheduledSwitchover, TakesPlace};
 use super::state::repository::{RepositoryRecord, Restored};
 use super::state::secrets::ClusterSecrets;
+use super::state::sources::{Import, Promotion};
 use super::{Deployment, JoinToken, MemberRecord, NodeRecord, NodeService};
 use crate::access::audit::{AuditChange, Requester, RetryKey};
 use crate::access::tokens::AccessChange;
@@ -19,6 +20,7 @@ use crate::network::settings::NetworkChange;
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::projects::ProjectChange;
 use crate::secret::Secret;
+use crate::server_address::ServerAddress;
 use crate::settings::RestartWhen;
 use crate::spec::ClusterSpec;
 use crate::time::WallTime;
@@ -179,6 +181,11 @@ pub enum Command {
     /// Begins the format version [`super::CONSOLE`].
     BeginConsole {
         at: WallTime,
+    },
+    Source {
+        at: WallTime,
+        cluster: ClusterId,
+        change: SourceChange,
     },
     /// Begins the format version [`super::MOVING`].
     BeginMoving {
@@ -579,4 +586,41 @@ impl Command {
             _ => false,
         }
     }
+}
+
+/// A change of an import or a promotion. Needs the format version [`super::MOVING`].
+#[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SourceChange {
+    /// Creates the standby cluster of an import.
+    BeginImport {
+        new: Box<NewCluster>,
+        import: Box<Import>,
+    },
+    /// Gives an import another address of the same server.
+    UpdateImport {
+        address: Box<ServerAddress>,
+        allowed_superusers: BTreeSet<String>,
+    },
+    ForgetImport,
+    /// Begins or renews a promotion. `limits` has the source's values of settings such as `max_connections`.
+    RequestPromotion {
+        promotion: Promotion,
+        limits: BTreeMap<String, u64>,
+    },
+    /// Raises [`Promotion::source_reached`].
+    NoteSourceReached {
+        position: Position,
+    },
+    /// Opens the first election. Without `seal`, commits of the source may be lost.
+    Promote {
+        revision: u64,
+        end: FollowingEnd,
+        seal: Option<Position>,
+    },
+    /// A promotion can fail only before its election.
+    EndPromotion {
+        operation: OperationId,
+        failure: Option<String>,
+    },
 }

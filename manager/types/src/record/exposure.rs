@@ -46,6 +46,7 @@ pub enum ExposedKind {
     Ca,
     Password,
     SqlPasswords,
+    SourceLogin,
     LdapPasswords,
     TlsKey,
     Webhook,
@@ -67,6 +68,7 @@ impl ExposedKind {
             Self::Ca => "ca",
             Self::Password => "password",
             Self::SqlPasswords => "sql_passwords",
+            Self::SourceLogin => "source_login",
             Self::LdapPasswords => "ldap_passwords",
             Self::TlsKey => "tls_key",
             Self::Webhook => "webhook",
@@ -129,6 +131,7 @@ impl Record {
             values.extend(cluster.all_passwords().map(|(_, password)| password));
             values.extend(cluster.secrets.trust.certificate.as_ref().map(|own| own.key_pem.expose()));
         }
+        values.extend(self.imports.values().flat_map(|import| import.address.secrets()));
         for repository in self.repositories.values() {
             values.push(repository.key.expose());
             values.extend(repository.location.credentials.as_ref().map(|key| key.secret_access_key.expose()));
@@ -183,6 +186,13 @@ impl Record {
             let id = token.id.to_string();
             let (what, remedy) = (format!("the join token {id}"), format!("run `pgstead token revoke {id}`"));
             all.push(Exposed::new(ExposedKind::JoinToken, &id, what, remedy));
+        }
+        for import in self.imports.values().filter(|held| held.address.secrets().any(|value| self.was_exposed(value))) {
+            let (name, address) = (&import.name, &import.address);
+            let what = format!("the login of {} to {address}, the source of {name}", address.user);
+            let option = if import.promoted { "--finish" } else { "--from-file FILE" };
+            let remedy = format!("change its password or key, and run `pgstead cluster import {name} {option}`");
+            all.push(Exposed::new(ExposedKind::SourceLogin, name, what, remedy));
         }
         all.extend(self.exposed_ca(None, "deployment"));
         for cluster in self.clusters.values().filter(|cluster| cluster.is_in_service()) {

@@ -12,7 +12,7 @@ mod shared_events;
 mod state;
 mod transitions;
 
-pub use command::{ClusterChange, Command, NewCluster};
+pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
@@ -32,6 +32,7 @@ pub use state::pending_requests::{
 pub use state::repository::{Drilled, Proven, RepositoryRecord, Restored};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
+pub use state::sources::{Import, Promotion};
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
 pub use transitions::members::DEPARTED_MAX;
@@ -124,6 +125,11 @@ pub struct Record {
     /// The projects with their quotas, by name. `default` exists without an entry; see [`Record::quotas_of`].
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub projects: BTreeMap<String, Quotas>,
+    /// The sources of physical imports, by the id of the imported cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub imports: BTreeMap<ClusterId, Import>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub promotions: BTreeMap<ClusterId, Promotion>,
     /// The recent requests that had an `Idempotency-Key`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub retries: Retries,

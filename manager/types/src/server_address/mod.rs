@@ -174,6 +174,9 @@ impl ServerAddress {
                 return refuse(format!("{key} must be a PEM file of at most 64 KiB"));
             }
         }
+        if self.root_cert_pem.as_ref().is_some_and(|pem| pem.contains("PRIVATE KEY")) {
+            return refuse("sslrootcert has a private key; expected only certificates, because clients get this file");
+        }
         if self.client_cert_pem.is_some() != self.client_key_pem.is_some() {
             return refuse("sslcert and sslkey must be given together");
         }
@@ -190,6 +193,11 @@ impl ServerAddress {
             ("sslcert", self.client_cert_pem.as_deref()),
             ("sslkey", self.client_key_pem.as_ref().map(Secret::expose)),
         ]
+    }
+
+    /// The password and the private key.
+    pub fn secrets(&self) -> impl Iterator<Item = &str> {
+        self.password.iter().chain(&self.client_key_pem).map(Secret::expose)
     }
 
     pub fn with_database(&self, database: &str) -> Self {

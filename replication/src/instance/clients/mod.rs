@@ -2,6 +2,7 @@
 
 pub mod consumer_role;
 pub mod gateway_role;
+pub mod imported_roles;
 pub mod internal_roles;
 pub mod login_check;
 pub mod objects;

@@ -154,6 +154,8 @@ impl Instance {
         let verifier = scram_verifiers::verifier(&config, &isolation.owner_password).await?;
         let mut statements =
             vec![format!("{verb} ROLE {} LOGIN PASSWORD '{verifier}'", objects::name(&isolation.owner))];
+        // An imported owner keeps its password, which pgstead does not know.
+        statements.retain(|_| !isolation.owner_password.expose().is_empty());
         for role in &roles {
             let own = match isolation.passwords.get(role) {
                 Some(password) => Some(Secret::new(scram_verifiers::verifier(&config, password).await?)),

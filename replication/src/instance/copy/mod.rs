@@ -3,6 +3,7 @@
 pub mod adopt_fork;
 pub mod backup_session;
 pub mod basebackup;
+pub mod foreign_copy;
 pub mod online_copy;
 mod progress;
 pub mod rewind;

@@ -2,6 +2,7 @@
 
 use super::source_login::SourceLogin;
 use crate::instance::copy::basebackup::pg_basebackup;
+use crate::instance::copy::foreign_copy::adopt_foreign_copy;
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
@@ -27,6 +28,7 @@ impl Instance {
         let conninfo = format!("{} application_name=pgstead_copy", login.write(&config)?);
         pg_basebackup(&config, &conninfo, &login.server.slot, None, progress).await?;
         finish_wal_link(&config).await?;
+        adopt_foreign_copy(&config).await?;
         mark_complete(&config).await
     }
 }

@@ -14,6 +14,11 @@ fn lower(settings: &BTreeMap<String, String>, are: &BTreeMap<String, u64>) -> BT
 }
 
 impl Instance {
+    /// The last primary's values of the settings such as `max_connections`.
+    pub async fn standby_minimums(&self) -> Result<BTreeMap<String, u64>, InstanceError> {
+        Ok(self.control_data().await?.floors)
+    }
+
     /// The settings such as `max_connections` whose running values, fixed at the start of Postgres, are higher than the spec's.
     pub async fn settings_above_spec(&self) -> Result<BTreeSet<String>, InstanceError> {
         let runs = self.runs_with().await?;

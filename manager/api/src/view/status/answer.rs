@@ -194,6 +194,9 @@ pub struct StatusClusterView {
     pub why: String,
     /// `null` if unknown.
     pub takes_writes: Option<bool>,
+    /// It is a standby cluster or a demoted one, and is not meant to take writes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
     pub rpo: RpoState,
     /// Sorted by name.
     pub members: Vec<StatusMemberView>,

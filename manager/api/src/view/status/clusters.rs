@@ -44,6 +44,7 @@ pub(super) fn row(
         reason: inactive.unwrap_or_default().to_string(),
         why,
         takes_writes: Some(false),
+        standby: cluster.serves_only_reads(),
         rpo: RpoView::new(world, cluster).state,
         members,
         last_change: last_change.and_then(|change| change.view(cluster)),
@@ -59,7 +60,7 @@ pub(super) fn row(
         (row.level, row.reason, row.takes_writes) = (Level::Unknown, "Not observed".to_string(), None);
         return (row, None);
     };
-    row.takes_writes = Some(matches!(health, Health::Healthy | Health::Degraded));
+    row.takes_writes = Some(!row.standby && matches!(health, Health::Healthy | Health::Degraded));
     let failed_over_ms = last_change.filter(|change| change.failover).map(|change| observed.at.0 - change.confirmed.0);
     let title = || findings.first().map(|finding| FindingView::new(world, finding).title).unwrap_or_default();
     let needed = cluster.config().map_or(0, |config| config.sync_set.needed);
@@ -95,7 +96,7 @@ fn compact(world: &World<'_>, member: MemberView, if_lost: Impact) -> StatusMemb
 
 fn level(row: &StatusClusterView) -> Level {
     let is_unhealthy = |member: &StatusMemberView| member.condition != Condition::Healthy;
-    if row.takes_writes != Some(true) || row.errors > 0 {
+    if (row.takes_writes != Some(true) && !row.standby) || row.errors > 0 {
         Level::Error
     } else if row.health != Health::Healthy || row.warnings > 0 || row.members.iter().any(is_unhealthy) {
         Level::Warning
@@ -122,6 +123,7 @@ fn reason(row: &StatusClusterView, needed: u32, failed_over_ms: Option<i64>, tit
         _ if down > 0 => counted(down, "standby is down", "standbys are down"),
         _ if behind > 0 => counted(behind, "standby is behind", "standbys are behind"),
         _ if row.warnings > 0 => title(),
+        (Health::Healthy, _) if row.standby => "Serves only reads".to_string(),
         (Health::Healthy, _) => "Healthy".to_string(),
         _ => "Degraded".to_string(),
     }

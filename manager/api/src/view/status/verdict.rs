@@ -66,9 +66,20 @@ pub(super) fn verdict(quorum: Option<bool>, counts: &StatusCounts, clusters: &[&
 }
 
 fn writes(counts: &StatusCounts, clusters: &[&StatusClusterView]) -> String {
+    let standbys = count(clusters.iter().filter(|cluster| cluster.standby && cluster.level != Level::Inactive));
+    let of_standbys = counted(standbys, "cluster is a standby.", "clusters are standbys.");
+    match (counts.clusters - standbys, standbys) {
+        (writers, 0) => of_writers(writers, counts, clusters),
+        (0, _) => of_standbys,
+        (writers, _) => format!("{} {of_standbys}", of_writers(writers, counts, clusters)),
+    }
+}
+
+/// `writers` is the number of clusters that are meant to take writes.
+fn of_writers(writers: u32, counts: &StatusCounts, clusters: &[&StatusClusterView]) -> String {
     // Active clusters come first, and among them those that take no writes.
-    let first = clusters.first().map_or("", |cluster| cluster.name.as_str());
-    match (counts.clusters, counts.clusters_taking_writes.map(|taking| counts.clusters - taking)) {
+    let first = clusters.iter().find(|cluster| !cluster.standby).map_or("", |cluster| cluster.name.as_str());
+    match (writers, counts.clusters_taking_writes.map(|taking| writers - taking)) {
         (0, _) if counts.clusters_inactive == 0 => "There are no clusters yet.".to_string(),
         (0, _) => "No cluster is in service.".to_string(),
         (1, None) => format!("The state of {first} is unknown."),

@@ -4,3 +4,4 @@ pub mod drains;
 pub mod drills;
 pub mod forks;
 pub mod rollbacks;
+pub mod sources;

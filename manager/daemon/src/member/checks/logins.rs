@@ -81,6 +81,7 @@ impl LoginWatch {
         let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
         let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
         let tries_owner = admits_owner(&cluster.spec, &host)
+            && !password.expose().is_empty()
             && self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
         tokio::spawn(async move {
             let as_owner =

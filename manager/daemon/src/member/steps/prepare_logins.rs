@@ -28,9 +28,21 @@ impl Executor<'_> {
     /// Sets up the roles that logins need before a leader admits clients. The data of a fork or a backup may lack the gateways' role.
     pub(super) async fn prepare_logins(&self) -> Result<(), ExecuteError> {
         self.isolate().await?;
+        self.restrict_imported_roles().await?;
         // Admit clients in any case. Those without channel binding can log in, and the upkeep repairs the role.
         if let Err(error) = self.instance.ensure_gateway_role_once().await {
             tracing::warn!(cluster = %self.cluster.spec.name, %error, "cannot make the gateways' role");
+        }
+        Ok(())
+    }
+
+    /// The roles were checked when the promotion was requested, but the source could change them until it stopped.
+    async fn restrict_imported_roles(&self) -> Result<(), ExecuteError> {
+        let record = self.context.consensus.record();
+        let Some(import) = record.imports.get(&self.cluster.id) else { return Ok(()) };
+        let roles = self.instance.restrict_imported_roles(self.cluster.id, &import.allowed_superusers).await?;
+        if !roles.is_empty() {
+            tracing::warn!(cluster = %self.cluster.spec.name, ?roles, "imported roles have lost REPLICATION or LOGIN");
         }
         Ok(())
     }

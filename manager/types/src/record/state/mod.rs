@@ -13,3 +13,4 @@ pub(super) mod pending_requests;
 pub(super) mod repository;
 pub(super) mod secrets;
 pub(super) mod sessions;
+pub(super) mod sources;

@@ -27,6 +27,7 @@ pub enum OperationKind {
     Switchover,
     ForcedFailover,
     MoveMember,
+    PromoteCluster,
     RollBackCluster,
     UndeleteCluster,
 }

@@ -16,7 +16,7 @@ pub struct ClusterSecrets {
     pub server_key_pem: Secret,
     /// The hosts that the shared certificate names. The hosts' own certificates keep these names.
     pub server_hosts: BTreeSet<String>,
-    /// Password of the spec's owner.
+    /// Password of the spec's owner. It is empty if pgstead does not know it, as after an import.
     pub owner_password: Secret,
     /// The password of `pgstead_consumer`, the role for logical slots. `None` if the spec has no logical replication.
     #[serde(default, skip_serializing_if = "Option::is_none")]

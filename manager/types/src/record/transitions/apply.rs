@@ -152,6 +152,7 @@ impl Record {
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
             Command::BeginConsole { at } => self.begin_console(*at)?,
+            Command::Source { at, cluster, change } => self.change_source(*at, *cluster, change)?,
             Command::BeginMoving { at } => self.begin_moving(*at)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?

@@ -35,6 +35,7 @@ mod sessions;
 mod setting_overrides;
 mod settings;
 pub(super) mod soft_delete;
+mod sources;
 mod spread_exposure;
 mod sync_set;
 mod trust;

@@ -33,7 +33,7 @@ impl ClusterRecord {
     /// The passwords that the leader maintains in Postgres. The password of `pgstead_consumer` is handled separately.
     pub fn passwords(&self) -> BTreeMap<String, PasswordHeld> {
         let owner = std::iter::once((&self.spec.owner, &self.secrets.owner_password));
-        let all = self.secrets.roles.known.iter().chain(owner);
+        let all = self.secrets.roles.known.iter().chain(owner).filter(|(_, password)| !password.expose().is_empty());
         let held = |role: &String, password: &Secret| PasswordHeld {
             password: password.clone(),
             waits: self.secrets.roles.waiting.contains(role),

@@ -193,6 +193,7 @@ impl Record {
             self.clusters.insert(held.id, held);
         }
         self.extend_scopes(place.of, cluster);
+        self.hand_over_import(place.of, cluster);
         self.end_operation(at, place.operation, None);
         self.note(at, "place_taken", message, Some(cluster), None);
         Ok(())

@@ -1,0 +1,28 @@
+//! Refuses the requests that need a leader, for a cluster that has none on purpose.
+
+use crate::extract::find_cluster;
+use crate::problem::{Code, Problem};
+use http::Method;
+use pgstead_types::record::{Record, Source};
+
+/// `route` is the path as the API's description has it.
+pub(crate) fn refusal(record: &Record, asked: &str, method: &Method, route: &str) -> Option<Problem> {
+    let route = route.strip_prefix("/v1/clusters/{cluster}/")?;
+    let cluster = find_cluster(record, asked).ok().filter(|cluster| cluster.head().is_some())?;
+    let needs_leader = match route {
+        "switchover" | "failover" | "rollback" | "backups" | "restore-points" => method == Method::POST,
+        // The record does not know a server's timelines, above which a fork would have to begin.
+        "forks" | "snapshots" => method == Method::POST && matches!(cluster.source(), Some(Source::Server(_))),
+        _ => matches!(route.split('/').next(), Some("roles" | "databases" | "extensions")),
+    };
+    let name = &cluster.spec.name;
+    let why = || match cluster.following {
+        Some(_) => format!(
+            "this needs a leader, and {name} is a standby cluster; do it on the source, or after `pgstead cluster promote {name}`"
+        ),
+        None => format!(
+            "this needs a leader, and {name} has stopped writing; `pgstead cluster show {name}` names its successor"
+        ),
+    };
+    needs_leader.then(|| Problem::new(Code::Conflict, why()))
+}

@@ -1,0 +1,94 @@
+//! Tests of the decision to promote a standby cluster.
+
+use super::*;
+use crate::observed::testing::{END, OPERATION, World, at, member, world};
+use pgstead_types::WallTime;
+use pgstead_types::record::{Following, Leadership, ServerSource, Source};
+use pgstead_types::report::following::{FollowingSeen, WalHistory};
+use pgstead_types::server_address::HostPort;
+
+const CHECKPOINT: u64 = END - 120;
+
+/// The head `b` streams, and its WAL ends with a shutdown checkpoint.
+fn streaming() -> World {
+    let source = ServerSource { address: Default::default(), slot: String::new(), is_pgstead: false };
+    let wal = WalHistory { end: at(2, END), forks: Vec::new() };
+    let seen = FollowingSeen { wal, shutdown_checkpoint: Some(at(2, CHECKPOINT)), ..FollowingSeen::default() };
+    world().leader("a").standby("b", 0).report("b", |report| report.following = Some(seen)).recorded(|cluster| {
+        cluster.leadership = Leadership::Following { head: member("b") };
+        cluster.following = Some(Following::of(Source::Server(source.into())));
+    })
+}
+
+fn stopped() -> World {
+    streaming().on_standby("b", |standby| standby.receiver = None)
+}
+
+fn requested_at(lsn: u64) -> Promotion {
+    Promotion {
+        operation: OPERATION,
+        source_reached: at(2, lsn),
+        accepts_data_loss: false,
+        expires: WallTime(i64::MAX),
+    }
+}
+
+fn hosts(states: &[HostState]) -> SourceSeen {
+    SourceSeen::Hosts((1..).map(|port| HostPort { host: "old".into(), port }).zip(states.iter().cloned()).collect())
+}
+
+fn cutover(world: &World) -> Cutover<'_> {
+    Cutover { cluster: &world.record, observed: &world.observed, policy: &world.policy }
+}
+
+fn decide(world: &World, promotion: Promotion, states: &[HostState]) -> Result<SourceChange, String> {
+    cutover(world).decide(&promotion, cutover(world).checkpoint(), &hosts(states))
+}
+
+fn silent() -> HostState {
+    HostState::Unknown { why: "no answer".into() }
+}
+
+#[test]
+fn a_fresh_checkpoint_and_no_primary_allow_the_promotion() {
+    let step = decide(&stopped(), requested_at(CHECKPOINT), &[HostState::Stopped, HostState::Standby(at(2, END))]);
+    assert!(matches!(step, Ok(SourceChange::Promote { seal: Some(_), .. })), "{step:?}");
+}
+
+#[test]
+fn the_checkpoint_of_a_restart_is_no_seal() {
+    let step = decide(&stopped(), requested_at(CHECKPOINT), &[HostState::Primary(at(2, END))]);
+    assert_eq!(step, Ok(SourceChange::NoteSourceReached { position: at(2, END) }));
+    assert!(decide(&stopped(), requested_at(END), &[HostState::Stopped]).is_err());
+    assert!(cutover(&stopped()).obstacle(&hosts(&[HostState::Stopped])).is_some());
+}
+
+#[test]
+fn an_answer_from_before_the_checkpoint_proves_nothing() {
+    assert!(cutover(&stopped()).decide(&requested_at(0), None, &hosts(&[HostState::Stopped])).is_err());
+}
+
+#[test]
+fn a_silent_host_or_a_standby_with_more_wal_needs_consent_to_loss() {
+    for other in [silent(), HostState::Standby(at(2, END + 8)), HostState::Standby(at(3, END))] {
+        let states = [HostState::Stopped, other];
+        assert!(decide(&stopped(), requested_at(0), &states).is_err());
+        let step = decide(&stopped(), Promotion { accepts_data_loss: true, ..requested_at(0) }, &states);
+        assert!(matches!(step, Ok(SourceChange::Promote { seal: None, .. })), "{step:?}");
+    }
+}
+
+#[test]
+fn consent_to_loss_does_not_overrule_a_running_source() {
+    let forced = Promotion { accepts_data_loss: true, ..requested_at(END) };
+    assert!(decide(&stopped(), forced, &[HostState::Primary(at(2, END))]).is_err());
+    assert!(decide(&streaming(), forced, &[silent()]).is_err());
+}
+
+#[test]
+fn a_request_expires_only_while_the_source_takes_writes() {
+    let old = Promotion { expires: WallTime(i64::MIN), ..requested_at(0) };
+    let step = decide(&stopped(), old, &[HostState::Primary(at(2, END))]);
+    assert!(matches!(step, Ok(SourceChange::EndPromotion { failure: Some(_), .. })), "{step:?}");
+    assert!(matches!(decide(&stopped(), old, &[HostState::Stopped]), Ok(SourceChange::Promote { .. })));
+}

@@ -1,0 +1,186 @@
+//! Checks and begins a physical import. The source is changed only after every check has passed.
+
+use crate::admin_requests::node_backend::{NodeBackend, internal};
+use crate::member::settings_check::{SOURCE_PATH, SourceQuestion, SourceVerdict};
+use pgstead_api::backend::Rejected;
+use pgstead_api::imports::{ImportBody, ImportObstacleView, ImportService, ImportView};
+use pgstead_core::{ImportPlan, plan_import};
+use pgstead_replication::import::{drop_roles, ensure_roles, read_facts};
+use pgstead_replication::remote::{Remote, RemoteError};
+use pgstead_types::record::{Import, NewCluster, Record, SourceChange};
+use pgstead_types::source_facts::SourceFacts;
+use pgstead_types::{ClusterId, NodeId, software};
+
+/// The result of all checks.
+pub(super) struct Examined {
+    facts: SourceFacts,
+    plan: ImportPlan,
+    import: Import,
+    /// `None` if the cluster cannot be placed, or already follows this source.
+    new: Option<NewCluster>,
+}
+
+impl Examined {
+    pub(super) fn view(&self) -> ImportView {
+        let obstacles = self.plan.obstacles.iter().cloned();
+        ImportView {
+            source: self.import.address.to_string(),
+            version: self.facts.version.clone(),
+            size_bytes: self.facts.size.0,
+            slot: self.import.slot.clone(),
+            spec: self.plan.spec.clone(),
+            obstacles: obstacles.map(|one| ImportObstacleView { problem: one.problem, remedy: one.remedy }).collect(),
+            notes: self.plan.notes.clone(),
+            operation: None,
+        }
+    }
+}
+
+impl NodeBackend {
+    pub(super) async fn begin_physical_import(&self, asked: &ImportBody) -> Result<ImportView, Rejected> {
+        let examined = self.examine_import(asked).await?;
+        let (view, Examined { facts, import, new, .. }) = (examined.view(), examined);
+        if !view.obstacles.is_empty() {
+            let all: Vec<String> =
+                view.obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
+            return Err(Rejected::Conflict { why: format!("nothing was imported: {}", all.join("; ")) });
+        }
+        let Some(mut new) = new else {
+            let Import { cluster, address, allowed_superusers, .. } = import;
+            self.change_source(cluster, SourceChange::UpdateImport { address: address.into(), allowed_superusers })
+                .await?;
+            return Ok(ImportView { operation: self.cluster(cluster)?.creating, ..view });
+        };
+        // The source's roles keep their passwords. The superuser's is not recorded as the owner's, because owners' tokens can read that.
+        new.secrets.owner_password = Default::default();
+        new.secrets.roles.known.retain(|role, _| !facts.roles.contains(role));
+        let primary = Remote::connect_to_primary(&import.address).await.map_err(unusable)?;
+        ensure_roles(&primary, facts.major).await.map_err(unusable)?;
+        let (id, operation) = (new.id, Some(new.operation));
+        let recorded =
+            self.change_source(id, SourceChange::BeginImport { new: new.into(), import: import.into() }).await;
+        let is_in_use =
+            self.consensus.record().imports.values().any(|held| held.system_identifier == facts.system_identifier);
+        if matches!(recorded, Err(Rejected::Refused(_)))
+            && !is_in_use
+            && let Err(error) = drop_roles(&primary).await
+        {
+            tracing::warn!(%error, "the roles of a refused import stay on its source");
+        }
+        recorded.map(|()| ImportView { operation, ..view })
+    }
+
+    pub(super) async fn examine_import(&self, asked: &ImportBody) -> Result<Examined, Rejected> {
+        self.check_knows_moving("an import").await?;
+        let primary = Remote::connect_to_primary(&asked.source).await.map_err(unusable)?;
+        let facts = read_facts(&asked.source, &primary).await.map_err(unusable)?;
+        let (record, name) = (self.consensus.record(), &asked.spec.name);
+        let mut import = Import {
+            cluster: ClusterId::from_u128(0),
+            name: name.clone(),
+            address: asked.source.with_database("postgres"),
+            slot: slot_name(&record, name),
+            system_identifier: facts.system_identifier.clone(),
+            allowed_superusers: asked.allow_superusers.clone(),
+            promoted: false,
+        };
+        let mut plan = plan_import(asked.spec.clone(), &asked.source, &facts, &import.allowed_superusers, &import.slot);
+        for earlier in record.imports.values().filter(|held| held.system_identifier == facts.system_identifier) {
+            match record.clusters.get(&earlier.cluster).filter(|held| !held.lifecycle.is_deleting()) {
+                Some(held) if earlier.name == *name && record.is_importing(earlier) => {
+                    import.cluster = held.id;
+                    import.allowed_superusers.retain(|role| facts.roles.contains(role));
+                    import.allowed_superusers.extend(earlier.allowed_superusers.iter().cloned());
+                    let notes = vec![format!(
+                        "{name} already follows this server; only the address and the allowed superusers change"
+                    )];
+                    let plan = ImportPlan { spec: held.spec.clone(), obstacles: Vec::new(), notes };
+                    return Ok(Examined { facts, plan, import, new: None });
+                }
+                Some(_) => {}
+                None => plan.refuse(
+                    format!("the deleted import {} is still being removed from this server", earlier.name),
+                    format!("try again shortly, or run `pgstead cluster import {} --finish`", earlier.name),
+                ),
+            }
+        }
+        let new = self.place_import(&mut plan, &facts, &import).await?;
+        import.cluster = new.as_ref().map_or(import.cluster, |new| new.id);
+        Ok(Examined { facts, plan, import, new })
+    }
+
+    /// Chooses the nodes, and adds their obstacles to the plan.
+    async fn place_import(
+        &self,
+        plan: &mut ImportPlan,
+        facts: &SourceFacts,
+        import: &Import,
+    ) -> Result<Option<NewCluster>, Rejected> {
+        if facts.system_identifier.is_empty() {
+            return Ok(None);
+        }
+        let new = match self.checked_cluster(plan.spec.clone(), |record, spec| record.check_project(None, spec)).await {
+            Ok(new) => new,
+            Err(why @ (Rejected::Invalid { .. } | Rejected::BadSpec(_))) => {
+                plan.refuse(why.to_string(), "override the source's setting with --set");
+                return Ok(None);
+            }
+            Err(why @ (Rejected::Refused(_) | Rejected::Conflict { .. })) => {
+                plan.refuse(why.to_string(), "change the hosts, or the cluster's name or options");
+                return Ok(None);
+            }
+            Err(other) => return Err(other),
+        };
+        let (major, address, collations) = (facts.major, import.address.clone(), facts.collations.clone());
+        let question = SourceQuestion { major, address, collations };
+        let asked = new.members.iter().map(|member| self.ask_about_source(member.node, &question));
+        let verdicts = futures::future::join_all(asked).await;
+        for (member, verdict) in new.members.iter().zip(verdicts) {
+            self.add_node_obstacles(plan, facts, member.node, verdict?);
+        }
+        Ok(Some(new))
+    }
+
+    async fn ask_about_source(&self, node: NodeId, question: &SourceQuestion) -> Result<SourceVerdict, Rejected> {
+        if node == self.consensus.node() {
+            return self.settings.check_source(question).await.map_err(|why| Rejected::Conflict { why });
+        }
+        let answer = self.ask_node(node, SOURCE_PATH, serde_json::to_vec(question).map_err(internal)?).await?;
+        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+    }
+
+    fn add_node_obstacles(&self, plan: &mut ImportPlan, facts: &SourceFacts, node: NodeId, verdict: SourceVerdict) {
+        let (record, view) = (self.consensus.record(), self.controller.view());
+        let name = record.nodes.get(&node).map_or("a node", |held| held.name.as_str());
+        if let Some(why) = verdict.replication_failure {
+            let remedy = "open the firewall, and add a line for the database replication to the source's pg_hba.conf";
+            plan.refuse(format!("{name} cannot stream from the source: {why}"), remedy);
+        }
+        for collation in verdict.other_collations {
+            let remedy = "use hosts with the source's glibc and ICU, or use --logical";
+            plan.refuse(format!("on {name}, the collation {collation}"), remedy);
+        }
+        let Some(seen) = view.as_ref().and_then(|view| view.observed.nodes.get(&node)) else { return };
+        let lacking = seen.report.software.as_ref().map(|installed| installed.lacks(facts.major, &facts.software));
+        if let Some(lacking) = software::named(&lacking.unwrap_or_default()) {
+            plan.refuse(format!("{name} lacks {lacking}"), "install it there, or drop it on the source");
+        }
+        let pool =
+            seen.report.storage.as_ref().and_then(|storage| storage.pool_for(plan.spec.storage_class.as_deref()));
+        let room = pool.map(|pool| pool.free).into_iter().chain(plan.spec.volume_size.map(|size| size.0)).min();
+        if let Some(room) = room.filter(|room| *room < facts.size) {
+            let remedy = "extend its pool, or raise --volume-size";
+            plan.refuse(format!("{name} has room for {room}, and the source has {}", facts.size), remedy);
+        }
+    }
+}
+
+/// The name is known before the import, so that Patroni can be told. It differs between deployments.
+fn slot_name(record: &Record, cluster: &str) -> String {
+    let deployment = record.deployment.as_ref().map_or(0, |deployment| deployment.id.as_uuid().as_u128());
+    format!("pgstead_{}_{:06x}", cluster.replace('-', "_"), deployment & 0xff_ffff)
+}
+
+fn unusable(error: RemoteError) -> Rejected {
+    Rejected::Conflict { why: format!("the source cannot be used: {error}") }
+}

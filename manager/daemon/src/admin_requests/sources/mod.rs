@@ -1,0 +1,32 @@
+//! Imports and promotions: the operator's requests, and the controller's tasks that ask a source.
+
+mod former_source;
+mod import;
+mod promote;
+mod promotion_task;
+mod source_state;
+mod supervise;
+
+use super::node_backend::NodeBackend;
+use async_trait::async_trait;
+use pgstead_api::backend::Rejected;
+use pgstead_api::imports::{ImportBody, ImportService, ImportView, PromoteBody};
+use pgstead_types::record::{Command, SourceChange};
+use pgstead_types::{ClusterId, OperationId, WallTime};
+
+#[async_trait]
+impl ImportService for NodeBackend {
+    async fn check_import(&self, asked: &ImportBody) -> Result<ImportView, Rejected> {
+        Ok(self.examine_import(asked).await?.view())
+    }
+    async fn import(&self, asked: &ImportBody) -> Result<ImportView, Rejected> {
+        self.begin_physical_import(asked).await
+    }
+    async fn promote(&self, cluster: ClusterId, asked: PromoteBody) -> Result<(OperationId, Vec<String>), Rejected> {
+        self.request_promotion(cluster, asked).await
+    }
+    async fn change_source(&self, cluster: ClusterId, change: SourceChange) -> Result<(), Rejected> {
+        self.check_knows_moving("a standby cluster").await?;
+        self.propose(Command::Source { at: WallTime::now(), cluster, change }).await.map(drop)
+    }
+}

@@ -1,0 +1,84 @@
+//! Checks and records an operator's request for a promotion. Every obstacle is named here, while the source still runs.
+
+use crate::admin_requests::node_backend::{NodeBackend, internal};
+use pgstead_api::backend::Rejected;
+use pgstead_api::imports::{ImportService, PromoteBody};
+use pgstead_core::{Cutover, ImportObstacle, SourceSeen, superuser_obstacle};
+use pgstead_replication::import::{has_standby_signal, read_superusers};
+use pgstead_replication::remote::Remote;
+use pgstead_types::record::{ClusterRecord, Import, Promotion, SourceChange};
+use pgstead_types::{ClusterId, OperationId, WallTime};
+use std::collections::BTreeMap;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// The operator's time for stopping the source.
+const REQUEST_LIFETIME: Duration = Duration::from_secs(15 * 60);
+
+impl NodeBackend {
+    pub(super) async fn request_promotion(
+        &self,
+        id: ClusterId,
+        asked: PromoteBody,
+    ) -> Result<(OperationId, Vec<String>), Rejected> {
+        let (record, cluster) = (self.consensus.record(), self.cluster(id)?);
+        let earlier = record.promotions.get(&id);
+        if let Some(electing) = earlier.filter(|_| cluster.following.is_none()) {
+            return Ok((electing.operation, Vec::new()));
+        }
+        cluster.check_promotable()?;
+        let source = self.observe_source(&cluster).await;
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        // A pending request has seen the source run, unless it accepted loss.
+        let is_checked = earlier.is_some_and(|earlier| !earlier.accepts_data_loss);
+        let obstacle = match &source {
+            SourceSeen::Writable { why } => Some(why.clone()),
+            _ if asked.accept_data_loss || is_checked => None,
+            _ => Cutover { cluster: &cluster, observed: &view.observed, policy: &self.policy }.obstacle(&source),
+        };
+        obstacle.map_or(Ok(()), |why| Err(refused(why)))?;
+        let mut warnings = match record.imports.get(&id).filter(|_| source.primary_position().is_some()) {
+            Some(import) => check_running_source(import).await?,
+            None => Vec::new(),
+        };
+        let limits = self.limits_of_head(&cluster).await?;
+        let raised = cluster.limits_to_raise(&limits).into_iter();
+        warnings.extend(raised.map(|(name, value)| format!("the spec now has {name} = {value}, as the source has")));
+        let promotion = Promotion {
+            operation: earlier.map_or_else(|| OperationId::from_uuid(Uuid::now_v7()), |earlier| earlier.operation),
+            source_reached: source.primary_position().unwrap_or_default(),
+            accepts_data_loss: asked.accept_data_loss,
+            expires: WallTime::now().plus(REQUEST_LIFETIME),
+        };
+        self.change_source(id, SourceChange::RequestPromotion { promotion, limits }).await?;
+        Ok((promotion.operation, warnings))
+    }
+
+    async fn limits_of_head(&self, cluster: &ClusterRecord) -> Result<BTreeMap<String, u64>, Rejected> {
+        let head =
+            cluster.head().filter(|_| !cluster.begins()).ok_or_else(|| refused("it has no copy of its source yet"))?;
+        if head.node == self.consensus.node() {
+            return self.instances.standby_minimums(head.id).await.map_err(refused);
+        }
+        let answer = self.ask_node(head.node, &format!("/internal/members/{}/minimums", head.id), Vec::new()).await?;
+        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+    }
+}
+
+/// Checks the roles again, because the source may have got new ones since the copy. Returns warnings.
+async fn check_running_source(import: &Import) -> Result<Vec<String>, Rejected> {
+    let primary = Remote::connect_to_primary(&import.address).await.map_err(refused)?;
+    let superusers = read_superusers(&primary).await.map_err(refused)?;
+    if let Some(ImportObstacle { problem, remedy }) = superuser_obstacle(&superusers, &import.allowed_superusers) {
+        return Err(refused(format!("{problem}; {remedy}")));
+    }
+    let warning = format!(
+        "{} would start again as a second primary; create standby.signal in its data directory, and pause Patroni or repmgr",
+        primary.host()
+    );
+    Ok(if has_standby_signal(&primary).await.map_err(refused)? { Vec::new() } else { vec![warning] })
+}
+
+fn refused(why: impl std::fmt::Display) -> Rejected {
+    Rejected::Conflict { why: format!("the cluster is not promoted: {why}") }
+}

@@ -1,0 +1,17 @@
+//! Asks a standby cluster's source whether it still takes writes.
+
+use crate::admin_requests::node_backend::NodeBackend;
+use pgstead_core::SourceSeen;
+use pgstead_replication::import::observe_hosts;
+use pgstead_types::record::{ClusterRecord, Source};
+
+impl NodeBackend {
+    pub(super) async fn observe_source(&self, cluster: &ClusterRecord) -> SourceSeen {
+        match cluster.source() {
+            Some(Source::Server(server)) if !server.is_pgstead => {
+                SourceSeen::Hosts(observe_hosts(&server.address).await)
+            }
+            _ => SourceSeen::Unknown { why: "the source shows no seal".to_string() },
+        }
+    }
+}

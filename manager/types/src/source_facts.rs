@@ -1,0 +1,67 @@
+//! The facts that pgstead reads from a foreign Postgres server, before an import and during its promotion.
+
+use crate::position::{Bytes, Position};
+use crate::server_address::HostPort;
+use crate::settings::Settings;
+use crate::software::SoftwareUsed;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The oldest major version that pgstead runs.
+pub const MAJOR_MIN: u16 = 15;
+
+/// Only the first three fields are filled for an older version, or if the user is no superuser.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct SourceFacts {
+    pub version: String,
+    pub major: u16,
+    pub is_superuser: bool,
+    pub system_identifier: String,
+    pub size: Bytes,
+    pub has_checksums: bool,
+    pub has_patroni: bool,
+    /// The owner of each database that is no template.
+    pub databases: BTreeMap<String, String>,
+    pub tablespaces: BTreeSet<String>,
+    pub roles: BTreeSet<String>,
+    pub md5_roles: BTreeSet<String>,
+    pub replication_roles: BTreeSet<String>,
+    /// Login roles that are superusers, can become one, or can use the host's files and programs.
+    pub superusers: BTreeSet<String>,
+    /// The settings from configuration files and the command line, with names in lower case.
+    pub settings: Settings,
+    pub max_wal_senders: u32,
+    pub free_wal_senders: i64,
+    pub free_slots: i64,
+    pub logical_slots: BTreeSet<String>,
+    /// The number of physical WAL senders, other than pgstead's.
+    pub standbys: usize,
+    /// As `database.schema.table`.
+    pub unlogged_tables: BTreeSet<String>,
+    pub software: SoftwareUsed,
+    pub collations: BTreeSet<CollationVersion>,
+}
+
+/// A locale of glibc or ICU, with the version that has sorted the source's indexes.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct CollationVersion {
+    pub is_icu: bool,
+    pub locale: String,
+    pub version: String,
+}
+
+/// How one host of a source answers.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum HostState {
+    /// It accepts writes, and has flushed its WAL up to this position.
+    Primary(Position),
+    /// It has WAL at least up to this position.
+    Standby(Position),
+    /// The host answers that nothing listens on the port.
+    Stopped,
+    /// Any other outcome, such as silence or a failed login. A primary may be running there.
+    Unknown { why: String },
+}
+
+pub type HostStates = BTreeMap<HostPort, HostState>;

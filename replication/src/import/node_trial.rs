@@ -1,0 +1,90 @@
+//! Tests on one node, with its own Postgres programs, whether it could stream from a source and read the source's indexes.
+
+use crate::atomic_files;
+use crate::instance::{InstanceError, extract_error_text};
+use crate::postgres_programs::{PostgresPrograms, Program};
+use crate::remote::{quote_literal, write_conninfo};
+use crate::run::RunError;
+use pgstead_types::server_address::ServerAddress;
+use pgstead_types::source_facts::CollationVersion;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const PROGRAM_TIME_MAX: Duration = Duration::from_secs(50);
+
+/// Its directory holds the source's password, and is removed when this is dropped.
+pub struct NodeTrial {
+    programs: PostgresPrograms,
+    directory: PathBuf,
+}
+
+impl NodeTrial {
+    /// `scratch` must belong to Postgres' OS user, and only one trial may use it at a time.
+    pub fn new(programs: PostgresPrograms, scratch: &Path) -> Result<Self, InstanceError> {
+        let directory = scratch.join("import-check");
+        atomic_files::remove_directory(&directory)
+            .and_then(|()| atomic_files::ensure_directory(&directory, programs.user()))
+            .map_err(InstanceError::file("make", &directory))?;
+        Ok(Self { programs, directory })
+    }
+
+    /// Returns libpq's error if a replication connection fails. `pg_hba.conf` has separate lines for those.
+    pub async fn replication_failure(&self, address: &ServerAddress) -> Result<Option<String>, InstanceError> {
+        let conninfo = write_conninfo(address, &self.directory, self.programs.user());
+        let conninfo = conninfo.map_err(InstanceError::file("write into", &self.directory))? + " replication=true";
+        let args = ["--no-psqlrc", "--no-password", "--command=IDENTIFY_SYSTEM", "--dbname", &conninfo];
+        match self.programs.command(Program::Psql, args.map(str::to_string)).deadline(PROGRAM_TIME_MAX).output().await {
+            Ok(_) => Ok(None),
+            Err(RunError::Failed { stderr, .. }) => {
+                Ok(Some(stderr.trim_start_matches("psql: error: ").split_whitespace().collect::<Vec<_>>().join(" ")))
+            }
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// Describes each collation that this host lacks or has in another version. Only a server can tell, so this runs `initdb`.
+    pub async fn other_collations(&self, used: &BTreeSet<CollationVersion>) -> Result<Vec<String>, InstanceError> {
+        if used.is_empty() {
+            return Ok(Vec::new());
+        }
+        let data = self.directory.join("data").to_string_lossy().into_owned();
+        let args = ["--pgdata", &data, "--no-sync", "--locale=C", "--encoding=UTF8", "--auth=reject"];
+        self.programs.command(Program::Initdb, args.map(str::to_string)).deadline(PROGRAM_TIME_MAX).output().await?;
+        let args = ["--single", "-F", "-D", &data, "postgres"].map(str::to_string);
+        let script: String = used.iter().enumerate().map(|(number, used)| version_query(number, used)).collect();
+        let run = self.programs.command(Program::Postgres, args).stdin(script.into_bytes());
+        let output = run.deadline(PROGRAM_TIME_MAX).output().await?;
+        let describe = |(number, used): (usize, &CollationVersion)| {
+            let CollationVersion { locale, version, .. } = used;
+            match output.stdout.split_once(&format!(" v{number} = \"")).and_then(|(_, rest)| rest.split_once('"')) {
+                Some((here, _)) if here == version => None,
+                Some((here, _)) => {
+                    Some(format!("{locale} has version {here}, and the source's indexes need {version}"))
+                }
+                None => Some(format!("{locale} has no version ({})", extract_error_text(&output.stderr))),
+            }
+        };
+        Ok(used.iter().enumerate().filter_map(describe).collect())
+    }
+}
+
+/// One line for single-user mode. It rewrites a built-in collation, because `CREATE COLLATION` refuses locales of other encodings.
+fn version_query(number: usize, used: &CollationVersion) -> String {
+    let locale = quote_literal(&used.locale.replace(char::is_control, " "));
+    let (statement, name) = match used.is_icu {
+        true => (format!("CREATE COLLATION c{number} (provider = icu, locale = {locale})"), format!("c{number}")),
+        false => (format!("UPDATE pg_collation SET collcollate = {locale} WHERE collname = 'POSIX'"), "POSIX".into()),
+    };
+    format!(
+        "{statement}; SELECT pg_collation_actual_version(oid) AS v{number} FROM pg_collation WHERE collname = '{name}'\n"
+    )
+}
+
+impl Drop for NodeTrial {
+    fn drop(&mut self) {
+        if let Err(error) = atomic_files::remove_directory(&self.directory) {
+            tracing::warn!(%error, "cannot remove the files of an import's check");
+        }
+    }
+}
