@@ -91,6 +91,10 @@ pub enum Action {
         planned: Option<EpochReason>,
     },
     RemoveVolume,
+    PrepareUpgrade,
+    Convert,
+    /// Converts a standby with the head's delta. Data that did not stop exactly at the seal is discarded instead.
+    TakeDelta,
 }
 
 impl Action {
@@ -119,12 +123,22 @@ impl Action {
             Action::Checkpoint { .. } => Step::Checkpoint,
             Action::StopCleanly { .. } => Step::StopCleanly,
             Action::RemoveVolume => Step::RemoveVolume,
+            Action::PrepareUpgrade => Step::PrepareUpgrade,
+            Action::Convert => Step::Convert,
+            Action::TakeDelta => Step::TakeDelta,
         }
     }
 
-    /// Whether a newer decision may interrupt the action. Only long copies may be interrupted, and creating a volume can be one.
+    /// Whether a newer decision may interrupt the action. Only long copies and conversions may be interrupted.
     /// The other actions are short, and worse half done than finished. Fetching WAL is long too, but stops early itself while that is safe.
     pub fn is_interruptible(&self) -> bool {
-        matches!(self, Action::CreateVolume | Action::Clone { .. } | Action::Rewind { .. })
+        matches!(
+            self,
+            Action::CreateVolume
+                | Action::PrepareUpgrade
+                | Action::Convert
+                | Action::Clone { .. }
+                | Action::Rewind { .. }
+        )
     }
 }

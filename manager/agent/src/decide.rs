@@ -53,6 +53,9 @@ pub fn decide_while_serving(
     if let Some(waits) = stale_order(&context) {
         return waits;
     }
+    if let Some(next) = crate::upgrade::next(&context) {
+        return next;
+    }
     // The node saves a newer epoch to disk before it takes any other action in that epoch.
     if seen.promised < context.epoch() && seen.identity().is_some() {
         if let Some(refusal) = seen.refusing.filter(|refusal| refusal.epoch < context.epoch()) {

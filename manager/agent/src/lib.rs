@@ -11,6 +11,7 @@ mod leader;
 pub mod lease;
 mod promise;
 mod standby;
+mod upgrade;
 pub mod wal_budget;
 
 pub use action::Action;

@@ -61,6 +61,13 @@ pub trait Backend: Send + Sync + 'static {
     async fn roll_back(&self, cluster: ClusterId, asked: RollBackAsked) -> Result<Accepted, Rejected>;
     /// Takes a rollback back that has not been done yet.
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
+    /// Begins a major upgrade, its rehearsal or its undo.
+    async fn upgrade(
+        &self,
+        cluster: ClusterId,
+        asked: pgstead_types::upgrades::UpgradeAsked,
+    ) -> Result<Accepted, Rejected>;
+    async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected>;
     /// Deletes a cluster. With `keep`, it is stopped and can be undeleted for that time.
     /// With `revision`, the request applies only if the cluster is still at that revision.
     async fn delete_cluster(

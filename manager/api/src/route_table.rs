@@ -28,6 +28,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::mesh::routes())
         .merge(routes::moves::routes())
         .merge(routes::rollback::routes())
+        .merge(routes::upgrades::routes())
         .merge(routes::objects::routes())
         .merge(routes::placement::routes())
         .merge(routes::projects::routes())

@@ -29,6 +29,7 @@ mod sessions;
 mod shared_port;
 mod since;
 mod time_forms;
+mod upgrade;
 mod webhook;
 
 pub use self::console::ConsoleArgs;
@@ -60,6 +61,7 @@ pub use queries::{CancelArgs, QueriesArgs, QueriesCommands};
 pub use replay::ReplayCommands;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
+pub use upgrade::UpgradeArgs;
 pub use webhook::WebhookCommands;
 
 use clap::{Args, Subcommand};

@@ -21,6 +21,9 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     if cluster.lifecycle != Lifecycle::Active {
         return deletion::plan(cluster, observed, policy, memory);
     }
+    if cluster.is_held_by_upgrade() {
+        return Plan::default();
+    }
     if let Some(plan) = record_behind::plan(cluster, observed, policy) {
         return plan;
     }

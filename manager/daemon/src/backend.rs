@@ -158,6 +158,18 @@ impl Backend for NodeBackend {
         self.begin_rollback(cluster, asked).await
     }
 
+    async fn upgrade(
+        &self,
+        cluster: ClusterId,
+        asked: pgstead_types::upgrades::UpgradeAsked,
+    ) -> Result<Accepted, Rejected> {
+        self.begin_upgrade(cluster, asked).await
+    }
+
+    async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
+        self.abandon_upgrade(operation, "it was cancelled".to_string()).await
+    }
+
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         self.take_back_rollback(cluster).await
     }

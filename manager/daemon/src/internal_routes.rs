@@ -10,6 +10,7 @@ use crate::controller::{Arrived, ControllerHandle, lease_grants};
 use crate::history;
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
+use crate::member::fetch_delta::{self, DeltaRequest};
 use crate::member::near_copy::{self, CopyRequest};
 use crate::member::settings_check::{SOURCE_PATH, SettingsCheck, SettingsQuestion, SourceQuestion};
 use crate::member::timeline_start::{self, TimelineRequest};
@@ -90,6 +91,7 @@ pub fn router(internal: Internal) -> Router {
         .route(mesh::STATE_PATH, post(mesh_state))
         .route("/internal/refusal", post(refusal))
         .route("/internal/log", post(wal_segment))
+        .route(fetch_delta::PATH, post(delta))
         .route(timeline_start::PATH, post(timeline))
         .route(near_copy::PATH, post(copy))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
@@ -225,6 +227,23 @@ async fn wal_segment(
     match internal.instances.segment(fetch.from.member, &request.segment).await {
         Ok(bytes) => bytes.into_response(),
         Err(why) => (StatusCode::NOT_FOUND, why).into_response(),
+    }
+}
+
+async fn delta(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(request): Json<DeltaRequest>,
+) -> Response {
+    let record = internal.consensus.record();
+    let has_head =
+        record.clusters.get(&request.cluster).is_some_and(|cluster| cluster.members.contains_key(&request.head));
+    if !has_head || !hosts(&internal, &connection, request.cluster, request.standby) {
+        return forbidden();
+    }
+    match fetch_delta::read_part(&internal.instances, request).await {
+        Ok(part) => part.into_response(),
+        Err(error) => (StatusCode::NOT_FOUND, error.to_string()).into_response(),
     }
 }
 

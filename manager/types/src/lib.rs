@@ -29,6 +29,7 @@ pub mod text;
 pub mod time;
 pub mod timing;
 pub mod trust;
+pub mod upgrades;
 pub mod webhooks;
 
 pub use finding::{Finding, Severity};

@@ -75,6 +75,18 @@ steps! {
     Reload = "reload",
     /// Remove the volume of a deleted cluster.
     RemoveVolume = "remove_volume",
+    /// Run the new major version's `initdb` beside the data, and look for obstacles to the upgrade.
+    PrepareUpgrade = "prepare_upgrade",
+    /// Run `pg_upgrade` on the head of an upgrade's copy, and pack the delta.
+    Convert = "convert",
+    /// Fetch the head's delta, and link this member's table files into it.
+    TakeDelta = "take_delta",
+}
+
+impl Step {
+    pub const fn is_of_upgrade(self) -> bool {
+        matches!(self, Step::PrepareUpgrade | Step::Convert | Step::TakeDelta)
+    }
 }
 
 impl fmt::Display for Step {

@@ -130,6 +130,15 @@ impl Instance {
         Ok(true)
     }
 
+    /// Removes complete data of a version before `major`. The caller must know that this is a copy which an upgrade could not convert.
+    pub async fn discard_older_than(&self, major: u16) -> Result<(), InstanceError> {
+        if matches!(self.data_seen(None).await, DataSeen::Present(identity) if identity.postgres_major < major) {
+            self.must_be_down().await?;
+            mark_partial(&self.config(), "removal").await?;
+        }
+        self.discard_partial().await.map(drop)
+    }
+
     /// Removes the complete data of an earlier incarnation of this member, to make way for a new copy. Returns false if there is no such
     /// data. The caller must have made sure that this is not the only copy of any commit.
     pub async fn discard_superseded(&self) -> Result<bool, InstanceError> {

@@ -198,6 +198,7 @@ impl Member {
             fetched: None,
             slots: None,
             objects: None,
+            conversion: None,
             session: 1,
             kept: Default::default(),
             troubles: Vec::new(),

@@ -374,6 +374,9 @@ impl State {
             | Action::DiscardPartial
             | Action::Relay { .. }
             | Action::Checkpoint { .. }
+            | Action::PrepareUpgrade
+            | Action::Convert
+            | Action::TakeDelta
             | Action::RemoveVolume => return false,
         }
         true

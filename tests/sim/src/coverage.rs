@@ -36,6 +36,7 @@ fn never_recorded(reason: EpochReason) -> Option<&'static str> {
 /// The steps that no simulated agent takes, each with an explanation.
 fn never_simulated(step: Step) -> Option<&'static str> {
     match step {
+        _ if step.is_of_upgrade() => Some("upgrades have their own simulation"),
         Step::Reload => Some("certificates are not modelled, and settings are read at once"),
         Step::AdoptData => Some("there is one cluster, and no snapshots"),
         _ => None,

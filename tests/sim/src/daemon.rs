@@ -135,6 +135,7 @@ impl World {
             overrides: self.overrides_seen(n, cluster),
             slots: None,
             objects: None,
+            conversion: None,
             session: self.session(n).unwrap_or_default(),
             kept: machine.disk.kept.clone(),
             troubles: machine.troubles(),

@@ -32,6 +32,7 @@ mod replays;
 mod sessions;
 mod shared_port;
 mod status;
+mod upgrades;
 mod webhooks;
 
 pub use calls::Updated;

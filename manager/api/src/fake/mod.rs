@@ -169,6 +169,22 @@ impl Backend for Fake {
         self.apply(&Command::RollBackCluster { at: WallTime(0), cluster: new, forked, takes_place })?;
         Ok(accepted)
     }
+    async fn upgrade(
+        &self,
+        cluster: ClusterId,
+        asked: pgstead_types::upgrades::UpgradeAsked,
+    ) -> Result<Accepted, Rejected> {
+        let operation = OperationId::from_u128(0x0700_0000 + u128::from(self.record().revision));
+        let change = pgstead_types::upgrades::UpgradeChange::Request { of: cluster, asked };
+        self.apply(&Command::Upgrade { at: WallTime(0), operation, change })?;
+        Ok(Accepted { operation, cluster })
+    }
+    async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
+        let change =
+            pgstead_types::upgrades::UpgradeChange::Abandon { why: "it was cancelled".into(), obstacles: Vec::new() };
+        self.apply(&Command::Upgrade { at: WallTime(0), operation, change })?;
+        Ok(())
+    }
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         let record = self.record();
         let none = || Rejected::Conflict { why: "no rollback is under way".into() };

@@ -154,6 +154,7 @@ pub fn observations(record: &Record) -> Observations {
         fetched: None,
         slots: None,
         objects: None,
+        conversion: None,
         session: 1,
         kept: Default::default(),
         troubles: Vec::new(),

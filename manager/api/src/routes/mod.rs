@@ -45,6 +45,7 @@ pub mod shared_port;
 pub mod snapshots;
 pub mod status;
 pub mod tokens;
+pub mod upgrades;
 pub mod volumes;
 pub mod webhooks;
 

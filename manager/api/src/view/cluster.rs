@@ -508,7 +508,8 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
     }
     if let Some(deleted) = cluster.deleted() {
-        return (Health::Deleted, format!("deleted, and kept until {}", deleted.until));
+        let state = if cluster.is_kept_by_upgrade() { "stopped by an upgrade or its undo" } else { "deleted" };
+        return (Health::Deleted, format!("{state}, and kept until {}", deleted.until));
     }
     let leader = cluster.leadership.leader().map(|id| member_name(cluster, id)).unwrap_or_default();
     match &cluster.leadership {

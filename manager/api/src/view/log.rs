@@ -15,7 +15,7 @@ pub struct OperationView {
     #[schema(value_type = String, format = "uuid")]
     pub id: OperationId,
     /// `create_cluster`, `delete_cluster`, `undelete_cluster`, `restart_cluster`, `update_cluster`, `switchover`,
-    /// `forced_failover`, `move_member` or `roll_back_cluster`.
+    /// `forced_failover`, `move_member`, `upgrade_cluster` or `roll_back_cluster`.
     #[schema(value_type = String, example = "create_cluster")]
     pub kind: OperationKind,
     /// Kept even after the cluster is removed.
@@ -55,6 +55,10 @@ impl OperationView {
             failure,
             progress: record.clusters.get(&operation.cluster).filter(|_| running).map(|cluster| match operation.kind {
                 OperationKind::RollBackCluster => describe_rollback(record, operation.id),
+                OperationKind::UpgradeCluster => {
+                    let upgrade = record.upgrades.get(&operation.id);
+                    upgrade.and_then(|upgrade| super::upgrades::describe_upgrade(record, upgrade)).unwrap_or_default()
+                }
                 OperationKind::MoveMember => describe_move(cluster, operation.id),
                 kind => describe_progress(kind, cluster),
             }),

@@ -42,6 +42,7 @@ mod spec_schema;
 mod standby;
 mod status;
 mod stores;
+mod upgrades;
 mod volume;
 mod webhooks;
 mod world;
@@ -104,6 +105,7 @@ pub use status::{
 };
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
+pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};
 pub use volume::{VolumeState, VolumeView};
 pub use webhooks::{IssuedWebhookView, WebhookView};
 pub use world::World;

@@ -66,6 +66,13 @@ pub enum ClusterCommands {
         rollback app --cancel"
     )]
     Rollback(RollbackArgs),
+    /// Upgrade a cluster to a newer version of Postgres. The upgrade is rehearsed on a fork first. Writes pause for
+    /// seconds, the gateways' connection strings stay, and the old cluster is kept. Without options, show the last upgrade
+    #[command(
+        after_help = "Examples:\n  pgstead cluster upgrade app --to 17 --rehearse\n  pgstead cluster upgrade app \
+        --to 17 --max-pause 15s\n  pgstead cluster upgrade app --undo --accept-data-loss"
+    )]
+    Upgrade(super::UpgradeArgs),
     /// List clusters
     List {
         /// List only the clusters of this project

@@ -44,6 +44,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             finish(client, &accepted, args.wait, screen, &done).await
         }
         ClusterCommands::Rollback(args) => rollback::run(args, client, screen).await,
+        ClusterCommands::Upgrade(args) => super::upgrade::run(args, client, screen).await,
         ClusterCommands::Restore(args) => restore::to_new_cluster(args, client, screen).await,
         ClusterCommands::Import { import, create } => super::import::run(import, create, client, screen).await,
         ClusterCommands::Promote(args) => super::promote::run(args, client, screen).await,

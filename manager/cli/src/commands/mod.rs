@@ -44,6 +44,7 @@ mod snapshot_loss;
 mod status;
 mod superuser;
 mod update;
+mod upgrade;
 mod volume;
 mod webhook;
 mod with_source;

@@ -24,6 +24,7 @@ mod queries;
 mod removals;
 mod sessions;
 mod slots;
+pub mod upgrades;
 mod webhooks;
 
 pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked};

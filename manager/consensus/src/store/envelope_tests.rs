@@ -422,7 +422,8 @@ fn a_snapshot_survives_its_stored_form() {
     cordoned.nodes.values_mut().next().expect("the record has a node").service = NodeService::Cordoned;
     let mut aside = cordoned.clone();
     let to = ClusterId::from_u128(101);
-    aside.clusters.values_mut().next().expect("the record has a cluster").aside = Some(Aside { to, revision: 7 });
+    aside.clusters.values_mut().next().expect("the record has a cluster").aside =
+        Some(Aside { to, revision: 7, by_upgrade: false });
     let mut spread = cordoned.clone();
     spread.clusters.values_mut().next().expect("the record has a cluster").spec.survive = "zone".parse().unwrap();
     let spread = Snapshot { snapshot: Arc::new(spread), ..snapshot.clone() };

@@ -80,6 +80,7 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::PromoteCluster => "Promotion",
         OperationKind::MoveMember => "Move",
         OperationKind::RollBackCluster => "Rollback",
+        OperationKind::UpgradeCluster => "Major upgrade",
     }
 }
 

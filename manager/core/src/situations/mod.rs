@@ -33,3 +33,4 @@ pub mod steady_state;
 pub mod switchover;
 pub mod switchover_check;
 pub mod sync_set;
+pub(crate) mod upgrade;

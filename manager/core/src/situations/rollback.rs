@@ -31,7 +31,7 @@ pub fn decide_rollback(
     policy: &Policy,
 ) -> Option<RollbackStep> {
     let replacement = record.clusters.get(&cluster)?;
-    let replaces = replacement.takes_place.as_ref()?;
+    let replaces = replacement.takes_place.as_ref().filter(|_| record.check_not_upgrading(cluster).is_ok())?;
     let Some(of) = record.clusters.get(&replaces.of) else {
         let (operation, why) =
             (replaces.operation, "the cluster that it was meant to replace no longer exists".to_string());

@@ -39,7 +39,9 @@ pub(crate) fn plan(
     }
     let text =
         format!("{name} is deleted and kept until {}; `pgstead cluster undelete {name}` gives it back", deleted.until);
-    plan = plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+    if !cluster.is_kept_by_upgrade() {
+        plan = plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+    }
     let seen = memory.deleted.filter(|(removal, _)| *removal == deleted.removal);
     let (_, since) = *memory.deleted.insert(seen.unwrap_or((deleted.removal, observed.now)));
     // The controller also counts the retention on its monotonic clock, so a system clock that jumps forward removes nothing.

@@ -28,4 +28,5 @@ mod server_names;
 pub mod settings_change;
 mod sources;
 mod spec_checks;
+mod upgrades;
 mod webhooks;

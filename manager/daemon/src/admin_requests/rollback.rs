@@ -20,10 +20,6 @@ const CHECK_INTERVAL_SHORT: Duration = Duration::from_millis(25);
 /// A rollback to a snapshot that expires within this time is refused, because the snapshot's node may remove it before learning of the
 /// rollback.
 const EXPIRES_SOON: Duration = Duration::from_secs(60);
-/// How many numbered names are tried for a cluster that the operator has not named.
-const NAMES_MAX: usize = 1000;
-/// How many characters of a cluster's name are kept in a generated name, so that the suffix fits.
-const NAME_KEPT: usize = 26;
 
 impl NodeBackend {
     pub(crate) async fn begin_rollback(&self, cluster: ClusterId, asked: RollBackAsked) -> Result<Accepted, Rejected> {
@@ -170,11 +166,5 @@ fn abandon(taker: &ClusterRecord, operation: OperationId, why: String) -> Cluste
 }
 
 pub(crate) fn free_name(record: &Record, of: &str, what: &str) -> Result<String, Rejected> {
-    let of: String = of.chars().take(NAME_KEPT).collect();
-    let of = of.trim_end_matches('-');
-    let numbered = (2..NAMES_MAX).map(|n| format!("{of}-{what}-{n}"));
-    let free = std::iter::once(format!("{of}-{what}")).chain(numbered).find(|name| !record.has_name(name));
-    free.ok_or_else(|| Rejected::Conflict {
-        why: format!("all names such as {of}-{what} are taken; delete some clusters"),
-    })
+    Ok(record.free_name(of, what)?)
 }

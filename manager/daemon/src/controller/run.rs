@@ -259,6 +259,7 @@ impl Controller {
                 None => self.forget(id),
             }
         }
+        self.decide_upgrades(&record);
         let view = View { observed: self.observed.clone(), findings: self.findings.clone() };
         *self.view.lock().expect("nothing panics while it holds the view") = Some(Arc::new(view));
     }
@@ -306,6 +307,22 @@ impl Controller {
             (None, Some((operation, failure))) => Command::EndOperation { at, operation, failure },
             (None, None) => return,
         };
+        self.propose(cluster, command);
+    }
+
+    /// Decides about every running upgrade at each turn of the loop, because clients wait for its steps.
+    fn decide_upgrades(&mut self, record: &Record) {
+        for upgrade in record.running_upgrades() {
+            let Some(cluster) = record.clusters.values().find(|cluster| upgrade.involves(cluster.id)) else { continue };
+            if !self.proposing.contains(&cluster.id)
+                && let Some(change) = pgstead_core::decide_upgrade(record, upgrade, &self.observed, &self.policy)
+            {
+                self.propose(cluster, Command::Upgrade { at: WallTime::now(), operation: upgrade.operation, change });
+            }
+        }
+    }
+
+    fn propose(&mut self, cluster: &ClusterRecord, command: Command) {
         self.proposing.insert(cluster.id);
         let (consensus, proposed, id) = (self.consensus.clone(), self.proposed.clone(), cluster.id);
         let name = cluster.spec.name.clone();

@@ -35,7 +35,7 @@ pub fn instance_config(
     volume: Option<&Volume>,
     tls: ServerTls,
 ) -> Result<InstanceConfig, SetupError> {
-    let major = cluster.postgres_major;
+    let major = converting_major(cluster, volume).unwrap_or(cluster.postgres_major);
     let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
     // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
     // checks catch a collision.
@@ -66,6 +66,14 @@ pub fn instance_config(
     })
 }
 
+/// The major version of a member's data, if an upgrade has made its cluster. The head is converted before the record says so, and a standby
+/// afterwards.
+fn converting_major(cluster: &ClusterRecord, volume: Option<&Volume>) -> Option<u16> {
+    let conversion = cluster.conversion.as_ref()?;
+    let version = pgstead_nofollow::read_to_string(volume?.path.join("pgdata/PG_VERSION")).ok()?;
+    version.trim().parse().ok().filter(|major| [conversion.from_major, conversion.to_major].contains(major))
+}
+
 /// Updates the instance's configuration if the record, the volume, `settings` or `tls` have changed.
 pub fn refresh(
     context: &NodeContext,
@@ -80,7 +88,10 @@ pub fn refresh(
     let wanted = InstanceConfig { settings, ..instance_config(context, cluster, member, volume, tls)? };
     let held = instance.config();
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
-    let same = held.incarnation == wanted.incarnation && same_place;
+    let same = held.incarnation == wanted.incarnation
+        && held.major == wanted.major
+        && held.forked == wanted.forked
+        && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;
     if !same || held.tls != wanted.tls || held.clients != wanted.clients || held.denied != wanted.denied || !asked {
         instance.set_config(wanted);

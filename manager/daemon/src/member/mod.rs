@@ -14,7 +14,7 @@ mod upkeep;
 
 pub use context::NodeContext;
 pub use steps::fetch_wal::WalSegmentRequest;
-pub use steps::{near_copy, timeline_start};
+pub use steps::{fetch_delta, near_copy, timeline_start};
 pub use supervise::supervise;
 pub use task::MemberTask;
 

@@ -81,6 +81,7 @@ impl Observer {
             overrides,
             slots: None,
             objects: None,
+            conversion: None,
             session: self.session,
             kept,
             troubles: Vec::new(),
@@ -100,8 +101,11 @@ impl Observer {
         notes: &mut Notes,
         volume_present: bool,
     ) -> DataSeen {
+        // Around an upgrade's conversion, the record's system identifier may belong to the other major version.
+        let expected =
+            cluster.system_identifier.as_deref().filter(|_| instance.config().major == cluster.postgres_major);
         let seen = match volume_present {
-            true => instance.data_seen(cluster.system_identifier.as_deref()).await,
+            true => instance.data_seen(expected).await,
             false => DataSeen::Absent,
         };
         match (&seen, notes.get().complete) {

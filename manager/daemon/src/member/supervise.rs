@@ -142,6 +142,7 @@ async fn task(
         replay: Default::default(),
         source: Default::default(),
         pace: Default::default(),
+        upgrade: Default::default(),
         logins: Default::default(),
         refusal_requests: context.refusal_requests.of(member.id),
         refusing: Refusing::found(&notes, Tick::now()),

@@ -66,6 +66,7 @@ pub struct MemberTask {
     pub(super) source: super::upkeep::source_watch::SourceWatch,
     pub(super) logins: super::checks::logins::LoginWatch,
     pub(super) growth: volume_growth::Growth,
+    pub(super) upgrade: super::upkeep::upgrade_watch::UpgradeWatch,
     pub(super) limiter: Limiter,
     pub(super) memory: MemoryStatus,
     /// Requests from leaders that this member refuse elections for a limited time.
@@ -338,6 +339,7 @@ impl MemberTask {
                     .map(|finding| finding.on_cluster(self.cluster).on_member(self.member).on_node(member.node)),
             );
         }
+        seen.conversion = self.upgrade.look(&self.context, &self.instance, cluster, &self.notes, &seen).await;
         seen.refusing = self.refusing();
         let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
         let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
@@ -478,7 +480,7 @@ impl MemberTask {
         let attempt = self.backoff.attempt(step);
         match step {
             Step::StartStandby => self.watch.note_start(),
-            Step::Fence | Step::StopCleanly => self.watch.note_planned_stop(),
+            Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta => self.watch.note_planned_stop(),
             _ => {}
         }
         let begun = Tick::now();
@@ -545,7 +547,11 @@ impl MemberTask {
             return PROMOTED_PROBE;
         }
         let busy = changes_leader(cluster) || self.observer.is_unsettled() || self.refused_sessions.is_some();
-        if busy { BUSY_PROBE } else { self.context.config.timing.probe() }
+        // While `pg_upgrade` runs, stopped members wait for the record, and leave the processor to it.
+        let is_idle = cluster.is_held_by_upgrade()
+            && cluster.head().is_some()
+            && self.reports.get(self.member).is_some_and(|seen| cluster.seal.is_some() || seen.as_standby().is_none());
+        if busy && !is_idle { BUSY_PROBE } else { self.context.config.timing.probe() }
     }
 }
 

@@ -55,6 +55,9 @@ pub struct Noted {
     /// The Postgres settings that pgstead last undid because they were made outside the spec, such as with `ALTER SYSTEM`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overrides: Option<OverridesSeen>,
+    /// The member's progress in the major upgrade that made its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<pgstead_types::upgrades::ConversionSeen>,
 }
 
 /// Settings that keep Postgres from starting on this node.

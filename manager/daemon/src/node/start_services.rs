@@ -317,6 +317,7 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.clone().run_drills(stop.clone()));
         tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
+        tokio::spawn(backend.clone().run_upgrade_forks(stop.clone()));
         tokio::spawn(backend.run_rollbacks(stop.clone()));
     }
 

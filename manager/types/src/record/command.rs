@@ -128,6 +128,19 @@ pub enum Command {
         revision: u64,
         of_revision: u64,
     },
+    /// One step of a major upgrade. This kind and the next one need the format version [`super::MOVING`].
+    Upgrade {
+        at: WallTime,
+        operation: OperationId,
+        change: crate::upgrades::UpgradeChange,
+    },
+    /// Creates the fork for an upgrade's rehearsal, or the standby cluster for the upgrade itself.
+    ForkForUpgrade {
+        at: WallTime,
+        operation: OperationId,
+        cluster: Box<NewCluster>,
+        forked: Forked,
+    },
     /// Changes one cluster. The command applies only if the cluster is still at `revision`.
     ChangeCluster {
         at: WallTime,

@@ -80,7 +80,8 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
         leader: published(cluster).filter(|_| takes_clients),
         last_leader: cluster.configs.last().map(|config| config.leader.member),
         replicas: if takes_clients { readers } else { BTreeSet::new() },
-        closed: cluster.deleted().map(|deleted| {
+        // During an undo, clients wait for the cluster that takes the ports over.
+        closed: cluster.deleted().filter(|_| !cluster.is_kept_by_upgrade()).map(|deleted| {
             let (until, name) = (deleted.until, &cluster.spec.name);
             format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
         }),

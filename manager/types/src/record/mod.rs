@@ -102,6 +102,9 @@ pub struct Record {
     pub operations: BTreeMap<OperationId, OperationRecord>,
     #[serde(default)]
     pub join_tokens: BTreeMap<TokenId, JoinToken>,
+    /// The running major upgrades, and the last one of each cluster.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub upgrades: BTreeMap<OperationId, crate::upgrades::Upgrade>,
     /// The backup repositories, by name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub repositories: BTreeMap<String, RepositoryRecord>,

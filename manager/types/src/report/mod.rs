@@ -137,6 +137,9 @@ pub struct MemberReport {
     /// The state of the spec's roles and databases. Only a leader reports it, after its first check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<ObjectsSeen>,
+    /// The member's progress while a major upgrade makes its cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<Box<crate::upgrades::ConversionSeen>>,
     /// A random number that identifies the daemon process that observed the member. It changes at each start of the daemon.
     #[serde(default)]
     pub session: u64,

@@ -2,31 +2,10 @@
 
 use crate::instance::InstanceError;
 use pgstead_types::Lsn;
-use serde::{Deserialize, Serialize};
-use std::fmt;
+pub use pgstead_types::upgrades::Obstacle;
 
 /// A longer list helps nobody, and reports carry it.
 pub(super) const LISTED_MAX: usize = 30;
-const PROBLEM_CHARS_MAX: usize = 1500;
-
-/// A reason why the upgrade cannot go on, and what the operator can do about it.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct Obstacle {
-    pub problem: String,
-    pub remedy: String,
-}
-
-impl Obstacle {
-    pub(super) fn new(problem: impl AsRef<str>, remedy: impl Into<String>) -> Self {
-        Self { problem: problem.as_ref().chars().take(PROBLEM_CHARS_MAX).collect(), remedy: remedy.into() }
-    }
-}
-
-impl fmt::Display for Obstacle {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "{}; {}", self.problem, self.remedy)
-    }
-}
 
 #[derive(Debug, thiserror::Error)]
 pub enum UpgradeError {

@@ -14,6 +14,7 @@ use crate::instance::slots::logical::copy_tracking::slots_on_disk;
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_types::report::ClientAccess;
+pub use pgstead_types::upgrades::CarriedSlot;
 use pgstead_types::{Lsn, Tick};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
@@ -22,16 +23,6 @@ use std::time::Duration;
 const DOING: &str = "wait for the consumers of logical slots";
 const LOGICAL: &str = "FROM pg_replication_slots s WHERE slot_type = 'logical' AND NOT temporary";
 const NOTE: &str = "drained-slots.json";
-
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-pub struct CarriedSlot {
-    pub name: String,
-    pub database: String,
-    pub plugin: String,
-    pub two_phase: bool,
-    /// True if standbys keep a copy. Before version 17, pgstead copies every logical slot.
-    pub failover: bool,
-}
 
 #[derive(Serialize, Deserialize)]
 struct Drained {

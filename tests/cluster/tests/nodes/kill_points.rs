@@ -42,6 +42,8 @@ enum Operation {
     Forking,
     /// A cluster is rolled back to a snapshot, and its previous state is kept aside.
     RollingBack,
+    /// Its test needs two versions of Postgres, and is in `moving::upgrade_faults`.
+    Upgrading,
     /// The standby with the most WAL has a full disk, so another standby fetches that WAL. Tested in `faults::full_disk`.
     Fetch,
     /// The storage pools of all nodes are full. Tested in `faults::full_disk`.
@@ -76,6 +78,7 @@ fn operations(step: Step) -> &'static [Operation] {
         Step::StopCleanly => &[Switchover],
         Step::Reload => &[Joining],
         Step::RemoveVolume => &[Deletion],
+        Step::PrepareUpgrade | Step::Convert | Step::TakeDelta => &[Upgrading],
     }
 }
 

@@ -29,6 +29,7 @@ mod leases;
 mod logical_replication;
 mod member_moves;
 mod missing_extension;
+mod moving;
 mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;

@@ -185,6 +185,9 @@ impl World {
                 }
                 _ => Part::Again(Duration::from_millis(20)),
             },
+            Action::PrepareUpgrade | Action::Convert | Action::TakeDelta => {
+                unreachable!("upgrades have their own simulation")
+            }
             Action::RemoveVolume => {
                 self.machines[n].remove_volume();
                 let disk = &mut self.machines[n].disk;
@@ -326,6 +329,9 @@ fn needs_answers(action: &Action) -> bool {
         | Action::FetchLog { .. }
         | Action::Fence
         | Action::StopCleanly { .. }
+        | Action::PrepareUpgrade
+        | Action::Convert
+        | Action::TakeDelta
         | Action::RemoveVolume => false,
     }
 }

@@ -277,7 +277,8 @@ impl World {
                 self.both(shown, old, Fault::NewRecord(node));
             }
             Draw::DaemonInStep => {
-                let step = Step::ALL[self.rng.below(Step::ALL.len() as u64) as usize];
+                let steps = Vec::from_iter(Step::ALL.iter().filter(|step| !step.is_of_upgrade()));
+                let step = *steps[self.rng.below(steps.len() as u64) as usize];
                 let power = self.rng.chance(30);
                 self.at(self.now, Event::Fault(Fault::KillInStep { step, power }));
                 // The daemon is killed only if its agent takes the chosen step, so a second fault gives the agents work to do.

@@ -6,7 +6,11 @@ use pgstead_types::record::Aside;
 
 /// A cluster at revision 9 that has been kept aside since revision 8.
 fn aside() -> ClusterRecord {
-    ClusterRecord { revision: 9, aside: Some(Aside { to: ClusterId::from_u128(2), revision: 8 }), ..record() }
+    ClusterRecord {
+        revision: 9,
+        aside: Some(Aside { to: ClusterId::from_u128(2), revision: 8, by_upgrade: false }),
+        ..record()
+    }
 }
 fn leading(access: ClientAccess, noted: u64) -> MemberReport {
     let mut seen = leads(&[B, C]);

@@ -23,7 +23,7 @@ fn new() -> World {
 fn aside(world: World) -> World {
     world.recorded(|record| {
         record.revision += 1;
-        record.aside = Some(Aside { to: NEW, revision: record.revision });
+        record.aside = Some(Aside { to: NEW, revision: record.revision, by_upgrade: false });
     })
 }
 fn holds(world: World) -> World {
@@ -89,7 +89,7 @@ fn a_rollback_waits_until_the_new_cluster_matches_its_spec() {
     let holding = new().with_primary(|primary| primary.access = ClientAccess::Holding);
     assert!(waits(&old(), &holding).contains("does not let clients in"));
     // A rollback to a cluster that was kept aside proceeds although that cluster admits no clients yet.
-    let back = holding.recorded(|record| record.aside = Some(Aside { to: OLD, revision: 9 }));
+    let back = holding.recorded(|record| record.aside = Some(Aside { to: OLD, revision: 9, by_upgrade: false }));
     assert!(matches!(next(&old(), &back), Some(RollbackStep::Change { cluster: OLD, .. })));
 }
 

@@ -31,6 +31,15 @@ pub(crate) enum Becomes {
         operation: OperationId,
         kept_as: String,
     },
+    /// The rehearsal of an upgrade runs on the fork.
+    Rehearsal {
+        operation: OperationId,
+    },
+    /// The fork follows the source cluster, is upgraded to `major`, and replaces it.
+    Upgraded {
+        operation: OperationId,
+        major: u16,
+    },
 }
 
 impl NodeBackend {
@@ -56,6 +65,11 @@ impl NodeBackend {
             Becomes::Itself => (fork_spec(&held.spec, &asked.name, asked.members), None),
             // A rollback keeps the replaced cluster's passwords and certificates, so that clients can still connect.
             Becomes::Source { .. } => (taker_spec(&held.spec, &asked.name), Some(held.secrets.clone())),
+            Becomes::Rehearsal { .. } => (rehearsal_spec(&held.spec, &asked.name), None),
+            Becomes::Upgraded { .. } => {
+                let settings = held.spec.settings.clone();
+                (ClusterSpec { settings, ..taker_spec(&held.spec, &asked.name) }, Some(held.secrets.clone()))
+            }
         };
         let of_now = matches!(asked.of, ForkOf::Member(_));
         // Seeds need a fork of the leader's current state. Standbys may be ahead of an older snapshot, or of another standby.
@@ -63,8 +77,12 @@ impl NodeBackend {
         // A standby's snapshot cannot stream from a fork that gets a new system identifier.
         let seeds_fit = of_leader && !asked.renumbered;
         let nowhere = BTreeSet::new();
-        let fork =
-            |beside| PlacementRequest::Fork { of: source, first: first_node, major: held.postgres_major, beside };
+        // An upgraded cluster needs the new version's extensions, and prefers the hosts of the cluster that it replaces.
+        let (major, hosts) = match becomes {
+            Becomes::Upgraded { major, .. } => (major, Some(held.members.values().map(|member| member.node).collect())),
+            _ => (held.postgres_major, None::<BTreeSet<NodeId>>),
+        };
+        let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major, beside };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
         // Check whether this fork request is a client's retry only after waiting for the nodes' reports, because the retry may have arrived
         // while the original request was still waiting for them.
@@ -80,14 +98,15 @@ impl NodeBackend {
             None => BTreeSet::new(),
         };
         // Run all checks before any data is copied.
-        let mut new = self.new_cluster(spec, fork(&beside))?;
-        if secrets.is_none() {
+        let mut new = self.new_cluster(spec, fork(hosts.as_ref().unwrap_or(&beside)))?;
+        new.postgres_major = held.postgres_major;
+        if matches!(becomes, Becomes::Itself) {
             self.consensus.record().check_project(None, &new.spec)?;
         }
         if asked.keeps_passwords && secrets.is_none() {
             new.secrets.roles.known.clone_from(&held.secrets.roles.known);
         }
-        let takes_place = secrets.is_some();
+        let takes_place = matches!(becomes, Becomes::Source { .. });
         new.secrets = secrets.unwrap_or(new.secrets);
         new.id = asked.id.unwrap_or(new.id);
         let Some(first) = new.members.first().map(|member| member.id) else {
@@ -124,6 +143,9 @@ impl NodeBackend {
             let at = WallTime::now();
             let command = match becomes {
                 Becomes::Itself => Command::ForkCluster { at, cluster, forked },
+                Becomes::Rehearsal { operation } | Becomes::Upgraded { operation, .. } => {
+                    Command::ForkForUpgrade { at, operation, cluster, forked }
+                }
                 Becomes::Source { operation, kept_as } => {
                     Command::RollBackCluster { at, cluster, forked, takes_place: TakesPlace { operation, of, kept_as } }
                 }
@@ -257,6 +279,15 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         settings,
         ..source.clone()
     }
+}
+
+/// Every upgrade begins with a rehearsal, which must not run the jobs of production a second time.
+fn rehearsal_spec(source: &ClusterSpec, name: &str) -> ClusterSpec {
+    let mut spec = fork_spec(source, name, 1);
+    if spec.setting("shared_preload_libraries").is_some_and(|libraries| libraries.contains("pg_cron")) {
+        spec.settings.insert("cron.launch_active_jobs".to_string(), "off".to_string());
+    }
+    spec
 }
 
 /// Returns the spec for a cluster that will replace `source`. Scheduled snapshots are off in it: the new cluster takes over the snapshot

@@ -110,7 +110,8 @@ fn a_replaced_cluster_is_told_once_under_its_former_name_and_so_is_a_removal() {
     let mut host = Host::new(2);
     let record = host.fake.record();
     let aside = edited(&record, |cluster| {
-        cluster.aside = Some(pgstead_types::record::Aside { to: ClusterId::from_u128(7), revision: 1 });
+        cluster.aside =
+            Some(pgstead_types::record::Aside { to: ClusterId::from_u128(7), revision: 1, by_upgrade: false });
         cluster.spec.name = "app-kept".into();
     });
     let gone = edited(&record, |cluster| _ = cluster.members.remove(&member(2)));

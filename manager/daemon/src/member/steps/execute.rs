@@ -41,6 +41,10 @@ pub enum ExecuteError {
     Setup(#[from] SetupError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
+    #[error(transparent)]
+    Upgrade(#[from] pgstead_replication::instance::UpgradeError),
+    #[error("cannot fetch the delta of the upgrade: {0:#}")]
+    Delta(anyhow::Error),
     #[error("{0}")]
     VolumeRefused(pgstead_volumes::Refusal),
     #[error("the restore was interrupted and will resume: {0:#}")]
@@ -164,7 +168,10 @@ impl Executor<'_> {
             }
             Action::OpenClients => {
                 match self.cluster.leadership.leader() == Some(self.member) {
-                    true => self.prepare_logins().await?,
+                    true => {
+                        self.prepare_logins().await?;
+                        self.finish_upgrade().await?;
+                    }
                     false => self.await_isolation().await?,
                 }
                 Ok(self.instance.open_clients().await?)
@@ -197,6 +204,7 @@ impl Executor<'_> {
             Action::HoldClients { by } => {
                 self.note(|noted| noted.set_by = noted.set_by.max(*by))?;
                 self.await_listeners().await;
+                self.drain_slots_for_upgrade().await;
                 Ok(self.instance.hold_clients().await?)
             }
             Action::LimitWrites { read_only } => {
@@ -212,6 +220,9 @@ impl Executor<'_> {
             }
             Action::StopCleanly { .. } => self.stop_cleanly().await,
             Action::RemoveVolume => self.remove_volume().await,
+            Action::PrepareUpgrade => Box::pin(self.prepare_upgrade()).await,
+            Action::Convert => Box::pin(self.convert()).await,
+            Action::TakeDelta => Box::pin(self.take_delta()).await,
         }
     }
 

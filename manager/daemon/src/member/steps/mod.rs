@@ -2,6 +2,7 @@
 
 pub mod address_change;
 pub mod execute;
+pub mod fetch_delta;
 pub mod fetch_wal;
 mod following;
 pub mod keep_abandoned_data;
@@ -11,3 +12,4 @@ mod prepare_logins;
 pub mod retry_backoff;
 pub mod start_postgres;
 pub mod timeline_start;
+mod upgrade;

@@ -7,4 +7,5 @@ pub mod replication_slots;
 pub mod roles_and_databases;
 pub mod setting_overrides;
 pub mod source_watch;
+pub mod upgrade_watch;
 pub mod volume_growth;

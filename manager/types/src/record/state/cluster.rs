@@ -84,6 +84,9 @@ pub struct ClusterRecord {
     /// Set if a rollback replaces or has replaced this cluster. It then rejects clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub aside: Option<Aside>,
+    /// Set if a major upgrade or its rehearsal has made this cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub conversion: Option<Box<crate::upgrades::Conversion>>,
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,

@@ -29,6 +29,7 @@ pub enum OperationKind {
     MoveMember,
     PromoteCluster,
     RollBackCluster,
+    UpgradeCluster,
     UndeleteCluster,
 }
 

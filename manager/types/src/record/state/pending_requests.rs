@@ -94,6 +94,9 @@ pub struct Aside {
     pub to: ClusterId,
     /// The cluster revision from which this cluster rejects clients, because a rollback replaces it.
     pub revision: u64,
+    /// A major upgrade or its undo has replaced this cluster. It is stopped too.
+    #[serde(default, skip_serializing_if = "super::member::is_false")]
+    pub by_upgrade: bool,
 }
 
 /// A change of Postgres settings that not every member has been started with yet.

@@ -110,7 +110,7 @@ fn a_rollback_pauses_a_rotation_and_hands_it_over_with_the_name() {
     trust(&mut record, TrustChange::SetOwnCertificate { cluster: APP, certificate: certificate.clone() }).unwrap();
     let old = record.clusters.get_mut(&APP).unwrap();
     old.spec.tls.names = vec!["db.example.com".into()];
-    old.aside = Some(Aside { to: twin, revision: 1 });
+    old.aside = Some(Aside { to: twin, revision: 1, by_upgrade: false });
     let place = TakesPlace { operation: OperationId::from_u128(9), of: APP, kept_as: "kept".into() };
     record.clusters.get_mut(&twin).unwrap().takes_place = Some(place);
     assert!(step(&mut record, Some(APP), Switch).unwrap_err().contains("rollback"));

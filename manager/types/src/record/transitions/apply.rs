@@ -124,6 +124,10 @@ impl Record {
             Command::TakePlace { at, cluster, revision, of_revision } => {
                 self.complete_rollback(*at, *cluster, *revision, *of_revision)?;
             }
+            Command::Upgrade { at, operation, change } => self.change_upgrade(*at, *operation, change)?,
+            Command::ForkForUpgrade { at, operation, cluster, forked } => {
+                self.fork_for_upgrade(*at, *operation, cluster, forked)?
+            }
             Command::ChangeCluster { at, cluster, revision, change } => {
                 self.change_cluster(*at, *cluster, *revision, change)?;
                 self.note_shared_certificate(change);
@@ -141,6 +145,7 @@ impl Record {
                 }
                 self.recover_quorum(*at, *recovery, *node, by, lost);
                 self.recover_trust(lost);
+                self.halt_upgrades();
             }
             Command::EndOperation { at, operation, failure } => {
                 if !self.end_operation(*at, *operation, failure.clone()) {
@@ -228,6 +233,7 @@ impl Record {
                 node.name
             )));
         }
+        self.check_against_upgrades(held, change)?;
         self.check_against_rollbacks(held, change)?;
         // Apply the change to a copy of the cluster, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
@@ -268,6 +274,7 @@ impl Record {
         }
         self.reopen_replaced_clusters(at, change, &before);
         self.follow_move(at, &before);
+        self.note_upgrade_pause(at, id);
         Ok(())
     }
 

@@ -311,6 +311,10 @@ impl ClusterRecord {
     pub fn check_active(&self) -> Result<(), Refusal> {
         match self.lifecycle {
             Lifecycle::Active => Ok(()),
+            Lifecycle::Deleted(_) if self.is_kept_by_upgrade() => Err(conflict(format!(
+                "cluster {} is stopped, and kept for `pgstead cluster upgrade --undo`",
+                self.spec.name
+            ))),
             Lifecycle::Deleted(_) => Err(conflict(format!(
                 "cluster {0} is deleted; `pgstead cluster undelete {0}` brings it back",
                 self.spec.name

@@ -126,6 +126,7 @@ impl Record {
             returned: Default::default(),
             takes_place: None,
             aside: None,
+            conversion: None,
             unproven: None,
             following: None,
             seal: None,

@@ -88,7 +88,9 @@ impl ClusterRecord {
 
     /// Whether the members must refuse even readers: the cluster was replaced, or is yet to replace its source.
     pub fn refuses_readers(&self) -> bool {
-        self.aside.is_some() || matches!(self.source(), Some(Source::Cluster(_)))
+        let has_stale_indexes =
+            self.conversion.as_ref().is_some_and(|it| it.reindex && it.stage <= crate::upgrades::UpgradeStage::Opening);
+        has_stale_indexes || self.aside.is_some() || matches!(self.source(), Some(Source::Cluster(_)))
     }
 
     /// Turns a cluster that the same command has just added into a standby cluster. Its first member is the head.

@@ -40,5 +40,6 @@ mod spread_exposure;
 mod sync_set;
 mod trust;
 mod update_spec;
+mod upgrades;
 mod wal_fetch;
 mod webhooks;

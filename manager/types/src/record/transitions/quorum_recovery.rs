@@ -77,7 +77,10 @@ impl ClusterRecord {
                 recovered.lost.extend(former.lost);
             }
         }
-        if let Lifecycle::Deleted(deleted) = self.lifecycle {
+        // A cluster that an upgrade has replaced stays stopped, or it would run the subscriptions and jobs of its successor.
+        if let Lifecycle::Deleted(deleted) = self.lifecycle
+            && !self.is_kept_by_upgrade()
+        {
             // Undelete the cluster. The surviving copy of the record may lack a later undeletion, or hold a deletion that was never
             // committed.
             self.lifecycle = Lifecycle::Active;

@@ -16,6 +16,11 @@ use crate::spec::{ClusterSpec, check_name};
 use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::time::WallTime;
 
+/// How many numbered names are tried for a cluster that the operator has not named.
+const NAMES_MAX: usize = 1000;
+/// How many characters of a cluster's name are kept in a generated name, so that the suffix fits.
+const NAME_KEPT: usize = 26;
+
 impl Record {
     /// True if the record has a pending rollback, a cluster that is kept aside, or the operation of a rollback.
     pub fn has_rollback_state(&self) -> bool {
@@ -40,6 +45,15 @@ impl Record {
         self.clusters.values().any(|held| held.spec.name == name || is_kept_as(held))
     }
 
+    /// An unused name such as `app-kept` or `app-kept-2`.
+    pub fn free_name(&self, of: &str, suffix: &str) -> Result<String, Refusal> {
+        let of: String = of.chars().take(NAME_KEPT).collect();
+        let of = of.trim_end_matches('-');
+        let numbered = (2..NAMES_MAX).map(|n| format!("{of}-{suffix}-{n}"));
+        let free = std::iter::once(format!("{of}-{suffix}")).chain(numbered).find(|name| !self.has_name(name));
+        free.ok_or_else(|| conflict(format!("all names such as {of}-{suffix} are taken; delete some clusters")))
+    }
+
     /// The newest cluster that `cluster` has replaced in a rollback, and that is still kept.
     pub fn kept_aside_by(&self, cluster: ClusterId) -> Option<&ClusterRecord> {
         // Ids are v7 UUIDs, which sort by time, so the last one is the newest.
@@ -55,9 +69,30 @@ impl Record {
         takes_place: &TakesPlace,
     ) -> Result<(), Refusal> {
         let of = self.clusters.get(&takes_place.of).ok_or_else(|| not_found("cluster", takes_place.of))?;
-        let (from, when) = match origin {
-            Origin::Fork(forked) => (forked.cluster, forked.taken.to_string()),
-            Origin::Backup(restored) => (restored.cluster, restored.moment.to_string()),
+        let name = of.spec.name.clone();
+        self.add_replacement(at, new, origin, takes_place)?;
+        let when = match origin {
+            Origin::Fork(forked) => forked.taken.to_string(),
+            Origin::Backup(restored) => restored.moment.to_string(),
+        };
+        self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
+        let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
+        self.note(at, "rollback_requested", message, Some(takes_place.of), None);
+        Ok(())
+    }
+
+    /// Adds the cluster that is to replace another one, in a rollback or an upgrade.
+    pub(crate) fn add_replacement(
+        &mut self,
+        at: WallTime,
+        new: &NewCluster,
+        origin: Origin<'_>,
+        takes_place: &TakesPlace,
+    ) -> Result<(), Refusal> {
+        let of = self.clusters.get(&takes_place.of).ok_or_else(|| not_found("cluster", takes_place.of))?;
+        let from = match origin {
+            Origin::Fork(forked) => forked.cluster,
+            Origin::Backup(restored) => restored.cluster,
         };
         let source = self.clusters.get(&from).and_then(|source| source.aside);
         if from != of.id && source.is_none_or(|aside| aside.to != of.id) {
@@ -76,15 +111,11 @@ impl Record {
         if takes_place.kept_as == new.spec.name {
             return Err(conflict("both clusters would share one name"));
         }
-        let name = of.spec.name.clone();
         self.add_cluster(at, new, Some(origin), Admission::Replacement)?;
         if let Some(made) = self.clusters.get_mut(&new.id) {
             made.takes_place = Some(takes_place.clone());
         }
         self.extend_scopes(takes_place.of, new.id);
-        self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
-        let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
-        self.note(at, "rollback_requested", message, Some(takes_place.of), None);
         Ok(())
     }
 
@@ -127,7 +158,8 @@ impl Record {
         }
     }
 
-    fn check_can_be_replaced(&self, of: &ClusterRecord) -> Result<(), Refusal> {
+    pub(crate) fn check_can_be_replaced(&self, of: &ClusterRecord) -> Result<(), Refusal> {
+        self.check_not_upgrading(of.id)?;
         of.check_active()?;
         let name = &of.spec.name;
         if let Some((replacement, _)) = self.pending_rollback_of(of.id) {
@@ -217,7 +249,7 @@ impl Record {
                 (Some(next), None) => held.aside = Some(Aside { to: next.to, ..aside }),
                 _ => {
                     held.aside = None;
-                    reopened.push((held.id, held.spec.name.clone()));
+                    reopened.extend((!aside.by_upgrade).then(|| (held.id, held.spec.name.clone())));
                 }
             }
         }
@@ -233,7 +265,7 @@ impl ClusterRecord {
         if self.aside.is_some() {
             return Err(conflict(format!("cluster {} is set aside already", self.spec.name)));
         }
-        self.aside = Some(Aside { to, revision: self.revision + 1 });
+        self.aside = Some(Aside { to, revision: self.revision + 1, by_upgrade: false });
         outcome.event("cluster_set_aside", format!("cluster {} takes no clients", self.spec.name));
         Ok(())
     }

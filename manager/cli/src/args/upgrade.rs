@@ -1,0 +1,42 @@
+//! `pgstead cluster upgrade`, as it is typed.
+
+use super::WaitArgs;
+use clap::Args;
+use pgstead_api::parse_duration;
+use std::time::Duration;
+
+#[derive(Args, Clone, Debug)]
+pub struct UpgradeArgs {
+    /// Name or id
+    #[arg(value_name = "CLUSTER")]
+    pub name: String,
+    /// Upgrade to this major version of Postgres. Repeat the command to watch an upgrade that is under way
+    #[arg(long, value_name = "VERSION", conflicts_with_all = ["undo", "cancel"])]
+    pub to: Option<u16>,
+    /// Upgrade only a fork, and keep it for your tests. The cluster is not changed
+    #[arg(long, conflicts_with_all = ["undo", "cancel", "in_window", "max_pause"])]
+    pub rehearse: bool,
+    /// Give up, and reopen the cluster, if writes would pause for longer than this [default: 60s]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "cancel")]
+    pub max_pause: Option<Duration>,
+    /// Rehearse and copy now, but pause in the cluster's next maintenance window
+    #[arg(long, conflicts_with_all = ["undo", "cancel"])]
+    pub in_window: bool,
+    /// Rebuild the indexes whose collation has changed, within the pause
+    #[arg(long, conflicts_with_all = ["undo", "cancel"])]
+    pub reindex: bool,
+    /// Go back to the cluster that the last upgrade kept. The current cluster is kept in turn
+    #[arg(long, conflicts_with = "cancel")]
+    pub undo: bool,
+    /// Accept that clients no longer see the writes since the upgrade
+    #[arg(long, requires = "undo", conflicts_with_all = ["to", "cancel"])]
+    pub accept_data_loss: bool,
+    /// Cancel the upgrade or rehearsal that is under way. The cluster keeps its version
+    #[arg(long, conflicts_with_all = ["no_wait", "timeout"])]
+    pub cancel: bool,
+    /// Skip the confirmation prompt
+    #[arg(long)]
+    pub yes: bool,
+    #[command(flatten)]
+    pub wait: WaitArgs,
+}

@@ -1,0 +1,69 @@
+//! `pgstead cluster upgrade`: begins, watches, cancels or undoes a major upgrade.
+
+use super::dialog::{finish, type_the_name};
+use crate::args::UpgradeArgs;
+use crate::exit::Failure;
+use crate::render::upgrades::{describe_obstacles, describe_upgrade};
+use crate::screen::Screen;
+use crate::wait;
+use pgstead_api::UpgradeBody;
+use pgstead_api::client::Client;
+use pgstead_api::view::ClusterView;
+use pgstead_types::upgrades::MAX_PAUSE_DEFAULT;
+
+pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let name = &args.name;
+    if args.cancel {
+        let cancelled = client.cancel_upgrade(name).await?;
+        return screen.show(&cancelled, |_, _| format!("cancelled; {name} keeps its version and its data"));
+    }
+    if args.to.is_none() && !args.undo {
+        if args.rehearse || args.in_window || args.reindex || args.yes || args.max_pause.is_some() {
+            return Err(Failure::usage("the new version is missing; add it, as in --to 17"));
+        }
+        return screen.show(&client.last_upgrade(name).await?, |view, _| describe_upgrade(view));
+    }
+    let cluster = client.cluster(name).await?;
+    // Use the id, because another cluster takes the name.
+    let id = cluster.id.to_string();
+    let is_running = client.last_upgrade(&id).await.is_ok_and(|last| last.progress.is_some());
+    if let Some(to) = args.to.filter(|_| !args.yes && !args.rehearse && !is_running) {
+        type_the_name(&cluster.name, &describe_plan(args, &cluster, to), "upgrading", screen)?;
+    }
+    let body = UpgradeBody {
+        to: args.to,
+        rehearse: args.rehearse,
+        max_pause_ms: args.max_pause.map(|pause| u32::try_from(pause.as_millis()).unwrap_or(u32::MAX)),
+        in_window: args.in_window,
+        reindex: args.reindex,
+        undo: args.undo,
+        accept_data_loss: args.accept_data_loss,
+    };
+    let accepted = client.upgrade(&id, &body).await?;
+    if args.wait.no_wait {
+        return finish(client, &accepted, args.wait, screen, "").await;
+    }
+    let Err(mut failure) = wait::for_end(client, accepted.operation, args.wait.timeout, screen).await else {
+        return screen.show(&client.last_upgrade(&id).await?, |view, _| describe_upgrade(view));
+    };
+    if let Ok(view) = client.last_upgrade(&id).await
+        && let Some(why) = view.failure.as_ref().filter(|_| view.operation == accepted.operation)
+    {
+        if !view.obstacles.is_empty() {
+            screen.show(&view, |view, _| describe_obstacles(view).join("\n"))?;
+        }
+        failure.message = format!("{} stays on Postgres {}: {why}", cluster.name, view.from);
+    }
+    Err(failure)
+}
+
+fn describe_plan(args: &UpgradeArgs, cluster: &ClusterView, to: u16) -> String {
+    format!(
+        "pgstead rehearses the upgrade of {} to Postgres {to} on a fork. If that passes, writes pause for at most \
+         about {} s, and all sessions end. Unlogged tables are emptied. The old cluster is kept, so the pools need \
+         space for {} more members.",
+        cluster.name,
+        args.max_pause.unwrap_or(MAX_PAUSE_DEFAULT).as_secs(),
+        cluster.members.len()
+    )
+}

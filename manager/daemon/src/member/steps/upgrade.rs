@@ -1,0 +1,101 @@
+//! Executes a member's steps of a major upgrade. Their results go into the member's notes, and from there into its reports.
+
+use super::execute::{ExecuteError, Executor};
+use crate::error_chain::chain;
+use crate::member::instance_config::SetupError;
+use pgstead_replication::instance::{self as postgres, ChangedCollations, NewVersion, UpgradeError};
+use pgstead_types::report::CleanStop;
+use pgstead_types::upgrades::{Conversion, ConversionSeen, Converted, ConvertedData, Survey, UpgradeStage};
+use pgstead_types::{Bytes, Position};
+use std::time::Duration;
+
+/// How long the old leader waits for the consumers of its logical slots. The controller allows 10 s for this and the stop.
+const CONSUMERS_WAIT: Duration = Duration::from_secs(7);
+
+impl<'a> Executor<'a> {
+    fn conversion(&self) -> Result<(&'a Conversion, NewVersion), SetupError> {
+        let conversion =
+            self.cluster.conversion.as_deref().ok_or_else(|| SetupError::Unknown("upgrade".to_string()))?;
+        let major = conversion.to_major;
+        let bin_dir = self.context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
+        Ok((conversion, NewVersion { bin_dir, major }))
+    }
+
+    fn note_conversion(&mut self, change: impl FnOnce(&mut ConversionSeen)) -> Result<(), ExecuteError> {
+        self.note(|noted| change(noted.conversion.get_or_insert_default()))
+    }
+
+    pub(super) async fn prepare_upgrade(&mut self) -> Result<(), ExecuteError> {
+        let (conversion, new) = self.conversion()?;
+        let collations = if conversion.reindex { ChangedCollations::Reindex } else { ChangedCollations::Refuse };
+        match self.instance.prepare_upgrade(&new, collations).await {
+            Ok(postgres::UpgradeSurvey { tables, unlogged, to_do, reindex }) => {
+                self.note_conversion(|seen| seen.survey = Some(Survey { tables, unlogged, reindexed: reindex, to_do }))
+            }
+            Err(UpgradeError::Obstacles(obstacles)) => self.note_conversion(|seen| seen.obstacles = obstacles),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    /// A failed conversion is not repeated, because `pg_upgrade` has changed this copy of the data.
+    pub(super) async fn convert(&mut self) -> Result<(), ExecuteError> {
+        let (conversion, new) = self.conversion()?;
+        let seal = conversion.seal.map(|seal| CleanStop { timeline: seal.timeline, checkpoint: seal.lsn });
+        let result = self.instance.convert(&new, seal).await;
+        self.note_conversion(|seen| match result {
+            Ok(converted) => seen.data = done(converted),
+            Err(UpgradeError::Obstacles(obstacles)) => seen.obstacles = obstacles,
+            Err(error) => seen.data = ConvertedData::Unusable { why: chain(&error) },
+        })
+    }
+
+    pub(super) async fn take_delta(&mut self) -> Result<(), ExecuteError> {
+        let (conversion, new) = self.conversion()?;
+        let Some(converted) = &conversion.converted else { return Ok(()) };
+        let applied = async {
+            self.fetch_delta(conversion.head, converted.delta_bytes).await.map_err(ExecuteError::Delta)?;
+            Ok(self.instance.apply_delta(&new, &self.instance.delta_path(), &converted.delta_sha256).await?)
+        };
+        let why = match applied.await {
+            Ok(converted) => return self.note_conversion(|seen| seen.data = done(converted)),
+            // The delta is worth another attempt until there is a leader to copy from.
+            Err(error @ ExecuteError::Delta(_)) if conversion.stage < UpgradeStage::Opening => return Err(error),
+            Err(error) => chain(&error),
+        };
+        tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "cannot take the delta, and will be rebuilt");
+        self.note_conversion(|seen| seen.data = ConvertedData::Unusable { why })?;
+        self.instance.fence().await?;
+        self.instance.remove_upgrade_files().await?;
+        Ok(self.instance.discard_older_than(new.major).await?)
+    }
+
+    /// Lets the consumers of logical slots confirm the last commit. If they do not, the stopped leader reports that as an obstacle.
+    pub(super) async fn drain_slots_for_upgrade(&self) {
+        if self.cluster.is_sealed_for_upgrade()
+            && self.cluster.switchover.as_ref().is_some_and(|stop| stop.draining && stop.from == self.member)
+            && let Err(error) = self.instance.drain_slots(CONSUMERS_WAIT).await
+        {
+            tracing::warn!(cluster = %self.cluster.spec.name, error = %chain(&error), "logical slots cannot be handed over");
+        }
+    }
+
+    /// Creates the slots, rebuilds indexes and enables subscriptions. It does nothing once any leader of the cluster has done that.
+    pub(super) async fn finish_upgrade(&mut self) -> Result<(), ExecuteError> {
+        let Some(conversion) = self.cluster.conversion.as_deref() else { return Ok(()) };
+        let finished = self.instance.finish_upgrade(&conversion.slots).await;
+        if let (Err(UpgradeError::Obstacles(obstacles)), true) = (&finished, conversion.is_rehearsal) {
+            self.note_conversion(|seen| seen.obstacles.clone_from(obstacles))?;
+        }
+        finished?;
+        Ok(self.instance.enable_subscriptions().await?)
+    }
+}
+
+fn done(converted: postgres::Converted) -> ConvertedData {
+    ConvertedData::Done(Converted {
+        system_identifier: converted.system_identifier,
+        delta_sha256: converted.delta_sha256,
+        delta_bytes: Bytes(converted.delta_bytes),
+        start: Position { timeline: converted.start.timeline, lsn: converted.start.checkpoint },
+    })
+}

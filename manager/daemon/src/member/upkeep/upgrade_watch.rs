@@ -1,0 +1,96 @@
+//! Reports a member's part in a major upgrade. The old leader reports its logical slots, and the new leader runs `ANALYZE`.
+
+use crate::error_chain::chain;
+use crate::member::context::NodeContext;
+use crate::member_state::durable_notes::Notes;
+use pgstead_replication::Instance;
+use pgstead_replication::instance::{NewVersion, UpgradeError};
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::{MemberReport, PostgresSeen};
+use pgstead_types::upgrades::{ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};
+use std::sync::Arc;
+use tokio::task::JoinSet;
+
+/// `ANALYZE` is repeated after a broken connection. After this many failures it is left to the operator.
+const ANALYZE_ATTEMPTS_MAX: u32 = 3;
+
+#[derive(Default)]
+pub struct UpgradeWatch {
+    handover: Option<Handover>,
+    analyzing: JoinSet<Result<Vec<Obstacle>, UpgradeError>>,
+    attempts: u32,
+    /// The tables on which `ANALYZE` has failed, once it has ended.
+    analyzed: Option<Vec<Obstacle>>,
+}
+
+impl UpgradeWatch {
+    pub async fn look(
+        &mut self,
+        context: &NodeContext,
+        instance: &Arc<Instance>,
+        cluster: &ClusterRecord,
+        notes: &Notes,
+        seen: &MemberReport,
+    ) -> Option<Box<ConversionSeen>> {
+        let Some(conversion) = cluster.conversion.as_ref().filter(|it| it.stage != UpgradeStage::Ended) else {
+            let record = context.consensus.record();
+            let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen).await;
+            return Some(Box::new(ConversionSeen { handover, ..ConversionSeen::default() }));
+        };
+        let mut report = notes.get().conversion.clone().unwrap_or_default();
+        if conversion.stage == UpgradeStage::Analyzing && seen.as_primary().is_some() {
+            self.analyze(instance);
+            report.is_analyzed = self.analyzed.is_some();
+            report.obstacles.extend(self.analyzed.iter().flatten().cloned());
+        }
+        Some(Box::new(report))
+    }
+
+    async fn hand_over(
+        &mut self,
+        context: &NodeContext,
+        instance: &Instance,
+        upgrade: &Upgrade,
+        seen: &MemberReport,
+    ) -> Option<Handover> {
+        let (copy, stage) = (upgrade.copy?, upgrade.stage);
+        if self.handover.as_ref().is_none_or(|known| (known.copy, known.stage) != (copy, stage)) {
+            let read = match (stage, &seen.postgres) {
+                (UpgradeStage::Preparing, PostgresSeen::Primary(_)) => {
+                    let major = upgrade.asked.to_major;
+                    let new = NewVersion { bin_dir: context.postgres.get(&major)?.clone(), major };
+                    instance.leader_obstacles(&new).await.map(|obstacles| (Vec::new(), obstacles))
+                }
+                (UpgradeStage::Sealing, PostgresSeen::Down { clean: Some(_) }) => {
+                    instance.sealed_slots().await.map(|slots| (slots, Vec::new()))
+                }
+                _ => return None,
+            };
+            let (slots, obstacles) = read.unwrap_or_else(|error| match error {
+                UpgradeError::Obstacles(obstacles) => (Vec::new(), obstacles),
+                error => {
+                    let problem = format!("the leader's logical slots cannot be read: {}", chain(&error));
+                    (Vec::new(), vec![Obstacle::new(problem, "repeat the command when the cluster is healthy")])
+                }
+            });
+            self.handover = Some(Handover { copy, stage, slots, obstacles });
+        }
+        self.handover.clone()
+    }
+
+    fn analyze(&mut self, instance: &Arc<Instance>) {
+        match self.analyzing.try_join_next() {
+            Some(Ok(Ok(obstacles))) => self.analyzed = Some(obstacles),
+            Some(Ok(Err(error))) if self.attempts >= ANALYZE_ATTEMPTS_MAX => {
+                let problem = format!("ANALYZE fails: {}", chain(&error));
+                self.analyzed = Some(vec![Obstacle::new(problem, "run ANALYZE in each database")]);
+            }
+            _ => {}
+        }
+        if self.analyzed.is_none() && self.analyzing.is_empty() {
+            self.attempts += 1;
+            let instance = instance.clone();
+            self.analyzing.spawn(async move { instance.analyze_upgraded().await });
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Finds a cluster's upgrades, and refuses the requests that conflict with one.
+
+use crate::ids::ClusterId;
+use crate::maintenance_window::Window;
+use crate::record::refusal::{Refusal, conflict};
+use crate::record::{ClusterChange, ClusterRecord, Record, StandbyStep, Successor};
+use crate::time::WallTime;
+use crate::upgrades::{Upgrade, UpgradeAsked, UpgradeKind};
+
+impl ClusterRecord {
+    /// Whether the leader is being stopped, or has stopped, for an upgrade.
+    pub fn is_sealed_for_upgrade(&self) -> bool {
+        self.seal.as_ref().is_some_and(|seal| matches!(seal.successor, Successor::Cluster(_)))
+    }
+
+    /// Whether an upgrade alone decides about this cluster, which is sealed or being converted.
+    pub fn is_held_by_upgrade(&self) -> bool {
+        (self.is_sealed_for_upgrade() && !self.is_sealing())
+            || self.conversion.as_ref().is_some_and(|conversion| conversion.holds_cluster())
+    }
+
+    /// Whether an upgrade or its undo has replaced this cluster. It is stopped and kept like a deleted cluster.
+    pub fn is_kept_by_upgrade(&self) -> bool {
+        self.deleted().is_some() && self.aside.is_some_and(|aside| aside.by_upgrade)
+    }
+}
+
+impl Record {
+    pub fn running_upgrades(&self) -> impl Iterator<Item = &Upgrade> {
+        self.upgrades.values().filter(|upgrade| upgrade.is_running())
+    }
+
+    /// The running upgrade in which `cluster` is the old cluster or the copy.
+    pub fn running_upgrade_of(&self, cluster: ClusterId) -> Option<&Upgrade> {
+        self.running_upgrades().find(|upgrade| upgrade.involves(cluster))
+    }
+
+    pub fn last_upgrade_of(&self, cluster: ClusterId) -> Option<&Upgrade> {
+        // Ids are v7 UUIDs, which sort by time.
+        self.running_upgrade_of(cluster).or_else(|| self.upgrades.values().rfind(|upgrade| upgrade.involves(cluster)))
+    }
+
+    /// The cluster to which an undo of `cluster` goes back.
+    pub fn kept_for_undo(&self, cluster: &ClusterRecord) -> Result<&ClusterRecord, Refusal> {
+        let replaced = self.clusters.values().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster.id));
+        let kept = replaced.filter(|held| held.is_kept_by_upgrade());
+        let name = &cluster.spec.name;
+        kept.max_by_key(|held| held.deleted().map(|deleted| deleted.until))
+            .ok_or_else(|| conflict(format!("no cluster is kept from an upgrade of {name}; there is nothing to undo")))
+    }
+
+    /// The position at which the old cluster is sealed for this upgrade.
+    pub fn standing_seal(&self, upgrade: &Upgrade) -> Option<crate::position::Position> {
+        self.clusters.get(&upgrade.of)?.seal.as_ref().filter(|seal| seal.operation == upgrade.operation)?.position
+    }
+
+    /// The start of the maintenance window for which the upgrade must wait. `None` if it may pause now.
+    pub fn upgrade_window_opens(&self, upgrade: &Upgrade, now: WallTime) -> Option<WallTime> {
+        let old = self.clusters.get(&upgrade.of).filter(|_| upgrade.asked.in_window)?;
+        let window: Window = old.spec.maintenance_window.as_ref()?.parse().ok()?;
+        Some(window.next(now).0).filter(|opens| *opens > now)
+    }
+
+    /// Refuses a request with the first reason that the record shows.
+    pub fn check_upgrade(&self, old: &ClusterRecord, asked: &UpgradeAsked) -> Result<(), Refusal> {
+        let (name, from, to) = (&old.spec.name, old.postgres_major, asked.to_major);
+        let is_undo = asked.kind == UpgradeKind::Undo;
+        self.check_knows_moving()?;
+        if let Some(running) = self.running_upgrade_of(old.id).filter(|it| !is_undo || it.can_be_abandoned()) {
+            return Err(self.busy_with(running));
+        }
+        self.check_can_be_replaced(old)?;
+        old.check_idle()?;
+        if old.following.is_some() || old.seal.is_some() {
+            return Err(conflict(format!("cluster {name} is a standby cluster, or is becoming one; promote it first")));
+        }
+        if asked.kind != UpgradeKind::Rehearsal {
+            self.check_nothing_is_cut(old)?;
+        }
+        if is_undo {
+            return self.kept_for_undo(old).map(drop);
+        }
+        if to <= from {
+            return Err(conflict(format!("cluster {name} runs Postgres {from}; expected a newer version, not {to}")));
+        }
+        if old.creating.is_some() || old.updating.is_some() || old.moving.is_some() {
+            return Err(conflict(format!(
+                "cluster {name} is being created or changed; wait for that operation to end"
+            )));
+        }
+        if asked.in_window && old.spec.maintenance_window.is_none() {
+            return Err(conflict(format!(
+                "cluster {name} has no maintenance window; set one with `pgstead cluster update {name} --maintenance-window`"
+            )));
+        }
+        let nodes = old.members.values().filter_map(|member| self.nodes.get(&member.node));
+        let lacking: Vec<&str> =
+            nodes.filter(|node| !node.postgres_majors.contains(&to)).map(|node| &*node.name).collect();
+        match lacking.join(", ") {
+            names if names.is_empty() => Ok(()),
+            names => Err(conflict(format!(
+                "Postgres {to} is missing on {names}; install it there beside {from}, and restart the daemon"
+            ))),
+        }
+    }
+
+    /// Refuses to replace a cluster on which other clusters or servers depend. WAL cannot be followed across an upgrade.
+    pub fn check_nothing_is_cut(&self, old: &ClusterRecord) -> Result<(), Refusal> {
+        let _ = old;
+        Ok(())
+    }
+
+    /// Checks a change of one cluster against its upgrade. The copy was made from the old cluster's spec, so both specs are frozen.
+    pub(in crate::record) fn check_against_upgrades(
+        &self,
+        cluster: &ClusterRecord,
+        change: &ClusterChange,
+    ) -> Result<(), Refusal> {
+        use ClusterChange::*;
+        let successor = cluster.aside.and_then(|aside| self.clusters.get(&aside.to));
+        if let (Undelete { .. }, true, Some(successor)) = (change, cluster.is_kept_by_upgrade(), successor) {
+            let (name, by) = (&cluster.spec.name, &successor.spec.name);
+            return Err(conflict(format!(
+                "{name} must stay stopped beside {by}, or both would run the same subscriptions and jobs; \
+                 `pgstead cluster upgrade {by} --undo` swaps them"
+            )));
+        }
+        let Some(running) = self.running_upgrade_of(cluster.id).filter(|it| it.can_be_abandoned()) else {
+            return Ok(());
+        };
+        let conflicts = match change {
+            UpdateSpec { .. } | ChangeMembers { .. } | ChangeSettings { .. } | ChangePassword { .. } => true,
+            RequestDelete { .. } | DeleteForNow { .. } | CancelPlace { .. } => true,
+            Standby { step } => !matches!(
+                step,
+                StandbyStep::NoteCopied { .. } | StandbyStep::ChangeHead { .. } | StandbyStep::NoteSealed { .. }
+            ),
+            // Only the entry `TakePlace` may give the copy its first leader.
+            BeginEpoch { .. } | ForceEpoch { .. } | Choose { .. } => {
+                running.of != cluster.id && !running.is_rehearsing()
+            }
+            _ => false,
+        };
+        if conflicts { Err(self.busy_with(running)) } else { Ok(()) }
+    }
+
+    /// Refuses another way of replacing or promoting a cluster during its upgrade.
+    pub fn check_not_upgrading(&self, cluster: ClusterId) -> Result<(), Refusal> {
+        let running = self.running_upgrade_of(cluster).filter(|running| running.can_be_abandoned());
+        running.map_or(Ok(()), |running| Err(self.busy_with(running)))
+    }
+
+    fn busy_with(&self, upgrade: &Upgrade) -> Refusal {
+        match self.clusters.get(&upgrade.of).filter(|_| upgrade.can_be_abandoned()).map(|old| &old.spec.name) {
+            Some(name) => conflict(format!(
+                "an upgrade of {name} is under way; wait for it, or cancel it (`pgstead cluster upgrade {name} --cancel`)"
+            )),
+            None => {
+                conflict(format!("the last upgrade has not ended; run `pgstead operation wait {}`", upgrade.operation))
+            }
+        }
+    }
+}

@@ -1,0 +1,5 @@
+//! Tests moving data: upgrades, imports, standby clusters and links.
+
+mod upgrade;
+mod upgrade_bed;
+mod upgrade_faults;

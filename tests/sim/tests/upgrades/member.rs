@@ -1,0 +1,161 @@
+//! A model of one member: its data, its Postgres, and its node's notes. A position is the number of WAL records before it.
+
+use pgstead_agent::Action;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::report::following::{FollowingSeen, WalHistory};
+use pgstead_types::report::*;
+use pgstead_types::upgrades::{Converted, ConvertedData, Survey};
+use pgstead_types::{Bytes, ClusterId, Incarnation, Lsn, MemberId, NodeId, Position, Timeline};
+use std::collections::BTreeSet;
+
+#[derive(Clone)]
+pub struct Data {
+    pub identity: DataIdentity,
+    /// The rows that were in the table files when this WAL began.
+    pub base: BTreeSet<u32>,
+    /// Each record's timeline, and the row that it commits.
+    pub wal: Vec<(Timeline, Option<u32>)>,
+}
+
+impl Data {
+    fn new(incarnation: Incarnation, postgres_major: u16, base: BTreeSet<u32>) -> Self {
+        let identity = DataIdentity { incarnation, system_identifier: postgres_major.to_string(), postgres_major };
+        Self { identity, base, wal: vec![(Timeline(1), None)] }
+    }
+    pub fn rows(&self) -> BTreeSet<u32> {
+        self.base.iter().copied().chain(self.wal.iter().filter_map(|(_, row)| *row)).collect()
+    }
+    pub fn end(&self) -> Position {
+        Position { timeline: self.wal[self.wal.len() - 1].0, lsn: Lsn(self.wal.len() as u64) }
+    }
+    pub fn history(&self) -> WalHistory {
+        let forks = self.wal.windows(2).zip(1..).filter(|(pair, _)| pair[0].0 != pair[1].0);
+        let forks = forks.map(|(pair, lsn)| Position { timeline: pair[0].0, lsn: Lsn(lsn) }).collect();
+        WalHistory { end: self.end(), forks }
+    }
+}
+
+#[derive(Clone)]
+pub struct Member {
+    pub node: NodeId,
+    pub data: Option<Data>,
+    pub seen: MemberReport,
+}
+
+impl Member {
+    pub fn new(cluster: ClusterId, member: MemberId, node: NodeId) -> Self {
+        let seen = serde_json::json!({ "cluster": cluster, "member": member, "volume_present": false, "data": "absent",
+            "promised": 0, "postgres": { "down": { "clean": null } } });
+        Self { node, data: None, seen: serde_json::from_value(seen).expect("the other fields have defaults") }
+    }
+
+    pub fn copy_from(&mut self, source: &Data, incarnation: Incarnation) {
+        self.data = Some(Data { identity: DataIdentity { incarnation, ..source.identity.clone() }, ..source.clone() });
+    }
+
+    pub fn crash(&mut self) {
+        if !matches!(self.seen.postgres, PostgresSeen::Down { .. }) {
+            self.seen.postgres = PostgresSeen::Down { clean: None };
+        }
+    }
+
+    /// Brings the report up to date with the data.
+    pub fn observe(&mut self, cluster: &ClusterRecord) {
+        self.seen.revision = cluster.revision;
+        let Some(data) = &self.data else { return };
+        self.seen.data = DataSeen::Present(data.identity.clone());
+        match &mut self.seen.postgres {
+            PostgresSeen::Primary(primary) => primary.flushed = data.end().lsn,
+            PostgresSeen::Standby(standby) => (standby.replayed, standby.position) = (data.end().lsn, Some(data.end())),
+            _ => {}
+        }
+        let last = self.seen.following.take().unwrap_or_default();
+        self.seen.following = cluster.head().map(|_| FollowingSeen { wal: data.history(), ..last });
+    }
+
+    /// Executes an action that needs no other member.
+    pub fn execute(&mut self, cluster: &ClusterRecord, action: Action) {
+        let seen = &mut self.seen;
+        match (action, &mut seen.postgres, &mut self.data) {
+            (Action::CreateVolume, ..) => seen.volume_present = true,
+            (Action::RemoveVolume, _, data) => {
+                (seen.volume_present, seen.data, *data) = (false, DataSeen::Absent, None)
+            }
+            (Action::InitDatabase { incarnation }, _, data) => {
+                *data = Some(Data::new(incarnation, 15, BTreeSet::new()))
+            }
+            (Action::StartStandby { access, .. }, postgres, _) => {
+                let standby = serde_json::json!({ "replayed": Lsn(0), "access": access });
+                *postgres =
+                    PostgresSeen::Standby(serde_json::from_value(standby).expect("the other fields have defaults"));
+            }
+            (Action::SavePromise { epoch }, ..) => (seen.promised, seen.answer) = (epoch, None),
+            (Action::AnswerPromise { epoch }, _, Some(data)) => {
+                seen.answer =
+                    Some(PromiseAnswer { epoch, incarnation: data.identity.incarnation, position: data.end() })
+            }
+            (Action::FetchLog { epoch, .. }, ..) => seen.fetched = Some(epoch),
+            (Action::Checkpoint { operation }, ..) => seen.checkpointed = Some(operation),
+            (Action::Promote { epoch, timeline, sync_set, admitted }, postgres, Some(data)) => {
+                let fork = data.end();
+                data.wal.push((timeline, None));
+                *postgres = PostgresSeen::Primary(PrimarySeen {
+                    epoch: Some(epoch),
+                    timeline,
+                    flushed: data.end().lsn,
+                    fork_lsn: fork.lsn,
+                    parent: Some(fork.timeline),
+                    end_of_recovery: data.end().lsn,
+                    access: ClientAccess::Holding,
+                    read_only: false,
+                    sync_set: Some(sync_set),
+                    slots: admitted.clone(),
+                    admitted,
+                    senders: Vec::new(),
+                });
+            }
+            (Action::UpdateSyncSet { by, sync_set, admitted, .. }, PostgresSeen::Primary(primary), _) => {
+                (primary.sync_set, primary.slots, primary.admitted) = (Some(sync_set), admitted.clone(), admitted);
+                seen.set_by = Some(by);
+            }
+            (
+                action @ (Action::OpenClients | Action::HoldClients { .. }),
+                PostgresSeen::Primary(PrimarySeen { access, .. }) | PostgresSeen::Standby(StandbySeen { access, .. }),
+                _,
+            ) => *access = if action == Action::OpenClients { ClientAccess::Open } else { ClientAccess::Holding },
+            (Action::CutUpstream, PostgresSeen::Standby(standby), _) => {
+                (standby.upstream, standby.receiver, standby.relays_to) = (None, None, BTreeSet::new())
+            }
+            (Action::Follow { of }, PostgresSeen::Standby(standby), _) => standby.upstream = Some(of),
+            (Action::Relay { admitted, .. }, PostgresSeen::Standby(standby), _) => {
+                (standby.slots, standby.relays_to) = (admitted.clone(), admitted)
+            }
+            (Action::StopCleanly { .. } | Action::Fence, ..) => self.crash(),
+            (Action::PrepareUpgrade, ..) => seen.conversion.get_or_insert_default().survey = Some(Survey::default()),
+            (Action::Convert | Action::TakeDelta, ..) => self.convert(cluster),
+            (action, ..) => panic!("{action:?} is not modelled for this state"),
+        }
+    }
+
+    /// Keeps this member's own rows, as linking its own table files does.
+    fn convert(&mut self, cluster: &ClusterRecord) {
+        self.crash();
+        let conversion = cluster.conversion.as_ref().expect("only a copy is converted");
+        let is_at_seal = |data: &Data| {
+            conversion.seal.is_none_or(|seal| data.end() == Position { lsn: Lsn(seal.lsn.0 + 1), ..seal })
+        };
+        let incarnation = self.seen.incarnation().unwrap_or(cluster.members[&self.seen.member].current());
+        self.data =
+            self.data.take().filter(is_at_seal).map(|old| Data::new(incarnation, conversion.to_major, old.rows()));
+        self.seen.data = DataSeen::Lost { incarnation };
+        self.seen.conversion.get_or_insert_default().data = match &self.data {
+            None => ConvertedData::Unusable { why: "it is not at the seal".to_string() },
+            Some(data) => ConvertedData::Done(Converted {
+                system_identifier: data.identity.system_identifier.clone(),
+                delta_sha256: String::new(),
+                delta_bytes: Bytes(1),
+                start: Position { timeline: Timeline(1), lsn: Lsn(0) },
+            }),
+        };
+    }
+}
