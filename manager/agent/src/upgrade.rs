@@ -19,6 +19,8 @@ pub(crate) fn next(context: &MemberContext<'_>) -> Option<Next> {
     }
     let is_head = conversion.head == context.member.id;
     match conversion.stage {
+        // A recovered record may lack the swap. It can then reopen the old cluster, so the copy must not go on as a primary.
+        _ if context.seen.as_primary().is_some() => Some(Next::act(Action::Fence)),
         UpgradeStage::Sealed if is_head => Some(convert(context)),
         // The record is older than this member's data.
         _ if major == Some(conversion.to_major) => Some(Next::wait()),

@@ -80,7 +80,7 @@ async fn watch(
             Ok(operation) if operation.ended() => return Ok(operation),
             Ok(operation) => {
                 heard = Tick::now();
-                let steps = match client.cluster(&operation.cluster.id.to_string()).await {
+                let steps = match client.cluster(&working_cluster(client, &operation).await).await {
                     Ok(cluster) => describe_obstacles(&cluster),
                     // The cluster may be gone already; the operation tells the rest.
                     Err(_) => String::new(),
@@ -119,6 +119,15 @@ async fn watch(
             ));
         }
     }
+}
+
+/// The id of the cluster whose members do the operation's work. An upgrade works on a copy.
+async fn working_cluster(client: &Client, operation: &OperationView) -> String {
+    let id = operation.cluster.id.to_string();
+    if operation.kind != pgstead_types::record::OperationKind::UpgradeCluster {
+        return id;
+    }
+    client.last_upgrade(&id).await.ok().and_then(|view| view.copy).map_or(id, |copy| copy.id.to_string())
 }
 
 /// The members' current steps. While no member is working, the findings tell what the operation waits for.

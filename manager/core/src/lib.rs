@@ -42,5 +42,5 @@ pub use situations::notices::{NoticeMemory, NoticeTimes, Sighting};
 pub use situations::regions::{RegionMemory, RegionPlan, RegionStep, decide_regions};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
-pub use situations::upgrade::decide_upgrade;
+pub use situations::upgrade::{could_serve_again, decide_upgrade};
 pub use timeouts::Policy;

@@ -120,7 +120,8 @@ fn check_undo(record: &Record, cluster: &ClusterRecord, body: &UpgradeBody) -> R
         cluster.spec.name,
         paused.map_or("the upgrade".to_string(), |at| at.to_string())
     );
-    Err(Problem::new(Code::Conflict, why))
+    let replicas = crate::view::cut_replicas(record, cluster).into_iter().map(|cut| format!(". Also, {cut}"));
+    Err(Problem::new(Code::Conflict, why + &String::from_iter(replicas)))
 }
 
 /// Cancels an upgrade or a rehearsal. The cluster keeps its version, and the copy is deleted.

@@ -511,6 +511,12 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
         let state = if cluster.is_kept_by_upgrade() { "stopped by an upgrade or its undo" } else { "deleted" };
         return (Health::Deleted, format!("{state}, and kept until {}", deleted.until));
     }
+    if cluster.is_held_by_upgrade() {
+        return match cluster.seal {
+            Some(_) => (Health::NoLeader, "writes are paused for a major upgrade".to_string()),
+            None => (Health::Creating, "a major upgrade is converting this copy".to_string()),
+        };
+    }
     let leader = cluster.leadership.leader().map(|id| member_name(cluster, id)).unwrap_or_default();
     match &cluster.leadership {
         _ if cluster.creating.is_some() && !cluster.has_stable_roles() => {

@@ -105,6 +105,7 @@ pub use status::{
 };
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
+pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};
 pub use volume::{VolumeState, VolumeView};
 pub use webhooks::{IssuedWebhookView, WebhookView};

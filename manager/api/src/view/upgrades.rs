@@ -1,7 +1,7 @@
 //! Major upgrades as the API shows them. They come from the record alone.
 
 use super::ClusterRef;
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::record::{ClusterRecord, Record, Source};
 use pgstead_types::upgrades::{Upgrade, UpgradeKind, UpgradeStage, calc_elapsed_ms};
 use pgstead_types::{OperationId, WallTime};
 use serde::{Deserialize, Serialize};
@@ -43,6 +43,8 @@ pub struct UpgradeView {
     pub pause_ms: Option<u64>,
     /// The data sent to each standby, after the end.
     pub standbys: Vec<UpgradedStandbyView>,
+    /// The cluster on which the work is done, until the end.
+    pub copy: Option<ClusterRef>,
     /// The upgraded fork that a rehearsal has kept.
     pub fork: Option<ClusterRef>,
     /// The stopped cluster to which an undo goes back.
@@ -52,7 +54,7 @@ pub struct UpgradeView {
     pub unlogged_tables: Vec<String>,
     /// The databases whose text indexes are rebuilt within the pause.
     pub reindexed: Vec<String>,
-    /// Statements to run after the upgrade.
+    /// Work that is left to the operator.
     pub to_do: Vec<String>,
 }
 
@@ -103,13 +105,34 @@ impl UpgradeView {
             pause_ms: upgrade.pause_ms.filter(|_| is_real),
             standbys: upgraded.map(|copy| standbys(upgrade, copy)).unwrap_or_default(),
             fork: copy.filter(|fork| has_succeeded && !is_real && fork.check_active().is_ok()).map(named),
+            copy: copy.filter(|_| upgrade.is_running()).map(named),
             kept: kept.map(named),
             kept_until: kept.and_then(ClusterRecord::deleted).map(|deleted| deleted.until.to_string()),
             unlogged_tables: survey.unlogged,
             reindexed: survey.reindexed,
-            to_do: survey.to_do,
+            to_do: old.into_iter().flat_map(|old| dependents(record, upgrade, old)).chain(survey.to_do).collect(),
         }
     }
+}
+
+/// A rehearsal also names what the upgrade itself would refuse.
+fn dependents(record: &Record, upgrade: &Upgrade, old: &ClusterRecord) -> Vec<String> {
+    let refusal = record.check_nothing_is_cut(old).err().filter(|_| upgrade.asked.kind == UpgradeKind::Rehearsal);
+    refusal
+        .map(|refusal| format!("before the upgrade: {refusal}"))
+        .into_iter()
+        .chain(cut_replicas(record, old))
+        .collect()
+}
+
+/// Describes the standby clusters that follow the backups of `old`. They keep their data, so they are no obstacle.
+pub(crate) fn cut_replicas(record: &Record, old: &ClusterRecord) -> Vec<String> {
+    let follows = |other: &&ClusterRecord| {
+        other.check_active().is_ok()
+            && matches!(other.source(), Some(Source::Repository(from)) if from.cluster == old.id)
+    };
+    let names = record.clusters.values().filter(follows).map(|replica| &replica.spec.name);
+    names.map(|name| format!("the replica {name} gets no commits from after the pause; create it again")).collect()
 }
 
 fn standbys(upgrade: &Upgrade, copy: &ClusterRecord) -> Vec<UpgradedStandbyView> {

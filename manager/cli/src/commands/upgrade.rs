@@ -26,7 +26,14 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     let cluster = client.cluster(name).await?;
     // Use the id, because another cluster takes the name.
     let id = cluster.id.to_string();
-    let is_running = client.last_upgrade(&id).await.is_ok_and(|last| last.progress.is_some());
+    let last = client.last_upgrade(&id).await.ok();
+    let is_running = last.as_ref().is_some_and(|last| last.progress.is_some());
+    // A repeated command may find its upgrade finished.
+    if let Some(done) = last.filter(|last| !is_running && last.pause_ms.is_some() && Some(last.to) == args.to)
+        && done.cluster.id == cluster.id
+    {
+        return screen.show(&done, |view, _| describe_upgrade(view));
+    }
     if let Some(to) = args.to.filter(|_| !args.yes && !args.rehearse && !is_running) {
         type_the_name(&cluster.name, &describe_plan(args, &cluster, to), "upgrading", screen)?;
     }

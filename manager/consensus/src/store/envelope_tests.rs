@@ -301,6 +301,8 @@ fn kind(command: &Command) -> &'static str {
         Command::EndOperation { .. } => "end_operation",
         Command::RecoverQuorum { .. } => "recover_quorum",
         Command::ForkCluster { .. } => "fork_cluster",
+        Command::Upgrade { .. } => "upgrade",
+        Command::ForkForUpgrade { .. } => "fork_for_upgrade",
         Command::SetNodeService { .. } => "set_node_service",
         Command::RollBackCluster { .. } => "roll_back_cluster",
         Command::TakePlace { .. } => "take_place",

@@ -1,6 +1,7 @@
 //! Decides the next step of a major upgrade or its undo. Until the clusters are swapped, every doubt ends in abandoning, because the old
 //! cluster's files are untouched.
 
+use crate::assessments::{lease, promises};
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, MemberRecord, Record};
@@ -8,14 +9,14 @@ use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::upgrades::{
     Conversion, ConvertedData, Handover, Obstacle, Upgrade, UpgradeChange, UpgradeStage, calc_elapsed_ms, seconds,
 };
-use pgstead_types::{Incarnation, MemberId};
+use pgstead_types::{Incarnation, MemberId, Step, Trouble};
 use std::collections::BTreeSet;
 
 /// A member has caught up if it has less WAL than this left to replay. It replays that much in a fraction of the pause.
 const LAG_BYTES_MAX: u64 = 16 << 20;
 /// A rehearsal begins again this often after the loss of its host.
 const RESTARTS_MAX: u8 = 3;
-/// A step of the head that has failed this often will not succeed, as with a full pool.
+/// A step that has failed this often will not succeed, as with a full pool.
 const ATTEMPTS_MAX: u32 = 5;
 /// The head counts as lost after this many times the usual silence. Nothing is gained by giving up on a host that only stalls under
 /// `pg_upgrade`'s load, and `--max-pause` limits the wait.
@@ -37,6 +38,12 @@ pub fn decide_upgrade(
     };
     let run = Run { record, upgrade, copy, observed, policy };
     run.check_can_go_on().err().or_else(|| run.check_pause()).or_else(|| run.next())
+}
+
+/// Whether the reachable members of a kept cluster could elect and confirm a leader. Otherwise an undo would leave no cluster serving.
+pub fn could_serve_again(kept: &ClusterRecord, observed: &Observed, policy: &Policy) -> bool {
+    let reachable = promises::reachable_with_data(kept, observed, policy);
+    reachable.len() > usize::from(kept.spec.needed()) && lease::could_elect(kept, &reachable).is_ok()
 }
 
 fn abandon(why: impl Into<String>) -> UpgradeChange {
@@ -119,6 +126,8 @@ impl Run<'_> {
         if (is_sealing || upgrade.is_rehearsing()) && self.is_lost(head) {
             return Err(self.interrupted(format!("the host of {} is unreachable", head.name)));
         }
+        let troubles = self.copy.members.values().filter_map(|member| self.trouble_of(member));
+        self.hindered(troubles.collect()).map_or(Ok(()), Err)?;
         self.report(head.id).map_or(Ok(()), |report| self.check_head(head, report))
     }
 
@@ -143,15 +152,27 @@ impl Run<'_> {
         Some(UpgradeChange::Abandon { why, obstacles })
     }
 
+    /// A full pool would stop the old cluster's writes too, so the copy gives its space back.
+    fn trouble_of(&self, member: &MemberRecord) -> Option<Obstacle> {
+        let (report, name) = (self.report(member.id)?, &member.name);
+        if report.troubles.iter().any(|trouble| matches!(trouble, Trouble::PoolFull { .. })) {
+            return Some(Obstacle::new(
+                format!("the pool of {name} is nearly full"),
+                "free space in it, or add a disk",
+            ));
+        }
+        // These steps fail while another member is away, and the loss of a member has its own rules.
+        let needs_others = |step| matches!(step, Step::Clone | Step::Follow | Step::TakeDelta);
+        let working = report.working.as_ref().filter(|it| it.attempt >= ATTEMPTS_MAX && !needs_others(it.step))?;
+        let problem = format!("the step {} of {name} keeps failing: {}", working.step, working.error.as_ref()?);
+        Some(Obstacle::new(problem, "remove that cause, and repeat the command"))
+    }
+
     fn check_head(&self, head: &MemberRecord, report: &MemberReport) -> Result<(), UpgradeChange> {
         let hindered = |obstacles| self.hindered(obstacles).map_or(Ok(()), Err);
-        if let Some(working) = report.working.as_ref().filter(|working| working.attempt >= ATTEMPTS_MAX)
-            && let Some(error) = &working.error
-        {
-            let problem = format!("the step {} of {} keeps failing: {error}", working.step, head.name);
-            return hindered(vec![Obstacle { problem, remedy: "remove that cause, and repeat the command".into() }]);
-        }
         match report.conversion.as_deref() {
+            // Wait for the old leader's obstacles too, so that the operator gets one list.
+            _ if self.upgrade.stage == UpgradeStage::Preparing && self.handover().is_none() => Ok(()),
             Some(seen) if !seen.obstacles.is_empty() => {
                 let of_leader = self.handover().into_iter().flat_map(|handover| &handover.obstacles);
                 hindered(seen.obstacles.iter().chain(of_leader).cloned().collect())
@@ -235,7 +256,9 @@ impl Run<'_> {
             Some(report) => report.revision >= ordered && matches!(report.postgres, PostgresSeen::Down { .. }),
             None => old.configs.iter().all(|config| config.leader.member != member.id),
         };
-        old.members.values().all(has_stopped).then_some(UpgradeChange::SwapBack { revision: old.revision })
+        let is_ready =
+            old.members.values().all(has_stopped) && could_serve_again(self.copy, self.observed, self.policy);
+        is_ready.then_some(UpgradeChange::SwapBack { revision: old.revision })
     }
 
     fn finish(&self) -> Option<UpgradeChange> {

@@ -5,7 +5,7 @@ use super::node_backend::NodeBackend;
 use super::rollback::free_name;
 use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected};
 use pgstead_types::record::{Command, Record};
-use pgstead_types::upgrades::{Upgrade, UpgradeAsked, UpgradeChange, UpgradeStage};
+use pgstead_types::upgrades::{Upgrade, UpgradeAsked, UpgradeChange, UpgradeKind, UpgradeStage};
 use pgstead_types::{ClusterId, OperationId, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,11 +26,26 @@ fn forking(record: &Record) -> impl Iterator<Item = &Upgrade> {
 impl NodeBackend {
     pub(crate) async fn begin_upgrade(&self, of: ClusterId, asked: UpgradeAsked) -> Result<Accepted, Rejected> {
         self.check_knows_moving("an upgrade").await?;
+        if asked.kind == UpgradeKind::Undo {
+            self.check_kept_could_serve(of).await?;
+        }
         let operation = OperationId::from_uuid(Uuid::now_v7());
         pgstead_api::audit::context::will_accept(operation, of);
         let change = UpgradeChange::Request { of, asked };
         self.propose(Command::Upgrade { at: WallTime::now(), operation, change }).await?;
         Ok(Accepted { operation, cluster: of })
+    }
+
+    async fn check_kept_could_serve(&self, of: ClusterId) -> Result<(), Rejected> {
+        let kept = self.consensus.record().kept_for_undo(&self.cluster(of)?)?.clone();
+        self.await_first_reports().await;
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        if pgstead_core::could_serve_again(&kept, &view.observed, &self.policy) {
+            return Ok(());
+        }
+        let (name, major) = (&kept.spec.name, kept.postgres_major);
+        let why = format!("too few members of {name} are reachable; bring their hosts back, with Postgres {major}");
+        Err(Rejected::Conflict { why })
     }
 
     pub(crate) async fn abandon_upgrade(&self, operation: OperationId, why: String) -> Result<(), Rejected> {

@@ -76,6 +76,6 @@ fn is_meant_to_commit(cluster: &ClusterRecord) -> bool {
     cluster.lifecycle == Lifecycle::Active
         && (cluster.creating.is_none() || cluster.is_confirmed())
         && cluster.aside.is_none()
-        && !cluster.serves_only_reads()
+        && (!cluster.serves_only_reads() || cluster.is_sealed_for_upgrade())
         && !cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on)
 }

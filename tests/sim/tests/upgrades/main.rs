@@ -118,12 +118,19 @@ impl Run {
     fn request(&mut self, kind: UpgradeKind, from_major: u16, to_major: u16) -> bool {
         let of = self.world.record().cluster_named("app").expect("one cluster has the name").id;
         let operation = OperationId::from_u128(u128::from(self.world.tick) << 32);
-        let asked = UpgradeAsked { kind, to_major, max_pause_ms: 10_000, in_window: false, reindex: false };
+        let max_pause_ms = 2000 + self.world.rng.below(8000);
+        let asked = UpgradeAsked { kind, to_major, max_pause_ms, in_window: false, reindex: false };
         let (at, change) = (self.world.observed.wall, UpgradeChange::Request { of, asked });
         self.world.apply(&Command::Upgrade { at, operation, change }).expect("a healthy cluster accepts it");
         let mut faults = self.world.rng.below(4);
         self.until("the end of the upgrade", |run| {
             let upgrade = run.world.record().upgrades[&operation].clone();
+            if let Some(paused_at) =
+                upgrade.paused_at.filter(|_| upgrade.can_be_abandoned() && !upgrade.is_rehearsing())
+            {
+                let pause_ms = pgstead_types::upgrades::calc_elapsed_ms(paused_at, run.world.observed.wall);
+                assert!(pause_ms <= max_pause_ms + 200, "seed {}: the pause has outlasted its limit", run.seed);
+            }
             let percent = if upgrade.is_rehearsing() || upgrade.stage < UpgradeStage::Sealing { 1 } else { 6 };
             if faults > 0 && upgrade.is_running() && run.world.rng.chance(percent) {
                 faults -= 1;

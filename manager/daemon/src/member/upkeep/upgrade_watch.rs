@@ -8,15 +8,21 @@ use pgstead_replication::instance::{NewVersion, UpgradeError};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::upgrades::{ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};
+use pgstead_types::{ClusterId, Tick};
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::task::JoinSet;
 
 /// `ANALYZE` is repeated after a broken connection. After this many failures it is left to the operator.
 const ANALYZE_ATTEMPTS_MAX: u32 = 3;
+/// The leader disconnects the consumers of its slots when it admits the copy. A subscriber is back within 5 s.
+const RECONNECT_TIME: Duration = Duration::from_secs(15);
 
 #[derive(Default)]
 pub struct UpgradeWatch {
     handover: Option<Handover>,
+    /// When the leader first saw an obstacle for this copy.
+    hindered: Option<(ClusterId, Tick)>,
     analyzing: JoinSet<Result<Vec<Obstacle>, UpgradeError>>,
     attempts: u32,
     /// The tables on which `ANALYZE` has failed, once it has ended.
@@ -73,6 +79,13 @@ impl UpgradeWatch {
                     (Vec::new(), vec![Obstacle::new(problem, "repeat the command when the cluster is healthy")])
                 }
             });
+            if stage == UpgradeStage::Preparing && !obstacles.is_empty() {
+                self.hindered.take_if(|(earlier, _)| *earlier != copy);
+                let (_, since) = *self.hindered.get_or_insert((copy, Tick::now()));
+                if Tick::now().since(since) < RECONNECT_TIME {
+                    return None;
+                }
+            }
             self.handover = Some(Handover { copy, stage, slots, obstacles });
         }
         self.handover.clone()

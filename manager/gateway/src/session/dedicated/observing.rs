@@ -29,6 +29,7 @@ impl Driver<'_> {
         };
         let member = match &self.lost {
             Some((loss, _)) => Member::Lost(*loss),
+            None if streams_last_wal(session, backend, now) => Member::Serves,
             None if !session.cluster.still_serves(&backend.target) => Member::Dropped,
             None if work == Work::Requested && session.held().found_stale => Member::Stale,
             None => Member::Serves,
@@ -180,4 +181,11 @@ fn quiet_time(role: Role) -> Duration {
 
 fn is_long(session: &Session, now: Tick) -> bool {
     session.transaction_age(now).is_some_and(|age| age > LONG_TRANSACTION)
+}
+
+/// A replication connection stays with a leader that is stopping by plan, because its consumer may have to confirm the last commit.
+fn streams_last_wal(session: &Session, backend: &Backend, now: Tick) -> bool {
+    session.login.visitor.startup.is_replication
+        && backend.target.leads == Some(session.cluster.route.epoch)
+        && session.cluster.phase(now) == Some(LeaderPhase::Draining)
 }

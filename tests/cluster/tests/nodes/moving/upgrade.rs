@@ -151,6 +151,40 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "runs two upgrades"]
+    async fn an_asynchronous_cluster_reopens_after_a_cancel_in_the_pause_and_is_upgraded_then() -> anyhow::Result<()> {
+        let durability = pgstead_types::spec::Durability::Asynchronous;
+        let bed = bed_with(ClusterSpec { durability, ..on_15(2) }, Pinned::V17).await?;
+        let (writers, before) = (bed.writers().await?, contents(&bed, "app").await?);
+        upgraded(&bed, &format!("{TO_17} --no-wait")).await?;
+        reaches(&bed, UpgradeStage::Sealed).await?;
+        bed.client()?.cancel_upgrade("app").await?;
+        writers.all_write_again(Tick::now(), LATER).await?;
+        runs_major(&bed, "app", 15).await?;
+        only_app_is_left(&bed).await?;
+        let said = upgraded(&bed, TO_17).await?;
+        ensure!(upgraded(&bed, TO_17).await? == said, "a repeated command must show the same result");
+        runs_major(&bed, "app", 17).await?;
+        before.ensure_kept(&contents(&bed, "app").await?)?;
+        bed.nothing_is_lost(writers).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "runs a whole upgrade"]
+    async fn a_changed_collation_is_refused_unless_its_indexes_are_rebuilt() -> anyhow::Result<()> {
+        // The pinned build of 15 has no ICU.
+        let bed = bed_with(ClusterSpec { postgres: Some(17), ..on_15(1) }, Pinned::V18).await?;
+        let inside = bed.superuser("app", "app").await?;
+        let outdated = "CREATE COLLATION aged (provider = icu, locale = 'en', version = '1.0');
+            CREATE TABLE words (word text COLLATE aged PRIMARY KEY); INSERT INTO words VALUES ('a'), ('B')";
+        inside.batch_execute(outdated).await?;
+        let file: u32 = inside.query_one("SELECT pg_relation_filenode('words_pkey')", &[]).await?.get(0);
+        refused(&bed, "--to 18 --yes", &["aged", "--reindex"]).await?;
+        ensure!(upgraded(&bed, "--to 18 --yes --max-pause 10m --reindex").await?.contains("reindexed"));
+        answers(&bed, "app", &format!("pg_relation_filenode('words_pkey') <> {file}"), "true").await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs Postgres 18"]
     async fn a_cluster_is_upgraded_to_18_and_undone() -> anyhow::Result<()> {
         upgrade_and_undo(Pinned::V18, 18).await

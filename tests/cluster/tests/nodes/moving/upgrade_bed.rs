@@ -16,7 +16,8 @@ pub fn on_15(members: u8) -> ClusterSpec {
 }
 
 pub async fn bed_with(spec: ClusterSpec, newer: Pinned) -> anyhow::Result<Bed> {
-    let config = format!("{}\n{LONG_LEASE}\nsuspicion_ms = 5000\n", Pinned::node_config(&[Pinned::V15, newer])?);
+    let older = if spec.postgres == Some(17) { Pinned::V17 } else { Pinned::V15 };
+    let config = format!("{}\n{LONG_LEASE}\nsuspicion_ms = 5000\n", Pinned::node_config(&[older, newer])?);
     let bed = Bed::start_with(Setup { nodes: spec.members.into(), config, ..Setup::default() }).await?;
     bed.create_cluster(&spec).await?;
     session(&bed.read_write("app").await?).await?.batch_execute(awkward::OBJECTS).await?;

@@ -78,7 +78,7 @@ impl Record {
             self.check_nothing_is_cut(old)?;
         }
         if is_undo {
-            return self.kept_for_undo(old).map(drop);
+            return self.check_installed(self.kept_for_undo(old)?, to);
         }
         if to <= from {
             return Err(conflict(format!("cluster {name} runs Postgres {from}; expected a newer version, not {to}")));
@@ -93,13 +93,17 @@ impl Record {
                 "cluster {name} has no maintenance window; set one with `pgstead cluster update {name} --maintenance-window`"
             )));
         }
-        let nodes = old.members.values().filter_map(|member| self.nodes.get(&member.node));
+        self.check_installed(old, to)
+    }
+
+    fn check_installed(&self, cluster: &ClusterRecord, major: u16) -> Result<(), Refusal> {
+        let nodes = cluster.members.values().filter_map(|member| self.nodes.get(&member.node));
         let lacking: Vec<&str> =
-            nodes.filter(|node| !node.postgres_majors.contains(&to)).map(|node| &*node.name).collect();
+            nodes.filter(|node| !node.postgres_majors.contains(&major)).map(|node| &*node.name).collect();
         match lacking.join(", ") {
             names if names.is_empty() => Ok(()),
             names => Err(conflict(format!(
-                "Postgres {to} is missing on {names}; install it there beside {from}, and restart the daemon"
+                "Postgres {major} is missing on {names}; install it there, and restart the daemon"
             ))),
         }
     }

@@ -127,3 +127,6 @@ impl Record {
         upgrade.copy.and_then(|id| self.clusters.get_mut(&id)).ok_or_else(|| conflict("the upgrade has no copy"))
     }
 }
+
+#[cfg(test)]
+mod tests;
