@@ -36,7 +36,7 @@ test: ## Run the unit tests, the simulation, and real Postgres under real faults
 
 .PHONY: test-slow
 test-slow: ## Run the tests in the virtual machine, the library of drills, and the tests on a newer Postgres
-	@scripts/setup.sh build postgres test vm pinned
+	@scripts/setup.sh build postgres test vm pinned patroni
 	@scripts/test.sh slow $(LOCKED)
 
 .PHONY: test-long

@@ -16,6 +16,7 @@
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
 #   pinned-18  the same for Postgres 18
+#   patroni    Patroni in target/, and etcd (neither is started)
 #   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
@@ -45,6 +46,7 @@ pinned=()   # Versions of Postgres, under target/.
 deny=no
 linters=no
 seaweedfs=no
+patroni=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 axe=no   # An npm package, under target/.
@@ -113,7 +115,7 @@ check_test() {
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     has chromium || packages+=(chromium fonts-liberation)
     cmp -s tests/browser/package.json target/browser/installed.json || axe=yes
-    [ "$axe" = no ] || has npm || packages+=(npm)
+    [ "$axe$patroni" = nono ] || has npm || packages+=(npm)
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
@@ -151,16 +153,23 @@ check_docker() {
     /usr/bin/python3 -c 'import yaml' 2>/dev/null || packages+=(python3-yaml)
 }
 
+check_patroni() {
+    has etcd || packages+=(etcd-server)
+    /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
+    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+    cmp -s tests/cluster/patroni.txt target/patroni/patroni.txt || patroni=yes
+}
+
 check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | test | vm | verify | faults | package | docker) "check_$part" ;;
+    build | postgres | test | vm | verify | faults | package | docker | patroni) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
     pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
     esac
 done
 
@@ -175,6 +184,7 @@ fi
 [ "$axe" = no ] || say "will install the npm package of tests/browser/package.json into target/browser"
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
 [ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
+[ "$patroni" = no ] || say "will install the Python packages of tests/cluster/patroni.txt into target/patroni"
 [ "$linters" = no ] || say "will install the Python packages of scripts/linters.txt into target/linters"
 
 # Installing it. ------------------------------------------------------------------------------------------------------
@@ -209,7 +219,7 @@ install_packages() {
     fi
     # Debian starts these at once, and unbound would become the machine's resolver. The tests run their own in namespaces.
     local pair unit
-    for pair in bird2:bird unbound:unbound unbound:unbound-resolvconf; do
+    for pair in etcd-server:etcd bird2:bird unbound:unbound unbound:unbound-resolvconf; do
         unit=${pair#*:}.service
         if [[ " ${packages[*]} " == *" ${pair%:*} "* ]] && [ -d /run/systemd/system ]; then
             say "masking $unit, so that it does not start; 'systemctl unmask $unit' undoes that"
@@ -255,6 +265,14 @@ install_s3() {
     cp tests/cluster/requirements.txt target/python/
 }
 
+install_patroni() {
+    rm -rf target/patroni
+    /usr/bin/python3 -m venv target/patroni/installer
+    target/patroni/installer/bin/python -m pip install --quiet --target target/patroni --requirement tests/cluster/patroni.txt ||
+        fail "pip could not install tests/cluster/patroni.txt; see above"
+    cp tests/cluster/patroni.txt target/patroni/
+}
+
 install_axe() {
     mkdir -p target/browser
     cp tests/browser/package.json target/browser/
@@ -293,6 +311,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$deny" = no ] || install_deny
 [ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
+[ "$patroni" = no ] || install_patroni
 [ "$axe" = no ] || install_axe
 [ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.

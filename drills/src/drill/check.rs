@@ -19,7 +19,18 @@ pub const STATEMENTS_MAX: usize = 2_000_000;
 
 /// Whatever holds on any cluster.
 pub fn check_drill(drill: &Drill) -> Result<(), Mistake> {
+    check_import(drill)?;
     check_length(drill).and_then(|()| check_address(drill)).and_then(|()| check_expectations(drill))
+}
+
+fn check_import(drill: &Drill) -> Result<(), Mistake> {
+    let is_alone = drill.faults.len() == 1 && drill.floating_address.is_none();
+    match drill.faults.iter().find(|fault| fault.action == Action::Import && (fault.times > 1 || !is_alone)) {
+        Some(fault) => {
+            Err(fault.origin.refuses("an import must be the only fault, once, and without a floating address"))
+        }
+        None => Ok(()),
+    }
 }
 
 fn check_address(drill: &Drill) -> Result<(), Mistake> {

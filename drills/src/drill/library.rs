@@ -26,6 +26,7 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "address-moves",
     "rolling-restart",
     "ten-switchovers",
+    "import",
     "repository-lost",
     "restore-to-moment"
 );

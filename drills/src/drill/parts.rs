@@ -96,6 +96,7 @@ pub enum Action {
     LineCut,
     SlowDisk,
     FillDisk,
+    Import,
     Switchover,
     Restart,
     LoseRepository,
@@ -124,7 +125,7 @@ impl Action {
         !(self.is_planned() || self.needs_repository())
     }
     pub fn is_planned(self) -> bool {
-        matches!(self, Self::Switchover | Self::Restart)
+        matches!(self, Self::Import | Self::Switchover | Self::Restart)
     }
     pub fn is_cut(self) -> bool {
         matches!(self, Self::CutOff | Self::CutInbound | Self::CutOutbound | Self::LineCut)
@@ -154,7 +155,7 @@ impl Action {
     }
     /// It could outlast the runner on a real cluster. The guards have no forecast for a cut line.
     pub fn is_throwaway_only(self) -> bool {
-        self.needs_repository() || matches!(self, Self::FillDisk | Self::LineCut)
+        self.needs_repository() || matches!(self, Self::FillDisk | Self::Import | Self::LineCut)
     }
     /// `drill inject` holds it, on each node that is hit.
     pub fn is_injected(self) -> bool {

@@ -81,6 +81,11 @@ impl Target {
         Ok(Self { config, tls: Some(verify_full(&view.ca_pem)?) })
     }
 
+    /// The hosts of a URI. Those that offer TLS must show a certificate of this CA.
+    pub fn from_url(url: &str, ca_pem: &str) -> Result<Self, TargetError> {
+        Ok(Self { config: url.parse()?, tls: Some(verify_full(ca_pem)?) })
+    }
+
     /// Servers without TLS, such as the reference of a measurement.
     pub fn plain(mut config: Config) -> Self {
         config.connect_timeout(CONNECT_TIMEOUT).ssl_mode(SslMode::Disable);

@@ -15,7 +15,7 @@ use crate::stage::address;
 use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for};
 use crate::stage::real::{Terms, needs_confirmation};
 use crate::verdict::record::FaultSpan;
-use anyhow::{Error, bail, ensure};
+use anyhow::{Context, Error, bail, ensure};
 use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
 use pgstead_types::{Lsn, Tick, WallTime};
 use std::cell::Cell;
@@ -100,6 +100,7 @@ impl Course<'_> {
                 self.site.throwaway()?.swap_repository()?;
                 hold().await?;
             }
+            Action::Import => self.site.source().context("the cluster has no source")?.cut_over(deployment).await?,
             Action::FillDisk => {
                 hit.iter().try_for_each(|node| self.site.throwaway()?.disk(node)?.fill())?;
                 hold().await?;

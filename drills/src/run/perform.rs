@@ -34,7 +34,9 @@ pub async fn perform(site: &Site<'_>) -> anyhow::Result<Verdict> {
     }
     site.interrupt.or(application.set_up()).await?;
     let target = site.target(cluster).await?;
-    create_database(site).await?;
+    if site.source().is_none() {
+        create_database(site).await?;
+    }
     let verdict = under_load(site, &application, &target).await;
     if let Stage::Real(_) = site.stage {
         let dropped = async || api.drop_database(cluster, DATABASE, true).await.map_err(|error| error.to_string());

@@ -2,11 +2,13 @@
 
 use crate::args::ApplicationArgs;
 use crate::drill::parts::Drill;
+pub use crate::load::DATABASE;
 use crate::load::Target;
 use crate::stage::address;
 use crate::stage::deployment::Deployment;
 use crate::stage::real::Real;
 use crate::stage::scratch::Scratch;
+use crate::stage::source::Source;
 use crate::stage::throwaway::Throwaway;
 use anyhow::{anyhow, bail};
 use pgstead_api::view::{ConnectionView, NodeView};
@@ -17,8 +19,6 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-/// The built-in load has a database of its own, so that it meets neither the application's tables nor its publications.
-pub const DATABASE: &str = "pgstead_drill";
 /// Signals within this time count as one: a script passes on a Ctrl-C that has reached the runner already.
 const ECHO: Duration = Duration::from_secs(1);
 
@@ -43,6 +43,11 @@ impl Site<'_> {
         Ok(nodes)
     }
 
+    /// The server that the cluster is imported from.
+    pub fn source(&self) -> Option<&Source> {
+        self.throwaway().ok()?.source.as_ref()
+    }
+
     pub fn injector(&self, node: &NodeView) -> Vec<String> {
         match self.stage {
             Stage::Throwaway(nodes) => nodes.injector(&node.name),
@@ -60,6 +65,9 @@ impl Site<'_> {
     /// The strings with which the drill's clients reach a cluster.
     pub async fn connection(&self, cluster: &str) -> anyhow::Result<ConnectionView> {
         let view = self.deployment.api.connection(cluster).await?;
+        if let Some(source) = self.source() {
+            return Ok(source.join(view));
+        }
         Ok(match self.drill.floating_address {
             Some(_) => address::through(self.throwaway()?.floating_address(), view),
             None => view,

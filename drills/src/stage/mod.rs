@@ -9,4 +9,5 @@ pub mod helper;
 mod network;
 pub mod real;
 pub mod scratch;
+pub mod source;
 pub mod throwaway;

@@ -14,7 +14,7 @@ pub const NODE_PORT: u16 = 17_480;
 /// Three for the cluster, and three for a restored copy.
 pub const CLUSTER_PORTS: std::ops::RangeInclusive<u16> = 17_481..=17_486;
 /// This machine's own address in a block.
-const OWN: u8 = 254;
+pub const OWN: u8 = 254;
 /// The floating address in a block.
 pub const FLOATING: u8 = 253;
 

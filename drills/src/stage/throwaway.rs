@@ -5,8 +5,9 @@ use super::deployment::{Deployment, STEP_TIME, is_reachable, wait_for};
 use super::disk::Disk;
 use super::distance::Distance;
 use super::helper::Helper;
-use super::network::{CLUSTER_PORTS, FLOATING, NODE_PORT, Network};
+use super::network::{CLUSTER_PORTS, FLOATING, NODE_PORT, Network, OWN};
 use super::scratch::{Scratch, open_to_all};
+use super::source::Source;
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
 use crate::host::order::READY;
@@ -30,6 +31,7 @@ const MEMORY: MemorySize = MemorySize(Bytes(512 << 20));
 
 pub struct Throwaway {
     pub scratch: Scratch,
+    pub source: Option<Source>,
     network: Network,
     distance: Option<Distance>,
     /// Both by the node's name.
@@ -69,7 +71,7 @@ impl Throwaway {
             true => None,
             false => Some(Distance::start(drill, &network, &scratch).await?),
         };
-        Ok(Self { scratch, network, distance, keepers: BTreeMap::new(), disks: BTreeMap::new() })
+        Ok(Self { scratch, source: None, network, distance, keepers: BTreeMap::new(), disks: BTreeMap::new() })
     }
 
     /// Starts the nodes, and waits until the cluster is healthy.
@@ -95,6 +97,15 @@ impl Throwaway {
             if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });
         joined.await?;
+        if drill.has(|action| action == Action::Import) {
+            let newest = api.nodes().await?.iter().flat_map(|node| &node.postgres_majors).max().copied();
+            let packaged = PathBuf::from(format!(
+                "/usr/lib/postgresql/{}/bin",
+                drill.spec.postgres.or(newest).unwrap_or_default()
+            ));
+            let (host, bin) = (self.network.address(OWN).to_string(), postgres_bin.unwrap_or(&packaged));
+            self.source = Some(Source::start(&self.scratch, host, bin, &drill.spec).await?);
+        }
         if let Err(error) = self.create_cluster(drill, &deployment).await {
             let findings = api.cluster(CLUSTER).await.map(|cluster| cluster.findings).unwrap_or_default();
             let causes = findings.into_iter().filter(|finding| finding.severity != Severity::Info);
@@ -122,7 +133,11 @@ impl Throwaway {
                 .await?;
             spec.repositories.insert(REPOSITORY.into());
         }
-        deployment.finish(deployment.api.create_cluster(&spec).await?, 2 * STEP_TIME).await?;
+        let accepted = match &self.source {
+            Some(source) => source.import(deployment, spec).await?,
+            None => deployment.api.create_cluster(&spec).await?,
+        };
+        deployment.finish(accepted, 2 * STEP_TIME).await?;
         let scene = wait_for("it is healthy", STEP_TIME, async || deployment.healthy_scene().await).await?;
         // Zones differ in size, and each run is to lose the same one.
         let hits_area = drill
@@ -254,6 +269,7 @@ impl Throwaway {
     pub async fn end(mut self) -> anyhow::Result<()> {
         // A keeper that failed has said so at the start.
         join_all(self.keepers.values_mut().map(Helper::end)).await;
+        OptionFuture::from(self.source.map(Source::end)).await;
         let lines = OptionFuture::from(self.distance.map(Distance::end)).await;
         self.scratch.keeper.end().await.with_context(|| format!("cannot remove {}", self.scratch.path.display()))?;
         lines.unwrap_or(Ok(()))

@@ -14,7 +14,7 @@ use utoipa::ToSchema;
 pub struct OperationView {
     #[schema(value_type = String, format = "uuid")]
     pub id: OperationId,
-    /// `create_cluster`, `delete_cluster`, `undelete_cluster`, `restart_cluster`, `update_cluster`, `switchover`,
+    /// `create_cluster`, `promote_cluster`, `delete_cluster`, `undelete_cluster`, `restart_cluster`, `update_cluster`, `switchover`,
     /// `forced_failover`, `move_member`, `upgrade_cluster` or `roll_back_cluster`.
     #[schema(value_type = String, example = "create_cluster")]
     pub kind: OperationKind,

@@ -18,6 +18,7 @@ mod projects;
 mod readers;
 mod recovered;
 mod sessions;
+mod sources;
 mod upstreams;
 mod webhooks;
 

@@ -33,6 +33,10 @@ const LISTED: &[(&str, &str, Setter)] = &[
     ("OwnCertificate.key_pem", "tls_key:app", |record, key_pem| {
         secrets(record).trust.certificate = Some(OwnCertificate { key_pem, ..OwnCertificate::default() });
     }),
+    ("ServerAddress.password", "source_login:twin", |record, new| import(record).address.password = Some(new)),
+    ("ServerAddress.client_key_pem", "source_login:twin", |record, new| {
+        import(record).address.client_key_pem = Some(new)
+    }),
     ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
     ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),
@@ -71,6 +75,10 @@ const NOT_RECORDED: &[&str] = &[
 
 fn secrets(record: &mut Record) -> &mut ClusterSecrets {
     &mut record.clusters.get_mut(&APP).unwrap().secrets
+}
+
+fn import(record: &mut Record) -> &mut Import {
+    record.imports.entry(APP).or_insert(super::sources::import(APP))
 }
 
 fn repository(record: &mut Record) -> &mut RepositoryRecord {

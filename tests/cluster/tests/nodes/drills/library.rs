@@ -90,6 +90,7 @@ library! {
     address_moves: |verdict| verdict["timeline"]["faults"][0]["nodes"] != verdict["timeline"]["faults"][1]["nodes"],
     rolling_restart: changes_leader_unnoticed(1),
     ten_switchovers: changes_leader_unnoticed(2),
+    import: changes_leader(1),
     repository_lost: restores,
     restore_to_moment: restores,
 }

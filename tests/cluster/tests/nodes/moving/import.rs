@@ -1,0 +1,119 @@
+//! Physical imports from a plain Postgres, under write load.
+
+mod faults;
+mod patroni;
+mod steps;
+
+use crate::support::{SOON, session};
+use anyhow::{Context, ensure};
+use pgstead_api::view::{Health, Phase};
+use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
+use pgstead_types::Tick;
+use steps::{bed, contents, fill, import, kept_everything, refused, run, source_says, writers};
+
+const TRACES: &str = "SELECT rolname FROM pg_roles WHERE rolname ~ '^(pgstead|postgres)' UNION ALL SELECT slot_name FROM pg_replication_slots";
+
+#[tokio::test]
+async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() -> anyhow::Result<()> {
+    let bed = bed(2).await?;
+    let source =
+        ForeignPostgres::start_with(&postgres_bin()?, &[], "timezone = 'Asia/Tokyo'\napp.tenant = 'it''s'").await?;
+    fill(&source).await?;
+    let roles =
+        "CREATE ROLE feeder LOGIN REPLICATION; SET password_encryption = md5; CREATE ROLE erp LOGIN PASSWORD 'old'";
+    source.sql("app", roles).await?;
+    let before = contents(&source.session("app").await?).await?.without("feeder");
+    import(&bed, &source, &source.uri("app"), "--members 2").await?;
+    let writers = writers(&bed).await?;
+    let shown = run(&bed, "cluster show app").await?;
+    ensure!(shown.contains("behind the source") && !shown.contains(ForeignPostgres::PASSWORD), "{shown}");
+    refused(&bed, "cluster switchover app", &["standby cluster", "cluster promote app"]).await?;
+
+    // The head's WAL now ends with a shutdown checkpoint, but nothing shows that it is the source's last record.
+    source.stop("fast").await?;
+    refused(&bed, "cluster promote app", &["no host of the source runs as a primary"]).await?;
+    source.configure("max_connections = 120")?;
+    source.start_again().await?;
+    source.sql("app", "CREATE ROLE late LOGIN SUPERUSER PASSWORD 'x'").await?;
+    steps::caught_up(&bed, &source).await?;
+    refused(&bed, "cluster promote app", &["--allow-superuser late"]).await?;
+    source.sql("app", "ALTER ROLE late NOLOGIN").await?;
+
+    steps::request_promotion(&bed).await?;
+    ensure!(bed.finding("app", "promotion_waits").await?.contains("runs as a primary"));
+    run(&bed, "cluster promote app --cancel").await?;
+    ensure!(bed.client()?.cluster("app").await?.standby.context("it follows")?.promotion.is_none());
+    steps::request_promotion(&bed).await?;
+    source.sql("app", "ALTER ROLE late LOGIN").await?;
+    writers.all_write_again(Tick::now(), SOON).await?;
+    let stopped = Tick::now();
+    bed.pgstead(&["cluster", "promote", "app", "--stop-source", &source.stop_command()]).await?.output()?;
+    writers.all_write_again(Tick::now(), SOON).await?;
+    println!("writes paused for {:?}", writers.longest_gap(stopped).length);
+    let after = kept_everything(&bed, writers).await?;
+    before.without("role late").ensure_kept(&after.without("feeder").without("role late"))?;
+
+    let facts = "SELECT concat_ws(' ', current_setting('data_checksums'), current_setting('timezone'), current_setting('app.tenant'), \
+        (SELECT rolreplication FROM pg_roles WHERE rolname = 'feeder'), (SELECT rolcanlogin FROM pg_roles WHERE rolname = 'late'))";
+    let mut view = bed.connection("app").await?;
+    (view.user, view.password) = ("erp".into(), "old".into());
+    let as_erp = session(&pgstead_cluster_tests::Target::of(&view, &view.read_write)?).await?;
+    assert_eq!(as_erp.query_one(facts, &[]).await?.get::<_, &str>(0), "on Asia/Tokyo it's f f");
+    assert_eq!(bed.client()?.cluster("app").await?.spec.setting("max_connections"), Some("120"));
+    let password =
+        [("PGPASSWORD", ForeignPostgres::PASSWORD), ("PGSTEAD_PROFILE", &bed.profile().display().to_string())];
+    pgstead_cluster_tests::run(bed.binary(), &["psql", "app", "--", "-wc", "SELECT 1"], &password).await?.output()?;
+
+    source.start_again().await?;
+    bed.finding("app", "source_writable").await?;
+    source_says(&bed, &source, "SELECT count(*) FROM pg_replication_slots", "0").await?;
+    run(&bed, "cluster import app --finish").await?;
+    ensure!(bed.client()?.cluster("app").await?.imported.is_none());
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::Result<()> {
+    let (bed, source) = (bed(1).await?, ForeignPostgres::start().await?);
+    let (uri, stopped) = (source.uri("app"), ForeignPostgres::without_data(&postgres_bin()?).await?);
+    let command =
+        |text: &str| source.address_file(text).map(|file| format!("cluster import app --members 1 --from-file {file}"));
+    refused(&bed, &command(&stopped.uri("app"))?, &["refuses the connection"]).await?;
+    refused(&bed, &command(&uri.replace('@', "-typo@"))?, &["password authentication failed"]).await?;
+    refused(&bed, &command(&uri.replace("admin", "app"))?, &["no superuser", "--logical"]).await?;
+    refused(&bed, &command(&format!("{uri}?sslmode=require"))?, &["TLS"]).await?;
+
+    let hba = |databases| {
+        std::fs::write(format!("{}/pg_hba.conf", source.data()), format!("host {databases} all 127.0.0.0/8 md5"))
+    };
+    hba("all")?;
+    let admin = source.session("app").await?;
+    admin.batch_execute("SELECT pg_reload_conf(); SET allow_in_place_tablespaces = on").await?;
+    admin.batch_execute("CREATE TABLESPACE fast LOCATION ''").await?;
+    let obstacles = "CREATE EXTENSION hstore; UPDATE pg_extension SET extname = 'exotic' WHERE extname = 'hstore'; \
+        CREATE COLLATION aged (provider = icu, locale = 'de', version = '1.0'); \
+        CREATE TABLE names (old text COLLATE aged, new text COLLATE \"sv-x-icu\"); CREATE ROLE clerk LOGIN CREATEROLE PASSWORD 'x'";
+    admin.batch_execute(obstacles).await?;
+    let mut named =
+        vec!["tablespaces: fast", "extension exotic", "need 1.0", "no pg_hba.conf entry", "--allow-superuser admin"];
+    named.extend(source.sql("app", "SHOW server_version_num").await?.starts_with("15").then_some("admin, clerk"));
+    refused(&bed, &format!("{} --dry-run", command(&uri)?), &named).await?;
+    hba("all,replication")?;
+    admin
+        .batch_execute("DROP EXTENSION exotic; DROP COLLATION aged CASCADE; DROP ROLE clerk; SELECT pg_reload_conf()")
+        .await?;
+    refused(&bed, &command(&uri)?, &["nothing was imported", "tablespaces: fast"]).await?;
+    assert_eq!(source.sql("app", TRACES).await?, "");
+    admin.batch_execute("DROP TABLESPACE fast").await?;
+
+    import(&bed, &source, &uri, "--members 1").await?;
+    ensure!(source.sql("app", TRACES).await?.contains("pgstead_app_"));
+    // The same command gives the import another address.
+    let both = uri.replace("/app", &format!(",{}:{}/app", stopped.host(), stopped.port()));
+    import(&bed, &source, &both, "").await?;
+    let view = bed.health("app", Health::Healthy).await?;
+    ensure!(view.phase == Phase::Following && view.why.contains(&stopped.port().to_string()), "{}", view.why);
+    refused(&bed, "cluster import app --finish", &["still needs its source"]).await?;
+    run(&bed, "cluster delete app --now --yes").await?;
+    source_says(&bed, &source, TRACES, "").await
+}
