@@ -2,6 +2,7 @@
 
 use crate::base_format::manifest::Manifest;
 use crate::base_format::pack::PackId;
+use crate::delta::{self, Origin};
 use crate::error::{Error, Result, if_intact};
 use crate::repository::Archive;
 use crate::store::Listing;
@@ -10,7 +11,7 @@ use crate::wal::piece::{Alive, Piece, Run, Span, calc_runs};
 use crate::wal::tablespaces::{TablespaceMark, cut_at_marks};
 use crate::work::each;
 use pgstead_types::backups::{Moment, RecoveryWindow, Restorable};
-use pgstead_types::{BackupId, Bytes, Lsn, Timeline};
+use pgstead_types::{BackupId, Bytes, Lsn, Position, Timeline};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,6 +39,14 @@ pub struct Catalog {
     pub damaged_format: Vec<String>,
     /// The result of the last verification.
     pub verified: Option<Noted>,
+    /// The major upgrade that made this cluster.
+    pub origin: Option<Origin>,
+    /// While the delta is there: the old cluster's backup, with the positions and the version that the delta gives it.
+    pub(crate) converted: Option<Manifest>,
+    /// The WAL from that backup to the seal.
+    pub(crate) wal_before: Bytes,
+    /// The old cluster's damaged objects, if they keep all its backups from reaching the seal.
+    damaged_before: Vec<String>,
     /// That of the greatest timeline: only confirmed leaders write one, and timelines only grow.
     pub(crate) chain: Chain,
     pub(crate) runs: Vec<Run>,
@@ -49,6 +58,30 @@ pub struct Catalog {
 
 impl Catalog {
     pub fn read(archive: &Archive) -> Result<Self> {
+        let mut catalog = Self::read_alone(archive)?;
+        if catalog.objects.contains_key(delta::NOTE) {
+            catalog.origin = if_intact(archive.get_json(delta::NOTE))?;
+        }
+        let Some(origin) = catalog.origin_with_delta() else { return Ok(catalog) };
+        let before = archive.repository.archive(origin.cluster);
+        let Some(old) = if_intact(Self::read_alone(&before))? else { return Ok(catalog) };
+        Ok(catalog.with_old_cluster(&before, &old))
+    }
+
+    pub(crate) fn with_old_cluster(mut self, before: &Archive, old: &Self) -> Self {
+        let Some(origin) = self.origin.clone() else { return self };
+        let base = old
+            .good()
+            .rfind(|backup| old.chain.contains(origin.seal) && old.wal_for(backup, origin.seal.lsn).is_some());
+        let Origin { at, start, end, to_major, .. } = origin;
+        self.converted =
+            base.map(|base| Manifest { begun: at, finished: at, start, end, postgres_major: to_major, ..base.clone() });
+        self.wal_before = base.map(|base| origin.seal.lsn.bytes_since(old.wal_begin(base))).unwrap_or_default();
+        self.damaged_before = old.damaged().iter().filter(|_| base.is_none()).map(|name| before.path(name)).collect();
+        self
+    }
+
+    fn read_alone(archive: &Archive) -> Result<Self> {
         let damaged_format = archive.repository.damaged_format()?;
         // Lists of deletions come before the objects: a list goes only after its objects, so a deletion shows in one of the two.
         let mut going = BTreeMap::new();
@@ -57,7 +90,7 @@ impl Catalog {
         }
         // In the reverse order of writing: whatever a listed object needs was there before it.
         let mut objects = Listing::new();
-        for folder in ["verified", "backups", "drafts", "packs", "alive", "wal", "tablespaces", "chain"] {
+        for folder in ["verified", "upgrade", "backups", "drafts", "packs", "alive", "wal", "tablespaces", "chain"] {
             objects.append(&mut archive.list(folder)?);
         }
         let within = |folder: &'static str| objects.keys().filter(move |name| name.starts_with(folder));
@@ -74,6 +107,10 @@ impl Catalog {
         let mut catalog = Self {
             backups: Vec::new(),
             unreadable: Vec::new(),
+            origin: None,
+            converted: None,
+            wal_before: Bytes(0),
+            damaged_before: Vec::new(),
             damaged_format,
             verified,
             chain,
@@ -113,6 +150,38 @@ impl Catalog {
     /// The backups that can be restored, oldest first.
     pub fn good(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
         self.backups.iter().filter(|backup| backup.flaw.is_none()).map(|backup| &backup.manifest)
+    }
+
+    /// The origin, until retention has deleted its delta.
+    pub(crate) fn origin_with_delta(&self) -> Option<&Origin> {
+        self.origin.as_ref().filter(|origin| origin.parts().all(|name| self.objects.contains_key(&name)))
+    }
+
+    /// The old cluster's backup, if the delta and the WAL lead from it into this cluster.
+    pub fn upgrade_start(&self) -> Option<&Manifest> {
+        let is_intact = self.origin_with_delta()?.parts().all(|name| !self.is_damaged(&name));
+        self.converted
+            .as_ref()
+            .filter(|start| is_intact && self.chain.contains(start.end) && self.run_of(start).is_some())
+    }
+
+    pub(crate) fn upgrade_reaches_end(&self) -> bool {
+        self.upgrade_start().is_some_and(|start| self.wal_for(start, self.wal_end()).is_some())
+    }
+
+    /// The origin, if a restore from this backup must pass through the upgrade.
+    pub fn upgrade_after(&self, backup: BackupId) -> Option<&Origin> {
+        self.origin.as_ref().filter(|_| !self.objects.contains_key(&Manifest::name(backup)))
+    }
+
+    /// All that a restore can start from, oldest first.
+    pub(crate) fn starts(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
+        self.upgrade_start().into_iter().chain(self.good())
+    }
+
+    /// Like [`Self::current`], but the backup may be from before an upgrade.
+    pub fn current_start(&self) -> Option<&Manifest> {
+        self.current().or_else(|| self.upgrade_start().filter(|_| self.upgrade_reaches_end()))
     }
 
     /// The newest backup, if the WAL leads from it to the newest state.
@@ -177,7 +246,7 @@ impl Catalog {
     pub fn damaged(&self) -> Vec<String> {
         let found =
             self.verified.iter().flat_map(|verified| &verified.names).filter(|name| self.objects.contains_key(*name));
-        found.chain(&self.unreadable).chain(&self.damaged_format).cloned().collect()
+        found.chain(&self.unreadable).chain(&self.damaged_before).chain(&self.damaged_format).cloned().collect()
     }
 
     /// How the names of the next backup's drafts begin. Drafts from before the last backup are litter.
@@ -214,7 +283,7 @@ impl Catalog {
     }
 
     pub(crate) fn good_in<'a>(&'a self, run: &'a Run) -> impl DoubleEndedIterator<Item = &'a Manifest> {
-        self.good().filter(|backup| run.from < backup.end.lsn && backup.end.lsn <= run.to)
+        self.starts().filter(|backup| run.from < backup.end.lsn && backup.end.lsn <= run.to)
     }
 
     pub(crate) fn times_of(&self, run: &Run) -> Option<Restorable> {
@@ -245,8 +314,17 @@ impl Catalog {
         if self.tablespace_after(backup).is_some_and(|begin| begin < stop) {
             return None;
         }
-        let cut = |span: &Span| Span { from: span.from.max(self.wal_begin(backup)), to: span.to.min(stop), ..*span };
-        Some(run.spans.iter().map(cut).filter(|span| span.from < span.to).collect())
+        Some(run.between(self.wal_begin(backup), stop))
+    }
+
+    pub(crate) fn wal_between(&self, from: Position, stop: Position) -> Result<Vec<Span>> {
+        let is_on_chain = self.chain.leads_through(from) && self.chain.contains(stop) && from.lsn <= stop.lsn;
+        let run = self.runs.iter().find(|run| is_on_chain && run.from <= from.lsn && stop.lsn <= run.to);
+        run.map(|run| run.between(from.lsn, stop.lsn)).ok_or_else(|| {
+            Error::Refused(format!(
+                "the WAL in the repository does not lead from {from} to {stop}; choose another target"
+            ))
+        })
     }
 
     pub(crate) fn flaw(&self, backup: &Manifest) -> Option<String> {

@@ -101,7 +101,7 @@ fn plan_once(archive: &Archive, catalog: &Catalog, target: &Target) -> Result<Pl
             }
         }
         Target::Backup(id) => catalog.backup(*id).map(|backup| search.planned(backup, backup.end.lsn, backup.finished)),
-        Target::Latest => match catalog.current().zip(catalog.restorable().last()) {
+        Target::Latest => match catalog.current_start().zip(catalog.restorable().last()) {
             Some((backup, range)) => Ok(search.planned(backup, catalog.wal_end(), range.until)),
             None => Err(search.refuse("no backup leads to the newest WAL without a gap")),
         },
@@ -117,12 +117,13 @@ struct Search<'a> {
 impl Search<'_> {
     fn planned(&self, backup: &Manifest, stop: Lsn, moment: Moment) -> Plan {
         let chain = &self.catalog.chain;
-        let wal = stop.bytes_since(self.catalog.wal_begin(backup));
+        let before = self.catalog.upgrade_after(backup.id).map_or(0, |_| self.catalog.wal_before.0);
+        let wal = Bytes(before + stop.bytes_since(self.catalog.wal_begin(backup)).0);
         Plan { backup: backup.clone(), stop: chain.ending(stop), moment, wal, last_timeline: chain.timeline }
     }
 
     fn at(&self, stop: Lsn) -> Result<Plan> {
-        let found = self.catalog.good().rfind(|backup| self.catalog.wal_for(backup, stop).is_some());
+        let found = self.catalog.starts().rfind(|backup| self.catalog.wal_for(backup, stop).is_some());
         let backup =
             found.ok_or_else(|| self.refuse(&format!("no backup ends before {stop} and has all WAL up to there")))?;
         let stamp = self.last_stamp(backup.end.lsn, stop)?.and_then(|record| record.time());

@@ -101,8 +101,11 @@ fn calc_named(catalog: &Catalog, ids: &BTreeSet<BackupId>) -> Result<BTreeSet<St
     let follows_removed = |piece: &Piece| {
         all().rfind(|backup| catalog.wal_begin(backup) < piece.to).is_none_or(|backup| ids.contains(&backup.id))
     };
-    let is_spare =
-        |piece: &Piece| piece.to <= tail && follows_removed(piece) && !kept.iter().any(|backup| needs(backup, piece));
+    let is_spare = |piece: &Piece| {
+        piece.to <= tail
+            && follows_removed(piece)
+            && !kept.iter().copied().chain(&catalog.converted).any(|backup| needs(backup, piece))
+    };
     names.extend(catalog.pieces().filter(is_spare).map(|piece| piece.name()));
     names.retain(|name| catalog.objects.contains_key(name));
     Ok(names)

@@ -148,24 +148,6 @@ impl Repository {
         Ok(self.store.list("names", "")?.keys().filter_map(named).collect())
     }
 
-    /// The cluster of that id or name. A name that several clusters have had is never guessed.
-    pub fn find(&self, asked: &str) -> Result<Option<Archive>> {
-        let mut ids: Vec<_> = self
-            .clusters()?
-            .into_iter()
-            .filter(|(id, name)| name == asked || id.to_string() == asked)
-            .map(|(id, _)| id)
-            .collect();
-        ids.dedup();
-        if ids.len() > 1 {
-            let ids = ids.iter().map(ClusterId::to_string).collect::<Vec<_>>().join(", ");
-            return Err(Error::Refused(format!(
-                "several clusters were called {asked}; name one by its id (oldest first): {ids}"
-            )));
-        }
-        Ok(ids.first().map(|id| self.archive(*id)))
-    }
-
     pub fn archive(&self, cluster: ClusterId) -> Archive {
         Archive { repository: self.clone(), cluster }
     }

@@ -25,13 +25,22 @@ fn calc_anchor<'a>(
     window: RecoveryWindow,
     now: Moment,
 ) -> Option<&'a Manifest> {
+    find_beyond(good, interval, window, now).or(good.first().copied())
+}
+
+fn find_beyond<'a>(
+    good: &[&'a Manifest],
+    interval: Duration,
+    window: RecoveryWindow,
+    now: Moment,
+) -> Option<&'a Manifest> {
     let (mut age, mut later) = (Duration::ZERO, now);
     let beyond = good.iter().rev().find(|backup| {
         age += later.since(backup.finished).min(interval);
         later = backup.finished;
         age >= window.0 && now.since(backup.finished) >= window.0
     });
-    beyond.or(good.first()).copied()
+    beyond.copied()
 }
 
 /// For each rule, the first backup of each of the newest periods that have one.
@@ -59,7 +68,10 @@ pub(crate) fn calc_unneeded(
         calc_anchor(&all, schedule.interval(), window, now).filter(|older| older.end < anchor.end).unwrap_or(anchor);
     let scheduled = &calc_scheduled(&good, schedule) | &calc_scheduled(&all, schedule);
     let wal_begin = all.iter().filter(|backup| backup.end >= anchor.end).map(|backup| catalog.wal_begin(backup)).min();
-    let mut needed = BTreeSet::new();
+    // Until a backup is older than the window, the window begins with the upgrade that made the cluster.
+    let origin = catalog.origin_with_delta().filter(|_| find_beyond(&good, schedule.interval(), window, now).is_none());
+    let wal_begin = origin.map(|origin| catalog.chain.segment(origin.start).start).or(wal_begin);
+    let mut needed: BTreeSet<String> = origin.iter().flat_map(|origin| origin.parts()).collect();
     for backup in all.into_iter().filter(|backup| backup.end >= anchor.end || scheduled.contains(&backup.id)) {
         needed.insert(Manifest::name(backup.id));
         needed.extend(backup.contents.packs.keys().map(|pack| pack.name()));
@@ -73,7 +85,7 @@ pub(crate) fn calc_unneeded(
     let expires = |name: &&String| match Piece::parse(name) {
         Some(piece) => Some(piece.to) <= wal_begin || merged_into(&used, &piece).is_some(),
         None => {
-            ["backups/", "packs/", "drafts/"].iter().any(|folder| name.starts_with(folder))
+            ["backups/", "packs/", "drafts/", "upgrade/delta-"].iter().any(|folder| name.starts_with(folder))
                 || Alive::parse(name).is_some()
         }
     };

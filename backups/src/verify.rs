@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Returns the catalog with the result in it.
 pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
-    let catalog = Catalog::read(archive)?;
+    let catalog = verify_before_upgrade(archive, now, progress)?;
     let names = find_damaged(archive, &catalog, progress)?;
     store(archive, &catalog, &Noted { at: now, names })?;
     Catalog::read(archive)
@@ -23,7 +23,19 @@ pub fn verify(archive: &Archive, now: Moment, progress: &Progress) -> Result<Cat
 
 /// The same for an archive that no cluster writes to. The access key may be read-only; then only the returned catalog has the result.
 pub fn verify_stored(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
+    verify_alone(archive, verify_before_upgrade(archive, now, progress)?, now, progress)
+}
+
+/// Verifies the old cluster's archive while restores of this cluster can start there. Returns this cluster's catalog.
+fn verify_before_upgrade(archive: &Archive, now: Moment, progress: &Progress) -> Result<Catalog> {
     let catalog = Catalog::read(archive)?;
+    let Some(origin) = catalog.origin_with_delta() else { return Ok(catalog) };
+    let before = archive.repository.archive(origin.cluster);
+    let Some(old) = if_intact(Catalog::read(&before))? else { return Ok(catalog) };
+    Ok(catalog.with_old_cluster(&before, &verify_alone(&before, old, now, progress)?))
+}
+
+fn verify_alone(archive: &Archive, catalog: Catalog, now: Moment, progress: &Progress) -> Result<Catalog> {
     let result = Noted { at: now, names: find_damaged(archive, &catalog, progress)? };
     if let Err(error) = store(archive, &catalog, &result) {
         tracing::warn!(cluster = %archive.cluster, %error, "cannot store the result of a verification");
@@ -66,7 +78,9 @@ fn find_damaged(archive: &Archive, catalog: &Catalog, progress: &Progress) -> Re
     let packs =
         each(&batches, |batch| judge(batch.whole.pack.name(), of_batch(batch), batch.read(archive, |(), _| Ok(()))))?;
     let wal = each(&pieces, |piece| judge(piece.name(), of_piece(piece), read_and_mark(archive, catalog, piece)))?;
-    names.extend(packs.into_iter().chain(wal).flatten());
+    let parts: Vec<_> = catalog.origin_with_delta().iter().flat_map(|origin| origin.parts()).collect();
+    let delta = each(&parts, |name| judge(name.clone(), 0, archive.get(name).map(drop)))?;
+    names.extend(packs.into_iter().chain(wal).chain(delta).flatten());
     Ok(names)
 }
 

@@ -98,6 +98,12 @@ impl<'a> Folder<'a> {
         self.progress.add(bytes.len() as u64)
     }
 
+    pub fn write_durably(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<()> {
+        let path = self.path(name)?;
+        let file = fs::open_to_write(&path).map_err(Error::file("open", &path))?;
+        file.write_all_at(bytes, offset).and_then(|()| file.sync_data()).map_err(Error::file("write", &path))
+    }
+
     pub fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> Result<()> {
         let path = self.path(name)?;
         open_plain(&path).and_then(|file| file.read_exact_at(into, offset)).map_err(Error::file("read", &path))
@@ -105,8 +111,13 @@ impl<'a> Folder<'a> {
 
     /// A small file, whole or not at all, and durably.
     pub fn put(&self, name: &str, bytes: &[u8]) -> Result<()> {
+        self.put_sized(name, bytes, 0)
+    }
+
+    /// Like [`Self::put`]. Zeros follow `bytes` up to `size`.
+    pub fn put_sized(&self, name: &str, bytes: &[u8], size: u64) -> Result<()> {
         let draft = format!("{name}.new");
-        let (file, path) = (self.create(&draft, 0)?, self.path(name)?);
+        let (file, path) = (self.create(&draft, size)?, self.path(name)?);
         file.write_all_at(bytes, 0)
             .and_then(|()| file.sync_all())
             .and_then(|()| fs::rename(self.root.join(draft), &path))

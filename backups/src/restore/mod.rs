@@ -1,7 +1,9 @@
 //! Writes a backup and its WAL into a data directory. The WAL ends exactly where the restore is to stop, and all of it is in place
 //! before Postgres starts. So no fault of the store can pass for the end of the WAL.
 
+pub mod append;
 mod folder;
+pub mod follow;
 mod journal;
 mod pages;
 mod replayed;

@@ -149,7 +149,7 @@ impl World {
         format!("pg_wal/{}", self.chain.segment_file(lsn, end))
     }
 
-    fn segment(&self, lsn: Lsn, end: Lsn) -> Vec<u8> {
+    pub fn segment(&self, lsn: Lsn, end: Lsn) -> Vec<u8> {
         let segment = self.chain.segment(lsn);
         let mut bytes = self.wal[segment.start.0 as usize..segment.end.min(end).0 as usize].to_vec();
         bytes.extend(vec![0; SEGMENT - bytes.len()]);

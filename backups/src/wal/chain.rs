@@ -53,6 +53,11 @@ impl Chain {
         self.ending(end.lsn) == end
     }
 
+    /// Like [`Self::contains`], but a standby that stands at a fork may name either timeline.
+    pub fn leads_through(&self, end: Position) -> bool {
+        self.contains(end) || self.at(end.lsn).0 == end.timeline
+    }
+
     pub fn history_file(&self, timeline: Timeline) -> String {
         let before = self.forks.iter().filter(|fork| fork.timeline < timeline);
         before.map(|fork| format!("{}\t{}\trestored\n", fork.timeline, fork.lsn)).collect()

@@ -118,6 +118,13 @@ pub struct Run {
     pub spans: Vec<Span>,
 }
 
+impl Run {
+    pub fn between(&self, from: Lsn, to: Lsn) -> Vec<Span> {
+        let cut = |span: &Span| Span { from: span.from.max(from), to: span.to.min(to), ..*span };
+        self.spans.iter().map(cut).filter(|span| span.from < span.to).collect()
+    }
+}
+
 /// The WAL along a chain, oldest first. Of pieces that overlap, the one that begins first and reaches farthest is used.
 pub fn calc_runs(chain: &Chain, pieces: impl Iterator<Item = Piece>) -> Vec<Run> {
     let parts: BTreeMap<_, _> = chain.parts().collect();

@@ -115,7 +115,7 @@ impl Sender {
 
     /// On a member other than the leader: sends the WAL from the archive's end to `leader_oldest`, where the leader's own WAL begins.
     /// False if this member's WAL does not continue the archive's either. Nothing is sent then.
-    pub fn fill_gap(mut self, leader_oldest: Lsn, flushed: Lsn, progress: &Progress) -> Result<bool> {
+    pub fn fill_gap(&mut self, leader_oldest: Lsn, flushed: Lsn, progress: &Progress) -> Result<bool> {
         if self.skipped_at_first > Bytes(0) {
             return Ok(false);
         }
@@ -167,7 +167,7 @@ impl Sender {
 }
 
 /// An object that does not open would keep its name taken for ever. One that opens with other contents stays, and is an error.
-fn put_over_damaged(archive: &Archive, name: &str, plain: &[u8]) -> Result<()> {
+pub(crate) fn put_over_damaged(archive: &Archive, name: &str, plain: &[u8]) -> Result<()> {
     match archive.put(name, plain) {
         Err(_) if matches!(archive.get(name), Err(Error::Damaged { .. })) => {
             archive.delete(name).and_then(|()| archive.put(name, plain))

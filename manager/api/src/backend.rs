@@ -4,6 +4,7 @@ use crate::access::AccessService;
 use crate::audit::AuditService;
 use crate::backups::BackupService;
 use crate::certificates::CertificateService;
+use crate::minor_upgrade::MinorUpgradeBody;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
@@ -77,6 +78,7 @@ pub trait Backend: Send + Sync + 'static {
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
+    async fn upgrade_minor(&self, cluster: ClusterId, asked: MinorUpgradeBody) -> Result<Accepted, Rejected>;
     async fn update_cluster(
         &self,
         cluster: ClusterId,
@@ -187,6 +189,8 @@ pub struct ForkAsked {
     pub keeps_passwords: bool,
     /// The fork gets its own Postgres system identifier.
     pub renumbered: bool,
+    /// The fork of a delayed replica fetches the WAL up to this time.
+    pub at: Option<pgstead_types::backups::Moment>,
 }
 
 /// The target of a rollback. `keep_as` names the cluster that keeps the current state; without it, a free name is chosen.

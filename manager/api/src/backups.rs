@@ -150,6 +150,8 @@ pub enum RestorePurpose {
     InPlace,
     /// It is checked and deleted.
     Drill,
+    /// It becomes a standby cluster, which keeps fetching WAL from the repository. It takes no target.
+    Standby,
 }
 
 /// A restore, with at most one target. The default target is the newest state, or a random time for a drill.
@@ -169,6 +171,9 @@ pub struct RestoreBody {
     pub keep_as: Option<String>,
     /// For `drill`: one query of up to 64 KiB, run as the cluster's owner. It must return a row, and every value must be true.
     pub sql: Option<String>,
+    /// For `standby`: only commits that are at least this many seconds old are fetched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub delay_s: Option<u64>,
     /// Only this repository is searched.
     pub repository: Option<String>,
     /// Target: a time with an offset, such as `2026-12-15 14:03:20+01`.

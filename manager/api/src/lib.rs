@@ -16,6 +16,7 @@ pub mod events;
 pub mod history;
 pub mod imports;
 pub mod lock_outs;
+pub mod minor_upgrade;
 mod needs_leader;
 pub mod network;
 

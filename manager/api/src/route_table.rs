@@ -26,6 +26,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::maintenance::routes())
         .merge(routes::members::routes())
         .merge(routes::mesh::routes())
+        .merge(routes::minor_upgrade::routes())
         .merge(routes::moves::routes())
         .merge(routes::rollback::routes())
         .merge(routes::upgrades::routes())

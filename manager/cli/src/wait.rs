@@ -23,6 +23,7 @@ const NEWS_AGAIN: Duration = Duration::from_millis(200);
 
 /// Findings that hold an operation up.
 const OBSTACLES: &[&str] = &[
+    "minor_upgrade",
     "not_streaming",
     "promise_missing",
     "promotion_waits",

@@ -18,6 +18,7 @@ pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 pub use assessments::evidence::evidence_for;
 pub use assessments::following::following_end;
+pub use assessments::following::replayed_by;
 pub use assessments::gateways::{
     may_begin_console, may_begin_moving, may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_console,
     why_no_moving, why_no_regions,
@@ -38,6 +39,7 @@ pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::import_plan::{ImportObstacle, ImportPlan, plan_import, superuser_obstacle};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
+pub use situations::minor_upgrade::{MinorStep, decide_minor, minor_findings, running_versions};
 pub use situations::notices::{NoticeMemory, NoticeTimes, Sighting};
 pub use situations::regions::{RegionMemory, RegionPlan, RegionStep, decide_regions};
 pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_clients, decide_rollback};

@@ -25,6 +25,7 @@ use pgstead_api::backend::{
 };
 use pgstead_api::backups::BackupService;
 use pgstead_api::certificates::CertificateService;
+use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
@@ -130,6 +131,7 @@ impl Backend for NodeBackend {
         let exists = |cluster: ClusterId| record.clusters.contains_key(&cluster);
         observations.findings.extend(expiry::findings_in_projects(&record.tokens, observations.at, exists));
         observations.findings.extend(self.drills.findings(&record));
+        observations.findings.extend(pgstead_core::minor_findings(&record));
         observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
         observations.archives = status::reported(&record, &view.observed, now);
         Some(observations)
@@ -190,6 +192,10 @@ impl Backend for NodeBackend {
         };
         self.change(cluster, revision, change).await?;
         Ok(Accepted { operation, cluster })
+    }
+
+    async fn upgrade_minor(&self, cluster: ClusterId, asked: MinorUpgradeBody) -> Result<Accepted, Rejected> {
+        self.begin_minor(cluster, asked).await
     }
 
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {

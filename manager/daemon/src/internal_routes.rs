@@ -2,6 +2,7 @@
 //! backups. The caller must present a node's certificate.
 
 use crate::admin_requests::access_tokens;
+use crate::admin_requests::minor_upgrade;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
@@ -98,6 +99,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
         .route("/internal/settings", post(check_settings))
+        .route(minor_upgrade::hosts::PATH, post(minor_versions))
         .route(peer_requests::PATH, post(backup_call))
         .route_layer(axum::middleware::from_fn_with_state(
             (internal.consensus.clone(), internal.peers.keys().clone()),
@@ -413,6 +415,13 @@ async fn standby_minimums(State(internal): State<Internal>, Path(member): Path<M
         .map(Json)
         .map_err(|why| (StatusCode::CONFLICT, why))
         .into_response()
+}
+
+async fn minor_versions(
+    State(internal): State<Internal>,
+    Json(asked): Json<minor_upgrade::hosts::Question>,
+) -> Response {
+    internal.backend.answer_minor(asked).await.map(Json).map_err(|why| (StatusCode::CONFLICT, why)).into_response()
 }
 
 /// Records the events of the audit that have waited on another node's disk.

@@ -102,6 +102,7 @@ fn forked(of: &ClusterRecord) -> Forked {
         renumbered: false,
         seeds: Default::default(),
         begins_on: None,
+        catch_up: None,
         verifiers: None,
     }
 }

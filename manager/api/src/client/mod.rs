@@ -24,6 +24,7 @@ mod lines;
 mod lock_outs;
 mod maintenance;
 mod mesh;
+mod minor_upgrade;
 mod profile;
 mod projects;
 mod queries;

@@ -147,6 +147,7 @@ impl BackupService for Fake {
             RestorePurpose::NewCluster => "restored",
             RestorePurpose::InPlace => "rollback",
             RestorePurpose::Drill => "drill",
+            RestorePurpose::Standby => "standby",
         };
         let name = asked.name.unwrap_or_else(|| format!("{}-{suffix}", plan.source.name));
         let spec = ClusterSpec { members: 1, ..ClusterSpec::named(&name) };

@@ -6,6 +6,7 @@ use crate::backend::{
     PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
     SwitchoverAsked, SwitchoverChecked,
 };
+use crate::minor_upgrade::MinorUpgradeBody;
 use async_trait::async_trait;
 use bytes::Bytes;
 use http_body_util::BodyExt;
@@ -130,6 +131,7 @@ impl Backend for Fake {
             renumbered: asked.renumbered,
             seeds: BTreeMap::new(),
             begins_on: None,
+            catch_up: None,
             verifiers: None,
         };
         self.apply(&Command::ForkCluster { at: WallTime(0), cluster, forked })?;
@@ -161,6 +163,7 @@ impl Backend for Fake {
             renumbered: false,
             seeds: BTreeMap::new(),
             begins_on: None,
+            catch_up: None,
             verifiers: None,
         };
         let kept_as = keep_as.unwrap_or_else(|| format!("{}-kept", held.spec.name));
@@ -207,6 +210,10 @@ impl Backend for Fake {
             }
             None => ClusterChange::RequestDelete { operation },
         })
+    }
+    async fn upgrade_minor(&self, cluster: ClusterId, _: MinorUpgradeBody) -> Result<Accepted, Rejected> {
+        let pin = |operation| pgstead_types::record::minor_version::MinorChange::Pin { operation, version: None };
+        self.operation(cluster, None, |operation| ClusterChange::MinorVersion { minor: pin(operation) })
     }
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         self.operation(cluster, None, |operation| ClusterChange::Undelete { operation })

@@ -191,5 +191,15 @@ async fn restore(
         caller.check_admin_for(privileged::in_spec(Some(&source), &change.apply_to(source.clone())))?;
     }
     let target = body.target().map_err(|why| Problem::new(Code::Invalid, why))?;
+    let fits = match body.purpose {
+        RestorePurpose::Standby => target.is_none() && body.from_backup.is_none(),
+        _ => body.delay_s.is_none(),
+    };
+    if !fits {
+        return Err(Problem::new(
+            Code::Invalid,
+            "only a standby takes delay_s, and it takes neither a target nor from_backup",
+        ));
+    }
     Ok(Json(app.backups()?.restore(&asked, target, body, &caller).await?))
 }

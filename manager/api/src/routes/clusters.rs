@@ -269,6 +269,9 @@ pub struct ForkCluster {
     /// recovery before the fork accepts connections, and all further members are copied.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub new_system_identifier: bool,
+    /// For a delayed replica: the fork fetches the WAL up to this time, such as `2026-12-15 14:03:20+01`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub at: Option<String>,
 }
 
 /// Creates an independent cluster from this cluster's current data or from a snapshot.
@@ -301,6 +304,7 @@ async fn fork(
     }
     let look = Look::take_for(&*app, &caller).await;
     let source = find_cluster(&look.record, &asked)?;
+    let at = body.at.as_deref().map(str::parse).transpose().map_err(|why: String| Problem::new(Code::Invalid, why))?;
     let of = match (&body.member, &body.snapshot) {
         (Some(_), Some(_)) => {
             let why = "member and snapshot both name a source for the fork; give only one";
@@ -315,7 +319,7 @@ async fn fork(
             ForkOf::Snapshot(node, snapshot)
         }
         (Some(name), None) => ForkOf::Member(find_member(source, name)?.id),
-        (None, None) => ForkOf::Member(source.leadership.leader().ok_or_else(|| {
+        (None, None) => ForkOf::Member(source.leadership.leader().or(source.leadership.head()).ok_or_else(|| {
             Problem::new(Code::Conflict, format!("{} has no leader now; name a member", source.spec.name))
         })?),
     };
@@ -324,7 +328,7 @@ async fn fork(
     if !(1..=MEMBERS_MAX).contains(&members) {
         return Err(Rejected::from(SpecError::BadMembers { asked: members }).into());
     }
-    let asked = ForkAsked { id, name, members, of, keeps_passwords: keep_passwords, renumbered };
+    let asked = ForkAsked { id, at, name, members, of, keeps_passwords: keep_passwords, renumbered };
     Ok(accepted(app.fork_cluster(source.id, asked).await?))
 }
 

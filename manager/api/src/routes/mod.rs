@@ -27,6 +27,7 @@ pub mod lock_outs;
 pub mod maintenance;
 pub mod members;
 pub mod mesh;
+pub(crate) mod minor_upgrade;
 pub mod moves;
 pub mod nodes;
 pub mod objects;

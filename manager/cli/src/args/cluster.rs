@@ -259,6 +259,12 @@ pub struct CreateArgs {
     /// The major version of Postgres, such as 17 [default: the newest that enough nodes have]
     #[arg(long, value_name = "MAJOR")]
     pub postgres: Option<u16>,
+    /// Create a standby cluster that fetches its source's WAL from a repository, such as far/app. It takes over the source's spec
+    #[arg(long, value_name = "REPOSITORY/CLUSTER")]
+    pub follow_repository: Option<String>,
+    /// Stay this far behind the source, such as 4h. The cluster has one member, unless you give --members
+    #[arg(long, value_name = "TIME", value_parser = pgstead_api::parse_duration, requires = "follow_repository")]
+    pub delay: Option<std::time::Duration>,
     /// The default locale of the databases, such as en_US.UTF-8; every member's host must have it [default: C.UTF-8]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
@@ -350,6 +356,10 @@ pub struct ForkArgs {
     /// Give the fork a new system identifier, for tools that use it to tell clusters apart
     #[arg(long)]
     pub new_system_identifier: bool,
+    /// Fork a delayed replica as its source was at this time, such as "2026-12-15 14:03:20+01"
+    #[arg(long, value_name = "TIME", conflicts_with_all = ["snapshot", "new_system_identifier"])]
+    #[arg(value_parser = |text: &str| moment(text, WallTime::now(), &TimeZone::system()))]
+    pub at: Option<pgstead_types::backups::Moment>,
     #[command(flatten)]
     pub wait: WaitArgs,
 }

@@ -11,6 +11,9 @@ use pgstead_api::client::Client;
 
 pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
+        ClusterCommands::Create(args) if args.follow_repository.is_some() => {
+            super::follow_repository::create(args, client, screen).await
+        }
         ClusterCommands::Create(args) => {
             let spec = spec::read(args, screen.input)?;
             let accepted = client.create_cluster(&spec).await?;
@@ -34,6 +37,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
                 snapshot: args.snapshot.map(|snapshot| snapshot.to_string()),
                 keep_passwords: args.keep_passwords,
                 new_system_identifier: args.new_system_identifier,
+                at: args.at.map(|time| time.to_string()),
             };
             let asked = client.fork_cluster(&args.source, &fork);
             let accepted = wait::for_answer(client, &args.source, asked, screen).await?;

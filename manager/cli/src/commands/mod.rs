@@ -17,6 +17,7 @@ mod dns;
 mod event_kinds;
 mod events;
 mod export;
+mod follow_repository;
 mod history;
 mod import;
 mod leaders;

@@ -85,6 +85,7 @@ fn one_of_each() -> Vec<Command> {
         renumbered: true,
         seeds: Default::default(),
         begins_on: None,
+        catch_up: None,
         verifiers: None,
     };
     let takes_place = TakesPlace {

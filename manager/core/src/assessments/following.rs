@@ -6,7 +6,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, FollowingEnd, MemberRecord, Source};
 use pgstead_types::report::following::{FollowingSeen, WalHistory};
 use pgstead_types::report::{MemberReport, StandbySeen, Upstream};
-use pgstead_types::{MemberId, Timeline};
+use pgstead_types::{MemberId, Position, Timeline};
 
 /// A reachable member that runs as a standby on the data of its current incarnation.
 #[derive(Clone, Copy)]
@@ -45,6 +45,16 @@ impl<'a> Replaying<'a> {
         let streams = self.standby.receiver.is_some_and(|receiver| receiver.streaming);
         self.has_upstream() && self.seen.problem.is_none() && (streams || needs_no_stream)
     }
+}
+
+/// The end of the WAL that a running member has replayed.
+pub fn replayed_by(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> Option<Position> {
+    Replaying::of(cluster, observed, policy, member).map(|member| member.replayed().end)
 }
 
 /// Whether `wal` has every commit that the cluster acknowledged while it had a leader.

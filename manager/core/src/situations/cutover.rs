@@ -20,6 +20,8 @@ pub enum SourceSeen {
     Sealed { position: Position, last_timeline: Timeline },
     /// The source or another successor takes writes. Even `--accept-data-loss` does not overrule this.
     Writable { why: String },
+    /// The source's repository has no seal. With `must_fetch`, it has commits that even `--accept-data-loss` waits for.
+    Unsealed { why: String, last_timeline: Timeline, must_fetch: bool },
     /// No seal can be read.
     Unknown { why: String },
 }
@@ -38,13 +40,13 @@ impl SourceSeen {
                 let primary = hosts.iter().find(|(_, state)| matches!(state, HostState::Primary(_)));
                 primary.map(|(host, _)| format!("{host} runs as a primary"))
             }
-            Self::Sealed { .. } | Self::Unknown { .. } => None,
+            Self::Sealed { .. } | Self::Unsealed { .. } | Self::Unknown { .. } => None,
         }
     }
 
     fn why_unknown(&self) -> Option<&str> {
         match self {
-            Self::Unknown { why } => Some(why),
+            Self::Unsealed { why, .. } | Self::Unknown { why } => Some(why),
             Self::Hosts(hosts) => hosts
                 .values()
                 .find_map(|state| if let HostState::Unknown { why } = state { Some(&**why) } else { None }),
@@ -56,7 +58,7 @@ impl SourceSeen {
         let of_standby =
             |state: &HostState| if let HostState::Standby(end) = state { Some(end.timeline) } else { None };
         match self {
-            Self::Sealed { last_timeline, .. } => *last_timeline,
+            Self::Sealed { last_timeline, .. } | Self::Unsealed { last_timeline, .. } => *last_timeline,
             Self::Hosts(hosts) => hosts.values().filter_map(of_standby).max().unwrap_or_default(),
             Self::Writable { .. } | Self::Unknown { .. } => Timeline::default(),
         }
@@ -132,6 +134,11 @@ impl<'a> Cutover<'a> {
             Err(_) if head.standby.receiver.is_some_and(|receiver| receiver.streaming) => {
                 return Err("the source still sends WAL".to_string());
             }
+            Err(_)
+                if matches!(source, SourceSeen::Unsealed { must_fetch: true, .. }) && head.seen.problem.is_none() =>
+            {
+                return Err("the head still fetches WAL from the repository".to_string());
+            }
             Err(_) => None,
         };
         Ok(SourceChange::Promote { revision: self.cluster.revision, end, seal })
@@ -162,7 +169,9 @@ fn find_seal(
         SourceSeen::Hosts(hosts) => hosts,
         SourceSeen::Sealed { position, .. } if head.seen.wal.has_record_at(*position) => return Ok(*position),
         SourceSeen::Sealed { position, .. } => return Err(format!("the head lacks the WAL up to {position}")),
-        SourceSeen::Writable { why } | SourceSeen::Unknown { why } => return Err(why.clone()),
+        SourceSeen::Writable { why } | SourceSeen::Unknown { why } | SourceSeen::Unsealed { why, .. } => {
+            return Err(why.clone());
+        }
     };
     for (host, state) in hosts {
         match state {

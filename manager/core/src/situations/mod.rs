@@ -13,6 +13,7 @@ pub mod hanging_commits;
 pub mod import_plan;
 pub mod isolated_leader;
 pub mod lock_out;
+pub(crate) mod minor_upgrade;
 pub mod move_member;
 pub mod move_sessions;
 pub mod new_epoch;

@@ -15,6 +15,7 @@ pub mod in_progress;
 mod lacking_software;
 pub mod leader_changes;
 pub mod lock_out;
+pub mod minor_upgrade;
 pub mod move_members;
 mod network;
 pub mod new_cluster;

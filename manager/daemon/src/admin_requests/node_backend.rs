@@ -61,6 +61,7 @@ pub struct NodeBackend {
     pub gateway: GatewayHealth,
     /// Checks Postgres settings with this node's own Postgres programs.
     pub settings: SettingsCheck,
+    pub kept_postgres: crate::host::kept_postgres::KeptPostgres,
     pub reachability: Reachability,
     pub lines: LineWatch,
     pub webhook_sender: std::sync::Arc<crate::webhooks::Sender>,

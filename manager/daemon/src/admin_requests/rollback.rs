@@ -46,6 +46,7 @@ impl NodeBackend {
                     // A rollback keeps Postgres' system identifier, so that consumers of logical slots can continue on the new cluster as
                     // after a switchover.
                     renumbered: false,
+                    at: None,
                 };
                 let kept_as = keep_as.map_or_else(|| free_name(&record, name, "kept"), Ok)?;
                 self.make_fork(cluster, fork, Becomes::Source { operation, kept_as }).await?;

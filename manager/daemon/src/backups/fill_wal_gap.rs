@@ -70,7 +70,7 @@ pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress
     // Send as of the current leader's timeline. Its history file says where older timelines end, so a former leader does not send the WAL
     // that a failover has abandoned.
     stoppable(&progress, move |progress| {
-        let sender = Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
+        let mut sender = Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
         sender.fill_gap(leader_oldest, flushed, progress)
     })
     .await

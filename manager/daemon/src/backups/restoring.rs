@@ -3,6 +3,7 @@
 
 use super::detached_threads::stoppable;
 use super::peer_requests::Nodes;
+use super::restore_upgraded::{self, AcrossUpgrade};
 use anyhow::Context;
 use pgstead_backups::{Error, Progress, Repository, Unfinished, can_replay_again, restore};
 use pgstead_replication::Instance;
@@ -25,6 +26,17 @@ enum Stage {
     Doing(String),
     Noting(BackupNote),
     Ended(RestoreEnd),
+}
+
+impl From<restore_upgraded::Stage> for Stage {
+    fn from(stage: restore_upgraded::Stage) -> Self {
+        match stage {
+            restore_upgraded::Stage::Fetching(progress) => Self::Fetching(progress),
+            restore_upgraded::Stage::Converting { from_major } => {
+                Self::Doing(format!("replaying the WAL of Postgres {from_major} up to the upgrade"))
+            }
+        }
+    }
 }
 
 /// The stage of each restore on this node, by the id of the new cluster.
@@ -84,13 +96,20 @@ impl Restores {
         cluster: &ClusterRecord,
         from: &Restored,
         repository: RepositoryRecord,
+        installed: &BTreeMap<u16, std::path::PathBuf>,
     ) -> anyhow::Result<()> {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let mut from = from.clone();
+            let upgrade = AcrossUpgrade::find(&from, &repository, installed).await?;
             loop {
-                if !instance.awaits_replay()
+                if let Some(upgrade) = &upgrade {
+                    if upgrade.fetch(instance, &from, |stage| reported.set(stage.into())).await? == Replayed::InPart {
+                        ensure_data_dir(instance, &from, &repository).await?;
+                        continue;
+                    }
+                } else if !instance.awaits_replay()
                     && let Err(error) = fetch(instance, &from, &repository, &reported).await
                 {
                     from = fall_back(nodes, from, error, &reported).await?;

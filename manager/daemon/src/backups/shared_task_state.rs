@@ -126,7 +126,8 @@ impl Keeper {
                 .backups
                 .iter()
                 .find_map(|backup| Some(format!("backup {}: {}", backup.manifest.id, backup.flaw.as_ref()?)));
-            let (restorable, current) = (catalog.restorable().pop(), catalog.current().map(|backup| backup.end.lsn));
+            let (restorable, current) =
+                (catalog.restorable().pop(), catalog.current_start().map(|backup| backup.end.lsn));
             let gap = catalog.gap(window, WallTime::now().into());
             shared.send_modify(|summary| {
                 (summary.restorable, summary.current, summary.gap) = (restorable, current, gap);

@@ -94,6 +94,11 @@ impl Layout {
     pub fn pool_backups(&self, pool: &str) -> PathBuf {
         self.root.join("pool-backups").join(pool)
     }
+    /// The copies of Postgres installations, by version.
+    pub fn kept_postgres(&self) -> PathBuf {
+        self.root.join("postgres")
+    }
+
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }

@@ -6,5 +6,6 @@ pub mod dns_config;
 pub mod files;
 pub mod hooks_config;
 pub mod identity;
+pub mod kept_postgres;
 pub mod mesh_config;
 pub mod saved_keys;

@@ -2,6 +2,7 @@
 
 use super::context::NodeContext;
 use super::killpoint::{self, When};
+use crate::host::kept_postgres;
 use crate::io_limits::Group;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
@@ -37,6 +38,8 @@ pub fn instance_config(
 ) -> Result<InstanceConfig, SetupError> {
     let major = converting_major(cluster, volume).unwrap_or(cluster.postgres_major);
     let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
+    let pinned = cluster.pinned_version().and_then(|version| kept_postgres::programs_of(&context.layout, version));
+    let bin_dir = pinned.unwrap_or(bin_dir);
     // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
     // checks catch a collision.
     let run_dir = context.layout.run().join(member.id.short());

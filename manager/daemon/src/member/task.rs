@@ -292,6 +292,7 @@ impl MemberTask {
         self.growth.note_copying(seen.data == DataSeen::Partial);
         seen.working = self.backoff.working();
         seen.following = self.source.look(&self.context, &self.instance, cluster, &seen).await;
+        seen.findings.extend(self.source.feed.finding.clone().map(|finding| finding.on_cluster(self.cluster)));
         // Under a head, the controller compares the members' WAL instead. A member may rightly be ahead of its upstream there.
         let under_leader = cluster.members.get(&self.member).filter(|_| cluster.head().is_none());
         let source = |of| instance_config::upstream(&self.context, cluster, under_leader?, of).ok();
@@ -439,6 +440,7 @@ impl MemberTask {
     /// commits are then on this disk and on others.
     async fn discard_previous(&self, cluster: &ClusterRecord, seen: &MemberReport) {
         let streams = seen.as_standby().is_some_and(|s| s.receiver.is_some_and(|receiver| receiver.streaming));
+        let streams = streams || (self.source.feed.source_end.is_some() && self.source.feed.problem.is_none());
         let leads = cluster.leadership.leader() == Some(self.member);
         if let Some(member) = cluster.held(self.member) {
             let settled = cluster.may_change_members() && (streams || leads);

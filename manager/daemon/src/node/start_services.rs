@@ -16,6 +16,7 @@ use crate::gateway::process::GatewayFeed;
 use crate::history::{History, Sampler};
 use crate::hooks::Hooks;
 use crate::host::command;
+use crate::host::kept_postgres::KeptPostgres;
 use crate::internal_routes::{self, Internal};
 use crate::io_limits::Groups;
 use crate::lease::{Leases, RefusalQueues};
@@ -226,6 +227,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            kept_postgres: KeptPostgres::new(&self.host.layout, &self.host.postgres),
             history: self.history.clone(),
             mesh: self.mesh.clone(),
             lines: self.lines.clone(),
@@ -314,6 +316,8 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.clone().run_sources(stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
+        tokio::spawn(backend.clone().run_minor_upgrades(stop.clone()));
+        tokio::spawn(backend.clone().keep_postgres_copies(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
         tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));

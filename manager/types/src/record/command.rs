@@ -535,6 +535,10 @@ pub enum ClusterChange {
     AnnounceStop {
         member: MemberId,
     },
+    /// A step of a minor upgrade. It needs the format version [`crate::record::MOVING`].
+    MinorVersion {
+        minor: super::state::minor_version::MinorChange,
+    },
     /// Ends a switchover, with success or with a failure.
     EndSwitchover {
         failure: Option<String>,

@@ -25,11 +25,12 @@ pub use state::leadership::{
     SetChange, SyncSet,
 };
 pub use state::member::{Departed, MemberRecord, Moving, Standing};
+pub use state::minor_version;
 pub use state::operations::{EventRecord, OperationKind, OperationRecord, OperationState};
 pub use state::pending_requests::{
     Aside, Deleted, PastSwitchover, Planned, Restart, ScheduledSwitchover, Switchover, TakesPlace, Unproven,
 };
-pub use state::repository::{Drilled, Proven, RepositoryRecord, Restored};
+pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
 pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};

@@ -102,6 +102,7 @@ pub(super) fn fork_of(record: &Record) -> (NewCluster, Forked) {
         renumbered: false,
         seeds: Default::default(),
         begins_on: None,
+        catch_up: None,
         verifiers: None,
     };
     let new = NewCluster {

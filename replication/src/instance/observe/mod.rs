@@ -12,3 +12,4 @@ pub mod software_used;
 pub mod statements;
 pub mod statistics;
 pub mod unlogged_tables;
+pub mod version_check;

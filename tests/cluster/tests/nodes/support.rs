@@ -1,5 +1,7 @@
 //! Helpers that the cluster tests share: a testbed that runs alone in its process, clients under load, and the check for lost commits.
 
+mod command_lines;
+
 use anyhow::{Context, bail, ensure};
 use pgstead_api::view::{ClusterView, FindingView, Health, Phase};
 use pgstead_cluster_tests::{Lab, Load, Place, Setup, Target, Testbed, Writers, check, until};

@@ -19,6 +19,7 @@ fn a_forks_first_member_adopts_its_snapshot_and_never_runs_initdb() {
         renumbered: false,
         seeds: Default::default(),
         begins_on: None,
+        catch_up: None,
         verifiers: None,
     });
     let with = |member, data| MemberReport { data, ..seen(member, 0, DOWN) };

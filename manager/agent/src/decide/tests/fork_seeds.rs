@@ -16,6 +16,7 @@ fn fork(leadership: Leadership) -> ClusterRecord {
         renumbered: false,
         seeds: [(B, Seed { member: MemberId::from_u128(91), snapshot: SnapshotId::from_u128(6) })].into(),
         begins_on: Some(Timeline(3)),
+        catch_up: None,
         verifiers: None,
     };
     ClusterRecord { leadership, forked: Some(forked), ..record() }

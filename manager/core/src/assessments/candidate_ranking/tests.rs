@@ -118,6 +118,7 @@ fn forked(both: bool) -> World {
         renumbered: false,
         seeds: seeds.collect(),
         begins_on: Some(Timeline(2)),
+        catch_up: None,
         verifiers: None,
     };
     let three = world().leader("a").standby("b", lag(0)).standby("c", lag(0));

@@ -10,6 +10,7 @@ mod repositories;
 mod restored_spec;
 mod restores;
 mod show_and_verify;
+mod standby_plan;
 
 use super::node_backend::NodeBackend;
 use crate::backups::detached_threads::{blocking, open_in_time};

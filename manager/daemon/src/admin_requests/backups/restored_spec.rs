@@ -60,7 +60,7 @@ pub fn for_restore(
     // Keep logical replication workers off. The restored subscriptions would consume their publishers' changes before they are disabled.
     change.settings.retain(|name, _| !name.eq_ignore_ascii_case(WORKERS));
     Ok(match asked.purpose {
-        RestorePurpose::NewCluster => {
+        RestorePurpose::NewCluster | RestorePurpose::Standby => {
             change.check_size(&base).map_err(|why| Rejected::Invalid { why })?;
             change.check_schedule(&base).map_err(|why| Rejected::Invalid { why })?;
             change.members = asked.members.or(change.members_asked());

@@ -3,7 +3,7 @@
 use super::api_errors::refused;
 use super::find_archives::{self, Source};
 use super::list_clusters::{self, Others};
-use super::restored_spec;
+use super::{restored_spec, standby_plan};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::rollback::free_name;
 use crate::admin_requests::settings_change::refuse_apply_delay;
@@ -12,23 +12,26 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::caller::Caller;
 use pgstead_api::view::{AcceptedView, RestoreView};
-use pgstead_backups::{Catalog, Plan, plan};
+use pgstead_backups::{Catalog, Error, Plan, plan_across};
 use pgstead_core::{PlacementRequest, place};
 use pgstead_types::backups::{Moment, Target};
 use pgstead_types::placement::Against;
-use pgstead_types::record::{ClusterRecord, Command, Record, Restored, TakesPlace};
+use pgstead_types::record::{ClusterRecord, Command, NewCluster, Record, Restored, TakesPlace};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{BackupId, Bytes, ClusterId, NodeId, OperationId, WallTime};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
 const CHANGE_SETTINGS: &str = "A restore can change the source's settings with --set, --unset and --memory";
+const BEFORE_UPGRADE: &str = "the target is from before a major upgrade; use `pgstead cluster restore` with a new name";
 
 /// A plan to restore from one repository.
 struct Planned {
     repository: String,
     cluster: ClusterId,
     plan: Plan,
+    /// The version that must replay the backup, if that is from before an upgrade.
+    old_major: Option<u16>,
     /// The newest spec of the cluster whose backup is restored, and a warning for the operator if that spec may be outdated.
     spec: (serde_json::Value, Option<String>),
 }
@@ -42,13 +45,17 @@ impl NodeBackend {
         asked: RestoreBody,
         caller: Option<&Caller>,
     ) -> Result<RestoreView, Rejected> {
+        let (is_standby, delay) = (asked.purpose == RestorePurpose::Standby, standby_plan::delay_of(&asked));
+        if is_standby {
+            self.check_knows_moving("a standby cluster").await?;
+        }
         let planned = match self.best_plan(source, target, &asked).await {
             Err(Rejected::Conflict { why }) => {
                 return Err(self.with_namesakes(why, source, asked.repository.as_deref(), caller).await);
             }
             planned => planned?,
         };
-        let Planned { repository, cluster, plan, spec: (source_spec, outdated) } = planned;
+        let Planned { repository, cluster, plan, old_major, spec: (source_spec, outdated) } = planned;
         let record = self.consensus.record();
         let mut warnings = Vec::from_iter(outdated);
         if source.parse::<ClusterId>().is_err() {
@@ -68,6 +75,7 @@ impl NodeBackend {
             ));
         }
         let source_spec = restored_spec::parse(source_spec)?;
+        warnings.extend(standby_plan::check_delay(delay, &source_spec, plan.moment)?);
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
         warnings.extend(restored_spec::warn_of_absent_settings(&source_spec, &asked));
         let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
@@ -77,6 +85,10 @@ impl NodeBackend {
         let mut new = self
             .new_cluster(spec.clone(), placement)
             .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
+        if let Some(major) = old_major {
+            self.check_knows_moving("a restore across an upgrade").await?;
+            put_old_version_first(&record, &mut new, major)?;
+        }
         if live.is_none() {
             // Lower the restored cluster's default memory to what its new hosts allow. pgstead chose that default for the source cluster's
             // hosts, which may have been larger.
@@ -104,7 +116,7 @@ impl NodeBackend {
             last_timeline: plan.last_timeline.max(live.map(|live| live.last_timeline).unwrap_or_default()),
             size: plan.backup.contents.size,
             wal: plan.wal,
-            keeps_passwords: asked.keep_passwords || replaced.is_some(),
+            keeps_passwords: asked.keep_passwords || replaced.is_some() || is_standby,
             verifiers: None,
             drill: asked.purpose == RestorePurpose::Drill,
             sql: asked.sql,
@@ -117,7 +129,10 @@ impl NodeBackend {
             new.secrets = replaced.secrets;
             let kept_as = asked.keep_as.map_or_else(|| free_name(&record, &restored.name, "kept"), Ok)?;
             takes_place = Some(TakesPlace { operation: OperationId::from_uuid(Uuid::now_v7()), of: cluster, kept_as });
-        } else if asked.keep_passwords {
+        } else if is_standby {
+            // The passwords come with the source's WAL, so the record knows none of them.
+            (new.secrets.owner_password, new.secrets.roles) = Default::default();
+        } else if restored.keeps_passwords {
             new.secrets.roles.known = live.map(|live| live.secrets.roles.known.clone()).unwrap_or_default();
         }
         let operation = takes_place.as_ref().map_or(new.operation, |place| place.operation);
@@ -134,7 +149,16 @@ impl NodeBackend {
             left_out,
             warnings,
         };
-        let command = Command::RestoreCluster { at: WallTime::now(), cluster: Box::new(new), restored, takes_place };
+        let (at, cluster) = (WallTime::now(), Box::new(new));
+        let command = match is_standby {
+            true => Command::CreateStandby {
+                at,
+                cluster,
+                source: standby_plan::source_of(&restored, delay),
+                restored: Some(restored),
+            },
+            false => Command::RestoreCluster { at, cluster, restored, takes_place },
+        };
         if asked.dry_run {
             Record::clone(&record).apply(&command)?;
         } else {
@@ -185,14 +209,14 @@ impl NodeBackend {
         }
     }
 
-    /// Plans the restore from each repository. Prefers the newest timeline, then the latest LSN, then the least WAL to replay.
+    /// Plans the restore from each repository. Prefers the newest version and timeline, then the latest LSN, then the least WAL to replay.
     async fn best_plan(&self, source: &str, target: Option<Target>, asked: &RestoreBody) -> Result<Planned, Rejected> {
         let (mut plans, mut refusals, purpose) = (Vec::new(), Vec::new(), asked.purpose);
         // The latest state, or the newest restore point of a name, can be found only in a repository that has all WAL.
         let needs_all = matches!(target, None | Some(Target::Named(_)))
             && asked.repository.is_none()
             && purpose != RestorePurpose::Drill;
-        let mut has_all = false;
+        let (mut has_all, delay) = (false, standby_plan::delay_of(asked));
         for (repository, found) in find_archives::find(&self.backups.nodes, source, asked.repository.as_deref()).await?
         {
             let (target, is_behind) = (target.clone(), found.as_ref().is_ok_and(|source| source.is_behind));
@@ -207,15 +231,23 @@ impl NodeBackend {
                     );
                 }
                 blocking(move || {
-                    let target = target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup));
-                    let mut plan = plan(&archive, &catalog, &target)?;
+                    let target = match purpose {
+                        RestorePurpose::Standby => standby_plan::first_backup(&catalog, delay)?,
+                        _ => target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup)),
+                    };
+                    let named = archive.cluster;
+                    let (archive, catalog, mut plan) = plan_across(archive, catalog, &target)?;
+                    if purpose == RestorePurpose::InPlace && archive.cluster != named {
+                        return Err(Error::Refused(BEFORE_UPGRADE.into()));
+                    }
                     if let Some(backup) = from_backup {
                         plan = plan.starting_from(&catalog, backup)?;
                     }
                     let live = record.clusters.get(&archive.cluster);
                     let stored = if live.is_some() { None } else { archive.newest_spec()? };
                     let spec = restored_spec::newest_spec(live, stored, &catalog);
-                    Ok(Planned { repository: name, cluster: archive.cluster, plan, spec })
+                    let old_major = catalog.upgrade_after(plan.backup.id).map(|origin| origin.from_major);
+                    Ok(Planned { repository: name, cluster: archive.cluster, plan, old_major, spec })
                 })
                 .await
             };
@@ -228,9 +260,9 @@ impl NodeBackend {
             }
         }
 
-        let best = plans
-            .into_iter()
-            .max_by_key(|Planned { plan, .. }| (plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal)));
+        let best = plans.into_iter().max_by_key(|Planned { plan, .. }| {
+            (plan.backup.postgres_major, plan.last_timeline, plan.stop, std::cmp::Reverse(plan.wal))
+        });
         match best {
             Some(Planned { repository: name, plan, .. }) if needs_all && !(has_all && refusals.is_empty()) => refusals.push(format!(
                 "repository {name} restores the state as of {}, but the leader or another repository may have newer \
@@ -269,6 +301,17 @@ impl NodeBackend {
         }
         Ok(())
     }
+}
+
+/// The first member restores the backup, so its host needs the version from before the upgrade too.
+fn put_old_version_first(record: &Record, new: &mut NewCluster, major: u16) -> Result<(), Rejected> {
+    let nodes = || new.members.iter().filter_map(|member| record.nodes.get(&member.node));
+    let first = nodes().position(|node| node.postgres_majors.contains(&major)).ok_or_else(|| {
+        let names = nodes().map(|node| node.name.as_str()).collect::<Vec<_>>().join(" or ");
+        refused(format!("the backup is from before an upgrade; install Postgres {major} on {names} too"))
+    })?;
+    new.members.swap(0, first);
+    Ok(())
 }
 
 /// Refuses a plan that replays WAL which a failover has abandoned. A repository may have such WAL if it has none from the new leader.

@@ -1,6 +1,7 @@
 //! Creates forks, which are new clusters that begin with another cluster's data. The snapshot is found or taken first, and is recorded with
 //! the fork.
 
+mod catch_up;
 mod seeds;
 
 use super::in_progress::forks::{Begun, FORK_TIME_MAX};
@@ -138,6 +139,7 @@ impl NodeBackend {
                 renumbered: asked.renumbered,
                 seeds: seeds.clone(),
                 begins_on: None,
+                catch_up,
                 verifiers,
             };
             let at = WallTime::now();

@@ -4,6 +4,7 @@ mod former_source;
 mod import;
 mod promote;
 mod promotion_task;
+mod repository_state;
 mod source_state;
 mod supervise;
 

@@ -11,6 +11,7 @@ impl NodeBackend {
             Some(Source::Server(server)) if !server.is_pgstead => {
                 SourceSeen::Hosts(observe_hosts(&server.address).await)
             }
+            Some(Source::Repository(source)) => self.observe_repository(cluster, source).await,
             _ => SourceSeen::Unknown { why: "the source shows no seal".to_string() },
         }
     }

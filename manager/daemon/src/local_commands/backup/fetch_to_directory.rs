@@ -1,7 +1,9 @@
 //! `pgstead backup fetch`: a restore into a plain data directory, without a deployment. It writes nothing to the repository.
 
 use anyhow::{Context, ensure};
-use pgstead_backups::{Catalog, Error, FetchedSettings, Plan, Progress, Unfinished, discard_unfinished, fetch, plan};
+use pgstead_backups::{
+    Catalog, Error, FetchedSettings, Plan, Progress, Unfinished, discard_unfinished, fetch, plan_across,
+};
 use pgstead_cli::{LocationArgs, Output, TargetArgs};
 use pgstead_types::backups::Target;
 use pgstead_types::{BackupId, Bytes};
@@ -36,9 +38,18 @@ pub fn run(args: &FetchArgs, output: Output) -> anyhow::Result<()> {
     let archive = super::archive::open(&args.location, &args.cluster)?;
     let target = args.target.body().target().map_err(anyhow::Error::msg)?.unwrap_or(Target::Latest);
     let catalog = Catalog::read(&archive)?;
-    let mut plan = plan(&archive, &catalog, &target)?;
+    let (archive, catalog, mut plan) = plan_across(archive, catalog, &target)?;
     if let Some(backup) = args.from_backup {
         plan = plan.starting_from(&catalog, backup)?;
+    }
+    if let Some(origin) = catalog.upgrade_after(plan.backup.id) {
+        anyhow::bail!(
+            "the backup for this target is from before the upgrade at {}, and a fetch runs no Postgres to convert it; \
+             use `pgstead cluster restore` on a host with Postgres {} and {}",
+            origin.at,
+            origin.from_major,
+            origin.to_major
+        );
     }
     // Use the cluster's newest spec only when fetching the latest state. At an earlier point in time, the cluster may have had other
     // Postgres settings.

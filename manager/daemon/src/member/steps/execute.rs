@@ -49,6 +49,8 @@ pub enum ExecuteError {
     VolumeRefused(pgstead_volumes::Refusal),
     #[error("the restore was interrupted and will resume: {0:#}")]
     Restore(anyhow::Error),
+    #[error("cannot fetch from the repository: {0:#}")]
+    Repository(anyhow::Error),
     #[error(
         "there is no snapshot {0} on this node any more, so the cluster cannot be created from it; delete the \
          cluster and fork again"
@@ -362,13 +364,19 @@ impl Executor<'_> {
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
         let backups = &self.context.backups;
-        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, repository).await
+        backups
+            .restores
+            .run(&backups.nodes, self.instance, self.cluster, from, repository, &self.context.postgres)
+            .await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {
         let forked = self.cluster.forked.as_ref();
         let forked = forked.ok_or_else(|| SetupError::Unknown("source of this cluster's data".to_string()))?;
         let Some(seed) = self.cluster.seed_of(self.record()?) else {
+            if let Some(wanted) = &forked.catch_up {
+                self.catch_up(wanted).await.map_err(ExecuteError::Repository)?;
+            }
             self.instance.adopt_data(forked.member, self.cluster.own_identifier()).await?;
             return Ok(());
         };

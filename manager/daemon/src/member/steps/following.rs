@@ -3,6 +3,7 @@
 use super::execute::{ExecuteError, Executor};
 use crate::member::instance_config::source_login;
 use pgstead_replication::InstanceError;
+use pgstead_types::record::Source;
 use pgstead_types::report::Upstream;
 use pgstead_types::report::following::SourceProblem;
 
@@ -16,6 +17,9 @@ impl Executor<'_> {
     }
 
     pub(super) async fn copy_source(&self) -> Result<(), ExecuteError> {
+        if let Some(Source::Repository(source)) = self.cluster.source() {
+            return self.copy_from_repository(source).await.map_err(ExecuteError::Repository);
+        }
         let refusal = |why: String| ExecuteError::Instance(InstanceError::Source { why });
         let login = source_login(self.context, self.cluster, self.record()?)?;
         let login = login.ok_or_else(|| refusal("the source has no server to copy from now".to_string()))?;

@@ -5,6 +5,7 @@ pub mod execute;
 pub mod fetch_delta;
 pub mod fetch_wal;
 mod following;
+mod from_repository;
 pub mod keep_abandoned_data;
 pub mod leader_change_pace;
 pub mod near_copy;

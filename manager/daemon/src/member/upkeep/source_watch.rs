@@ -1,11 +1,12 @@
 //! Reports the WAL of a member whose cluster has a head. While a head gets no WAL, it also renews the login and asks the source why.
 
+use crate::backups::feed_head::HeadFeed;
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{SetupError, source_login};
 use pgstead_replication::instance::SourceAnswer;
 use pgstead_replication::{Instance, InstanceError};
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, RepositorySource, Source};
 use pgstead_types::report::following::{FollowingSeen, SourceProblem, WalHistory};
 use pgstead_types::report::{MemberReport, StandbySeen, Upstream};
 use pgstead_types::{Lsn, Tick};
@@ -23,6 +24,8 @@ pub struct SourceWatch {
     described: Option<FollowingSeen>,
     source_end: Option<Lsn>,
     outage: Option<Outage>,
+    /// The feeding of a head whose source is a repository.
+    pub feed: HeadFeed,
 }
 
 /// A time in which a head's WAL does not grow, and its stream has been seen broken.
@@ -55,8 +58,20 @@ impl SourceWatch {
         let described = self.described.clone()?;
         let is_head = head == seen.member && standby.upstream == Some(Upstream::of(head, cluster.epoch));
         if !is_head || seen.promised != cluster.epoch || cluster.following.is_none() {
-            self.outage = None;
+            (self.outage, self.feed) = Default::default();
             return Some(described);
+        }
+        if let Some(Source::Repository(source)) = cluster.source() {
+            let (record, data_dir) = (context.consensus.record(), instance.config().data_dir.clone());
+            // A promotion without loss needs all WAL up to the source's seal, however young.
+            let needs_all = record.promotions.get(&cluster.id).is_some_and(|asked| !asked.accepts_data_loss);
+            let source = &RepositorySource { delay_ms: if needs_all { 0 } else { source.delay_ms }, ..source.clone() };
+            self.feed.advance(record.repository(&source.repository).ok()?, source, data_dir, standby.position);
+            return Some(FollowingSeen {
+                source_end: self.feed.source_end,
+                problem: self.feed.problem.clone(),
+                ..described
+            });
         }
         let problem = match self.watch_stream(context, instance, cluster, standby, &described.wal).await {
             Ok(()) => self.outage.as_ref().and_then(|outage| outage.problem.clone()),

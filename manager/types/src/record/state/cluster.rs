@@ -4,7 +4,7 @@ use super::following::{Following, Seal};
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
 use super::member::{Departed, MemberRecord, Moving, is_false};
 use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, TakesPlace, Unproven};
-use super::repository::Restored;
+use super::repository::{CatchUp, Restored};
 use super::secrets::ClusterSecrets;
 use super::sessions::KeptSessions;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, SnapshotId};
@@ -172,6 +172,8 @@ pub struct Forked {
     /// the fork's standbys start from snapshots of their own.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub begins_on: Option<Timeline>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub catch_up: Option<Box<CatchUp>>,
     /// In a rollback, the password hashes of the replaced cluster, by role. They override the passwords in the snapshot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verifiers: Option<BTreeMap<String, Secret>>,

@@ -6,6 +6,7 @@ pub(super) mod following;
 pub(super) mod home;
 pub(super) mod leadership;
 pub(super) mod member;
+pub mod minor_version;
 mod neighbours;
 pub mod notices;
 pub(super) mod operations;

@@ -1,6 +1,7 @@
 //! Operators' requests that are stored in a cluster's record: switchovers, restarts, rollbacks, new settings and deletion.
 
 use super::home::Home;
+use super::minor_version::MinorVersion;
 use crate::hooks::AnnouncedStop;
 use crate::ids::{ClusterId, MemberId, OperationId};
 use crate::position::Epoch;
@@ -56,6 +57,8 @@ pub struct Planned {
     /// The stops for which nodes run their hook `pre-stop`. Read them through `ClusterRecord::announced_stop`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stops: BTreeMap<MemberId, AnnouncedStop>,
+    #[serde(default, skip_serializing_if = "MinorVersion::is_default")]
+    pub minor: MinorVersion,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

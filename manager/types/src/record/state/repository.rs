@@ -61,6 +61,20 @@ impl Restored {
     }
 }
 
+/// The WAL that the fork of a delayed replica fetches from the repository before its first start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct CatchUp {
+    pub repository: String,
+    /// The cluster that the replica follows.
+    pub cluster: ClusterId,
+    /// The snapshot has the WAL up to here, or further.
+    pub from: Position,
+    /// `None` if the fork fetches nothing, and only needs the timeline.
+    pub stop: Option<Position>,
+    /// The highest timeline in the repository. The fork's own timelines lie above.
+    pub last_timeline: Timeline,
+}
+
 /// The restore drills of one cluster from one repository.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct Drilled {

@@ -138,6 +138,7 @@ impl ClusterRecord {
                 self.drop_unfinished_seal(failure.as_deref().unwrap_or("its leader was not stopped"), outcome);
                 Ok(())
             }
+            ClusterChange::MinorVersion { minor } => self.change_minor(minor, outcome),
             ClusterChange::EndSwitchover { failure } => {
                 let ended = self.switchover.take().ok_or_else(|| conflict("no switchover is under way"))?;
                 if failure.is_none() && !ended.for_restart {

@@ -4,7 +4,7 @@ use crate::backups::{BackupNote, RestoreEnd};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::event_data::EventData;
 use crate::record::state::repository::{Drilled, Proven, RepositoryRecord, Restored};
-use crate::record::{ClusterChange, ClusterRecord, Record, Refusal};
+use crate::record::{ClusterChange, ClusterRecord, Record, Refusal, Source};
 use crate::spec::{ClusterSpec, check_name};
 use crate::{ClusterId, OperationId, WallTime};
 
@@ -81,6 +81,9 @@ impl Record {
                 return Err(conflict(format!(
                     "cluster {user} backs up to {name}; change that first with `pgstead cluster update {user} --repository`"
                 )));
+            }
+            if matches!(cluster.source(), Some(Source::Repository(source)) if source.repository == name) {
+                return Err(conflict(format!("cluster {user} follows a source in {name}; promote or delete it first")));
             }
             if cluster.restoring().is_some_and(|restored| restored.repository == name) {
                 return Err(conflict(format!("cluster {user} is being restored from {name}; wait for that to end")));

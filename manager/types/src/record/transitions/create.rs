@@ -79,6 +79,8 @@ impl Record {
             }
             None => (Timeline(2), None, None),
         };
+        let fetched = forked.and_then(|forked| forked.catch_up.as_ref());
+        let timeline = fetched.map_or(timeline, |fetched| timeline.max(fetched.last_timeline.next()));
         let config = EpochConfig {
             epoch,
             leader: first.current(),
@@ -158,6 +160,7 @@ impl Record {
             None => format!("cluster {} created with {} members", new.spec.name, new.members.len()),
         };
         self.start_operation(at, new.operation, OperationKind::CreateCluster, new.id, &new.spec.name);
+        self.inherit_minor_version(&mut record);
         self.clusters.insert(new.id, record);
         self.enter_project(new.id);
         if let Some(origin) = origin {

@@ -17,6 +17,7 @@ mod following;
 mod home;
 mod lock_out;
 pub(super) mod members;
+mod minor_upgrade;
 mod moves;
 mod network;
 mod node_keys;

@@ -153,6 +153,7 @@ impl ClusterRecord {
 
     /// Fails all pending requests for the cluster, because it is being deleted.
     pub(crate) fn fail_pending_requests(&mut self, why: &str, outcome: &mut Outcome) {
+        self.end_minor_upgrade(Some(why.to_string()), outcome);
         if let Some(scheduled) = self.planned.scheduled.take() {
             outcome.also_end.push((scheduled.operation, Some(why.to_string())));
         }

@@ -1,0 +1,48 @@
+//! `/v1/clusters/{cluster}/minor-upgrade`: moves a cluster to the installed minor version of Postgres, or back.
+
+use super::accepted;
+use crate::app::App;
+use crate::extract::{Asked, Body, find_cluster};
+use crate::minor_upgrade::{MinorUpgradeBody, MinorVersionView};
+use crate::problem::Problem;
+use crate::view::AcceptedView;
+use axum::Json;
+use axum::extract::State;
+use axum::response::Response;
+use utoipa_axum::router::OpenApiRouter;
+use utoipa_axum::routes;
+
+pub(crate) fn routes() -> OpenApiRouter<App> {
+    OpenApiRouter::new().routes(routes!(begin, show))
+}
+
+/// Upgrades a cluster to the installed minor version of Postgres.
+///
+/// A fork rehearses the version first. A rolling restart follows, and stops at the first member that does not start.
+#[utoipa::path(post, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "upgradeMinorVersion",
+    params(("cluster" = String, Path, description = "Name or id")), request_body = MinorUpgradeBody,
+    responses(
+        (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+        (status = "4XX", body = Problem, content_type = "application/problem+json"),
+        (status = "5XX", body = Problem, content_type = "application/problem+json"),
+    ))]
+async fn begin(
+    State(app): State<App>,
+    Asked(asked): Asked,
+    Body(body): Body<MinorUpgradeBody>,
+) -> Result<Response, Problem> {
+    let cluster = find_cluster(&app.record(), &asked)?.id;
+    Ok(accepted(app.upgrade_minor(cluster, body).await?))
+}
+
+/// Shows a cluster's pinned version and its last minor upgrade.
+#[utoipa::path(get, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "getMinorUpgrade",
+    params(("cluster" = String, Path, description = "Name or id")),
+    responses(
+        (status = 200, body = MinorVersionView),
+        (status = "4XX", body = Problem, content_type = "application/problem+json"),
+        (status = "5XX", body = Problem, content_type = "application/problem+json"),
+    ))]
+async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<MinorVersionView>, Problem> {
+    Ok(Json(MinorVersionView::of(find_cluster(&app.record(), &asked)?)))
+}

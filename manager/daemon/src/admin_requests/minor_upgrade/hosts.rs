@@ -1,0 +1,73 @@
+//! A host's part in minor upgrades: it keeps copies of Postgres, lists them, and checks the fork of a rehearsal.
+
+use crate::admin_requests::node_backend::{NodeBackend, internal};
+use crate::error_chain::chain;
+use pgstead_api::backend::Rejected;
+use pgstead_types::record::Record;
+use pgstead_types::{MemberId, NodeId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use tokio::sync::watch;
+
+pub const PATH: &str = "/internal/minor-versions";
+/// A look at an unchanged installation reads the times of four files.
+const LOOK_EVERY: Duration = Duration::from_secs(60);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Question {
+    Versions { major: u16 },
+    Check(MemberId),
+}
+
+impl NodeBackend {
+    pub(super) async fn ask_host<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Result<T, Rejected> {
+        if node == self.consensus.node() {
+            let answer = self.answer_minor(question).await.map_err(|why| Rejected::Conflict { why })?;
+            return serde_json::from_value(answer).map_err(internal);
+        }
+        let answer = self.ask_node(node, PATH, json!(question).to_string().into_bytes()).await?;
+        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+    }
+
+    pub async fn answer_minor(&self, question: Question) -> Result<Value, String> {
+        match question {
+            Question::Versions { major } => {
+                let kept = self.kept_postgres.clone();
+                tokio::task::spawn_blocking(move || json!(kept.versions(major))).await.map_err(|error| chain(&error))
+            }
+            Question::Check(member) => match self.instances.get(member)?.check_version_fits().await {
+                Ok(warnings) => Ok(json!(warnings)),
+                Err((database, error)) => Err(format!("in database {database:?}: {}", chain(&error))),
+            },
+        }
+    }
+
+    /// Keeps a copy of each installed version that this node's members use, until `stop`.
+    pub async fn keep_postgres_copies(self, mut stop: watch::Receiver<bool>) {
+        let (mut watched, node, mut last_failure) = (self.consensus.watch_record(), self.consensus.node(), None);
+        let majors = |record: &Record| -> BTreeSet<u16> {
+            record.clusters_on(node).map(|(cluster, _)| cluster.postgres_major).collect()
+        };
+        loop {
+            let (record, kept) = (watched.get(), self.kept_postgres.clone());
+            let needed = record.clusters.values().flat_map(|cluster| cluster.planned.minor.needed()).cloned().collect();
+            let (used, copied) = (majors(&record), majors(&record));
+            let copy =
+                move || copied.iter().map(|major| kept.ensure_copy(*major, &needed).err()).fold(None, Option::or);
+            let failure = tokio::task::spawn_blocking(copy).await.ok().flatten().map(|why| format!("{why:#}"));
+            if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
+                tracing::warn!(%error, "cannot keep a copy of Postgres, so a minor upgrade could not be undone");
+            }
+            last_failure = failure;
+            tokio::select! {
+                () = crate::stop_signal::stopped(&mut stop) => return,
+                changed = watched.wait_until(|next| majors(next) != used) => if changed.is_err() { return },
+                () = tokio::time::sleep(LOOK_EVERY) => {}
+            }
+        }
+    }
+}

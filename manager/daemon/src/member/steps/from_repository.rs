@@ -1,0 +1,68 @@
+//! Fills a member from a repository: the head of a standby cluster gets a backup, and a fork of that cluster gets more WAL.
+
+use super::execute::Executor;
+use crate::backups::detached_threads::{blocking, stoppable};
+use crate::backups::feed_head::due_until;
+use pgstead_backups::{Catalog, Error, Progress, Repository, discard_unfinished, extend_wal, restore};
+use pgstead_types::record::{CatchUp, RepositorySource};
+use pgstead_types::report::DataSeen;
+use std::sync::Arc;
+use std::time::Duration;
+
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+impl Executor<'_> {
+    pub(super) async fn copy_from_repository(&self, source: &RepositorySource) -> anyhow::Result<()> {
+        let repository = self.context.consensus.record().repository(&source.repository)?.clone();
+        let (cluster, until) = (source.cluster, due_until(source));
+        let (archive, mut backup, end) = blocking(move || {
+            let archive = Repository::open(&repository)?.archive(cluster);
+            let (id, end) = Catalog::read(&archive)?.backup_to_follow(until).map(|backup| (backup.id, backup.end))?;
+            Ok((archive, id, end))
+        })
+        .await?;
+        self.set_old_data_aside()?;
+        self.instance.begin_restore().await?;
+        let data_dir = self.instance.config().data_dir.clone();
+        self.with_progress(move |progress| {
+            // Each round takes an older backup, so the loop ends.
+            loop {
+                match restore(&archive, backup, end, &data_dir, progress) {
+                    Err(Error::NeedsOlderBackup { older, .. }) => backup = older.backup,
+                    restored => return restored,
+                }
+                discard_unfinished(&data_dir, progress)?;
+            }
+        })
+        .await?;
+        Ok(self.instance.complete_restore().await?)
+    }
+
+    /// Runs before the fork's data is adopted, so no Postgres has started on it.
+    pub(super) async fn catch_up(&self, wanted: &CatchUp) -> anyhow::Result<()> {
+        let Some(stop) = wanted.stop else { return Ok(()) };
+        if matches!(self.instance.data_seen(None).await, DataSeen::Present(_)) {
+            return Ok(());
+        }
+        let repository = self.context.consensus.record().repository(&wanted.repository)?.clone();
+        let (CatchUp { cluster, from, .. }, data_dir) = (wanted.clone(), self.instance.config().data_dir.clone());
+        self.with_progress(move |progress| {
+            extend_wal(&Repository::open(&repository)?.archive(cluster), from, stop, &data_dir, progress)
+        })
+        .await
+    }
+
+    async fn with_progress(
+        &self,
+        work: impl FnOnce(&Progress) -> Result<(), Error> + Send + 'static,
+    ) -> anyhow::Result<()> {
+        let progress = Arc::<Progress>::default();
+        let mut work = std::pin::pin!(stoppable(&progress, work));
+        loop {
+            match tokio::time::timeout(REPORT_EVERY, &mut work).await {
+                Ok(ended) => return ended,
+                Err(_) => self.reports.progress(self.member, progress.done().percent()),
+            }
+        }
+    }
+}
