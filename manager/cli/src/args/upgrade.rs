@@ -13,8 +13,11 @@ pub struct UpgradeArgs {
     /// Upgrade to this major version of Postgres. Repeat the command to watch an upgrade that is under way
     #[arg(long, value_name = "VERSION", conflicts_with_all = ["undo", "cancel"])]
     pub to: Option<u16>,
+    /// Upgrade to the minor version that the hosts have installed, by a rolling restart. With --undo, return to the previous one
+    #[arg(long, conflicts_with_all = ["to", "cancel", "in_window", "max_pause", "reindex", "accept_data_loss"])]
+    pub minor: bool,
     /// Upgrade only a fork, and keep it for your tests. The cluster is not changed
-    #[arg(long, conflicts_with_all = ["undo", "cancel", "in_window", "max_pause"])]
+    #[arg(long, conflicts_with_all = ["cancel", "in_window", "max_pause"])]
     pub rehearse: bool,
     /// Give up, and reopen the cluster, if writes would pause for longer than this [default: 60s]
     #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "cancel")]

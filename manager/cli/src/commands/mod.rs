@@ -24,6 +24,7 @@ mod leaders;
 pub mod lock_out;
 mod member;
 mod mesh;
+mod minor_upgrade;
 pub mod node;
 mod objects;
 mod operation;

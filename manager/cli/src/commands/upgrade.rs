@@ -8,11 +8,21 @@ use crate::screen::Screen;
 use crate::wait;
 use pgstead_api::UpgradeBody;
 use pgstead_api::client::Client;
+use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_api::view::ClusterView;
 use pgstead_types::upgrades::MAX_PAUSE_DEFAULT;
 
 pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let name = &args.name;
+    if args.minor {
+        let asked = MinorUpgradeBody { undo: args.undo, rehearse: args.rehearse };
+        return super::minor_upgrade::run(name, asked, args.wait, client, screen).await;
+    }
+    if args.undo && args.rehearse {
+        return Err(Failure::usage(
+            "only the undo of a minor upgrade can be rehearsed; add --minor, or leave out --rehearse",
+        ));
+    }
     if args.cancel {
         let cancelled = client.cancel_upgrade(name).await?;
         return screen.show(&cancelled, |_, _| format!("cancelled; {name} keeps its version and its data"));

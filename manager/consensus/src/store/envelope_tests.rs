@@ -566,6 +566,27 @@ fn the_entries_of_webhooks_and_hooks_keep_their_stored_form() {
 }
 
 #[test]
+fn the_steps_of_a_minor_upgrade_keep_their_stored_form() {
+    use serde_json::json;
+    let id = "00000000-0000-0000-0000-000000000001";
+    for minor in [
+        json!({ "begin": {
+            "operation": id, "from": "17.9", "to": "17.10", "undo": false, "fork": id, "fork_name": "app-rehearsal",
+            "restart": id, "fallback": "17.9", "phase": "forking",
+        } }),
+        json!({ "rehearsed": { "operation": id, "warnings": ["text"] } }),
+        json!("keep_fork"),
+        json!({ "restart": { "operation": id } }),
+        json!({ "end": { "operation": id, "failure": null } }),
+        json!({ "pin": { "operation": id, "version": "17.9" } }),
+    ] {
+        let stored = json!({ "change": "minor_version", "minor": minor });
+        let change: ClusterChange = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&change).unwrap(), stored);
+    }
+}
+
+#[test]
 fn the_network_entries_keep_their_stored_form_and_migrate_a_snapshot_to_version_12() {
     use pgstead_types::spec::gateway::Reads;
     use serde_json::json;

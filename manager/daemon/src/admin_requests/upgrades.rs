@@ -99,6 +99,7 @@ impl NodeBackend {
             false => ("upgrade", old.spec.members, Becomes::Upgraded { operation, major }),
         };
         let asked = ForkAsked {
+            at: None,
             id: None,
             name: free_name(&self.consensus.record(), &old.spec.name, suffix)?,
             members,

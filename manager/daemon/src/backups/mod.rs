@@ -7,6 +7,7 @@ pub mod detached_threads;
 mod ended;
 pub mod feed_head;
 mod fill_wal_gap;
+mod handover;
 pub mod jobs;
 pub mod peer_requests;
 mod restore_upgraded;

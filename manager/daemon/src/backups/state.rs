@@ -34,6 +34,8 @@ pub struct Backups {
     pub removal_turn: Arc<tokio::sync::Mutex<()>>,
     /// A finding for each member that cannot keep WAL for a repository.
     pub(super) slot_findings: watch::Sender<BTreeMap<MemberId, Finding>>,
+    /// A finding for each member and repository whose last WAL or delta cannot be sent.
+    pub(super) handover_findings: watch::Sender<BTreeMap<(MemberId, String), Finding>>,
     pub(super) instances: Instances,
     /// The running keepers, by cluster and repository name.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
@@ -51,6 +53,7 @@ impl Backups {
             removals: Arc::new(Jobs::new()),
             removal_turn: Arc::default(),
             slot_findings: watch::Sender::default(),
+            handover_findings: watch::Sender::default(),
             instances,
             keepers: watch::Sender::default(),
             copies: Arc::new(Jobs::new()),

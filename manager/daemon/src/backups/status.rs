@@ -16,6 +16,7 @@ const LATE_AFTER: Duration = Duration::from_secs(15);
 pub fn report(backups: &Backups, findings: &mut Vec<Finding>) -> BackupsSeen {
     let archives = backups.keepers().iter().map(|keeper| of_keeper(keeper, findings)).collect();
     findings.extend(backups.slot_findings.borrow().values().cloned());
+    findings.extend(backups.handover_findings.borrow().values().cloned());
     let backups_ended = backups.nodes.ended.unrecorded(&backups.nodes.consensus.record());
     BackupsSeen { archives, backups_ended, ..backups.restores.report(findings) }
 }

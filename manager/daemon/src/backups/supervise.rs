@@ -3,7 +3,7 @@
 use super::jobs::Jobs;
 use super::shared_task_state::Keeper;
 use super::state::{Backups, Running};
-use super::{schedule, send_wal, slots};
+use super::{handover, schedule, send_wal, slots};
 use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, Record};
 use pgstead_types::{Epoch, MemberId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,7 @@ type SlotTasks = BTreeMap<(MemberId, Epoch, BTreeSet<RepositoryId>), JoinSet<()>
 
 pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
     let (mut watched, mut slots) = (backups.nodes.consensus.watch_record(), SlotTasks::new());
+    let mut handovers = handover::HandoverTasks::new();
     loop {
         let record = watched.get();
         let serves = |(cluster, _): &(&ClusterRecord, &MemberRecord)| {
@@ -31,6 +32,7 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
         slots = ensure_slot_tasks(&backups, &record, &members, slots);
         backups.slot_findings.send_modify(|all| all.retain(|id, _| members.iter().any(|(_, member)| member.id == *id)));
         ensure_keepers(&backups, &record, &members);
+        handovers = handover::ensure_tasks(&backups, &record, handovers);
         backups.copies.forget_idle(ORPHANED_AFTER);
         backups.fills.forget_idle(ORPHANED_AFTER);
         tokio::select! {

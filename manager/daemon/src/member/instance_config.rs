@@ -39,7 +39,7 @@ pub fn instance_config(
     let major = converting_major(cluster, volume).unwrap_or(cluster.postgres_major);
     let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
     let pinned = cluster.pinned_version().and_then(|version| kept_postgres::programs_of(&context.layout, version));
-    let bin_dir = pinned.unwrap_or(bin_dir);
+    let bin_dir = pinned.filter(|_| major == cluster.postgres_major).unwrap_or(bin_dir);
     // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
     // checks catch a collision.
     let run_dir = context.layout.run().join(member.id.short());
@@ -93,6 +93,7 @@ pub fn refresh(
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation
         && held.major == wanted.major
+        && held.bin_dir == wanted.bin_dir
         && held.forked == wanted.forked
         && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;

@@ -99,6 +99,7 @@ impl NodeBackend {
             None => BTreeSet::new(),
         };
         // Run all checks before any data is copied.
+        let catch_up = self.plan_catch_up(&held, &asked).await?;
         let mut new = self.new_cluster(spec, fork(hosts.as_ref().unwrap_or(&beside)))?;
         new.postgres_major = held.postgres_major;
         if matches!(becomes, Becomes::Itself) {

@@ -20,6 +20,7 @@ impl NodeBackend {
         self.check_knows_moving("a minor upgrade").await?;
         let cluster = self.cluster(id)?;
         cluster.check_active()?;
+        self.consensus.record().check_not_upgrading(id)?;
         // The same command again waits for the same upgrade.
         let is_same = |held: &&MinorUpgrade| (held.undo, held.restart.is_none()) == (asked.undo, asked.rehearse);
         if let Some(running) = cluster.planned.minor.running().filter(is_same) {

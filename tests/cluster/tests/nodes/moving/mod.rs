@@ -1,6 +1,9 @@
 //! Tests moving data: upgrades, imports, standby clusters and links.
 
 mod import;
+mod minor_upgrades;
+mod repository_standbys;
 mod upgrade;
+mod upgrade_backups;
 mod upgrade_bed;
 mod upgrade_faults;
