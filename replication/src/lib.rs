@@ -7,6 +7,7 @@ pub mod cgroup;
 pub mod guard;
 pub mod import;
 pub mod instance;
+pub mod link;
 mod postgres_programs;
 pub use pgstead_proc as proc;
 pub mod remote;

@@ -41,6 +41,8 @@ pub trait Backend: Send + Sync + 'static {
     fn raft(&self) -> RaftSeen;
     /// Access tokens and their revocation.
     fn access(&self) -> &dyn AccessService;
+    /// Links, logical imports and verifications.
+    fn links(&self) -> &dyn crate::links::LinkService;
     /// Webhooks, and their test messages.
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService;
     /// The nodes' reports and the controller's findings. Only the controller has them.

@@ -32,6 +32,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/sessions/{session}" => Effect::Outside("end session"),
         "/queries/{pid}" => Effect::Outside("cancel query"),
         "/restore-points" => Effect::Outside("create restore point"),
+        "/verification" | "/v1/links/{link}/verification" => Effect::Outside("begin verification"),
         "/snapshots" => Effect::Job("take snapshot"),
         "/backups" => Effect::Job("take backup"),
         "/backups/remove" => Effect::Job("delete backups"),

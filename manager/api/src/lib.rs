@@ -36,6 +36,7 @@ mod for_generators;
 mod forms;
 mod forward;
 mod guard;
+pub mod links;
 mod masking;
 pub mod openapi;
 pub mod origin;

@@ -18,6 +18,7 @@ mod home;
 mod import;
 mod io_limits;
 mod lines;
+mod link;
 mod lock_out;
 mod mesh;
 mod objects;
@@ -52,6 +53,7 @@ pub use history::{LogsArgs, SeriesArgs};
 pub use import::{ImportArgs, PromoteArgs};
 pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
+pub use link::{CreateLinkArgs, LinkCommands};
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
@@ -136,6 +138,9 @@ pub enum Commands {
     /// Show long-running operations and wait for them
     #[command(subcommand)]
     Operation(OperationCommands),
+    /// Replicate tables between clusters, in one direction or in both
+    #[command(subcommand)]
+    Link(LinkCommands),
     /// Show or follow events
     Events(EventsArgs),
     /// Send events to URLs, signed and in order

@@ -115,6 +115,7 @@ fn with_commands(text: &str) -> String {
         ("tokens", "token"),
         ("volumes", "volume"),
         ("webhooks", "webhook"),
+        ("links", "link"),
     ];
     let text = text.replace("GET /v1/clusters/{cluster}/sessions ", "`pgstead cluster sessions` ");
     lists.iter().fold(text, |text, (route, noun)| {

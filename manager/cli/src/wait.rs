@@ -201,6 +201,38 @@ pub async fn for_job(
     ended
 }
 
+/// Polls until `look` has a result, and shows its text meanwhile. `afterwards` tells the user how to follow the work after giving up.
+pub async fn until<T>(
+    look: impl AsyncFn() -> Result<std::ops::ControlFlow<T, String>, ClientError>,
+    timeout: Duration,
+    afterwards: &str,
+    screen: &mut Screen<'_>,
+) -> Result<T, Failure> {
+    let (mut progress, begun) = (Progress::begin(screen), Tick::now());
+    let follow = async {
+        let mut heard = begun;
+        while Tick::now().since(begun) < timeout {
+            match look().await {
+                Ok(std::ops::ControlFlow::Break(result)) => return Ok(result),
+                Ok(std::ops::ControlFlow::Continue(text)) => {
+                    heard = Tick::now();
+                    progress.say(&one_line(&text))?;
+                }
+                Err(error) if is_passing(&error) && Tick::now().since(heard) < SILENCE_MAX => {}
+                Err(error) => return Err(error.into()),
+            }
+            tokio::time::sleep((Tick::now().since(begun) / 10).clamp(NEWS_AGAIN, LOOK_EVERY)).await;
+        }
+        Err(Failure::new(Exit::InVain, format!("the work goes on; {afterwards}")))
+    };
+    let ended = tokio::select! {
+        ended = follow => ended,
+        Ok(()) = tokio::signal::ctrl_c() => Err(Failure::new(Exit::Interrupted, format!("interrupted; the work goes on, and {afterwards}"))),
+    };
+    progress.end();
+    ended
+}
+
 /// The node when it has no members any more.
 pub async fn for_empty(
     client: &Client,

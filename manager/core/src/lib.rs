@@ -23,6 +23,7 @@ pub use assessments::gateways::{
     may_begin_console, may_begin_moving, may_begin_regions, may_keep_sessions, sessions_not_kept, why_no_console,
     why_no_moving, why_no_regions,
 };
+pub use assessments::link_status::LinkStatus;
 pub use assessments::replays::replay_findings;
 pub use assessments::slots::slots_just_made;
 pub use decide::decide;
@@ -38,6 +39,7 @@ pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_fi
 pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::import_plan::{ImportObstacle, ImportPlan, plan_import, superuser_obstacle};
+pub use situations::links::{LinkOrder, decide_link, on_job_ended};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};
 pub use situations::minor_upgrade::{MinorStep, decide_minor, minor_findings, running_versions};
 pub use situations::notices::{NoticeMemory, NoticeTimes, Sighting};

@@ -68,6 +68,10 @@ impl Backend for NodeBackend {
         self
     }
 
+    fn links(&self) -> &dyn pgstead_api::links::LinkService {
+        self
+    }
+
     async fn observed(&self) -> Option<Observations> {
         self.await_first_reports().await;
         let view = self.controller.view()?;
@@ -123,6 +127,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(certificates::own::findings(&record, signing_time));
         observations.findings.extend(self.source_findings.all());
         observations.findings.extend(self.lines.findings());
+        observations.findings.extend(self.links.findings(&record));
         observations.findings.extend(self.draining.findings(&record));
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));

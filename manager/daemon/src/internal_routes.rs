@@ -78,6 +78,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/greeting", post(greeting))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
+        .route("/internal/members/{member}/link", post(link))
         .route("/internal/members/{member}/queries", post(queries))
         .route("/internal/clusters/{cluster}/sessions", post(gateway_sessions))
         .route("/internal/clusters/{cluster}/sessions/{session}/end", post(end_session))
@@ -343,6 +344,18 @@ async fn queries(
     Json(asked): Json<crate::admin_requests::queries::Asked>,
 ) -> Response {
     match crate::admin_requests::queries::answer(&internal.instances, member, asked).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err(why) => (StatusCode::CONFLICT, why).into_response(),
+    }
+}
+
+/// Does the part of a link's work that needs a member's own host.
+async fn link(
+    State(internal): State<Internal>,
+    Path(member): Path<MemberId>,
+    Json(asked): Json<crate::admin_requests::links::on_member::Asked>,
+) -> Response {
+    match crate::admin_requests::links::on_member::answer(&internal.instances, member, asked).await {
         Ok(answer) => Json(answer).into_response(),
         Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }

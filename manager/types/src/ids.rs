@@ -112,6 +112,10 @@ id!(
     /// A URL to which the controller sends events.
     WebhookId, "webhook"
 );
+id!(
+    /// A link between two databases.
+    LinkId, "link"
+);
 
 /// Builds a node id from a number, for test suites that number their nodes, as openraft's does.
 impl From<u64> for NodeId {

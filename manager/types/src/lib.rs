@@ -8,6 +8,7 @@ pub mod hooks;
 pub mod ids;
 mod leader_changes;
 pub mod lease;
+pub mod links;
 pub mod network;
 pub mod placement;
 pub mod position;
@@ -34,7 +35,7 @@ pub mod webhooks;
 
 pub use finding::{Finding, Severity};
 pub use ids::{
-    AccessTokenId, BackupId, ClusterId, DeploymentId, Incarnation, MemberId, NodeId, OperationId, RecoveryId,
+    AccessTokenId, BackupId, ClusterId, DeploymentId, Incarnation, LinkId, MemberId, NodeId, OperationId, RecoveryId,
     RepositoryId, SnapshotId, TokenId, VolumeId, WebhookId,
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};

@@ -41,6 +41,8 @@ pub struct InstanceConfig {
     pub clients: ClientRules,
     /// The addresses of locked-out hosts. No connection from them is admitted, whatever its role.
     pub denied: std::collections::BTreeSet<std::net::IpAddr>,
+    /// The SQL names of the cluster's links. Their roles are admitted.
+    pub links: std::collections::BTreeSet<String>,
     pub guard: GuardLaunch,
 }
 

@@ -29,6 +29,7 @@ pub use clients::untrusted_sessions::{EarlierLogins, TrustedIssuers};
 pub use config::alter_system::Server;
 pub use config::reserved_connections::ClientConnections;
 pub use config::settings_check::{SettingsChecked, SettingsRefused, SettingsTrial, extract_error_text};
+pub(crate) use connection::local_sql::Sql as LocalSql;
 pub use connection::process_titles::is_client as is_client_title;
 pub use copy::adopt_fork::{Isolation, Seeded};
 pub use copy::backup_session::{BackupEnd, BackupSession};

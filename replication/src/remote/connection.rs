@@ -22,6 +22,12 @@ const SESSION: &str = "SET search_path = pg_catalog; SET standard_conforming_str
     SET default_transaction_isolation = 'read committed'; SET default_transaction_read_only = off; \
     SET idle_in_transaction_session_timeout = 0; SET client_min_messages = error";
 
+#[derive(Clone, Copy)]
+enum Backend {
+    Ordinary,
+    WalSender,
+}
+
 /// The session closes when this is dropped.
 pub struct Remote {
     client: Client,
@@ -32,17 +38,30 @@ pub struct Remote {
 impl Remote {
     /// Logs in to one host, which may be a standby.
     pub async fn connect(address: &ServerAddress, host: &HostPort) -> Result<Self, RemoteError> {
+        Self::connect_to(Backend::Ordinary, address, host).await
+    }
+
+    async fn connect_to(backend: Backend, address: &ServerAddress, host: &HostPort) -> Result<Self, RemoteError> {
         let too_slow = |_| RemoteError::TooSlow { host: host.clone(), doing: "log in", waited: LOGIN_TIME_MAX };
-        timeout(LOGIN_TIME_MAX, Self::log_in(address, host)).await.map_err(too_slow)?
+        timeout(LOGIN_TIME_MAX, Self::log_in(backend, address, host)).await.map_err(too_slow)?
     }
 
     /// Tries all hosts at once, and returns the first session on a primary.
     pub async fn connect_to_primary(address: &ServerAddress) -> Result<Self, RemoteError> {
+        Self::find_primary(Backend::Ordinary, address).await
+    }
+
+    /// Like [`Self::connect_to_primary`], with `replication=database`. The session takes no statements with parameters.
+    pub async fn connect_as_wal_sender(address: &ServerAddress) -> Result<Self, RemoteError> {
+        Self::find_primary(Backend::WalSender, address).await
+    }
+
+    async fn find_primary(backend: Backend, address: &ServerAddress) -> Result<Self, RemoteError> {
         let mut attempts = JoinSet::new();
         for host in address.hosts.iter().cloned() {
             let address = address.clone();
             attempts.spawn(async move {
-                let remote = Self::connect(&address, &host).await?;
+                let remote = Self::connect_to(backend, &address, &host).await?;
                 if remote.is_in_recovery().await? { Err(RemoteError::Standby { host }) } else { Ok(remote) }
             });
         }
@@ -58,7 +77,7 @@ impl Remote {
         Err(if failures.len() == 1 { failures.remove(0) } else { RemoteError::NoPrimary(failures) })
     }
 
-    async fn log_in(address: &ServerAddress, host: &HostPort) -> Result<Self, RemoteError> {
+    async fn log_in(backend: Backend, address: &ServerAddress, host: &HostPort) -> Result<Self, RemoteError> {
         let mut options = tokio_postgres::Config::new();
         options.user(&address.user).dbname(&address.database).application_name("pgstead");
         options.ssl_mode(match address.sslmode {
@@ -73,10 +92,30 @@ impl Remote {
         let mut tls = MakeRustlsConnect::new(tls::client_config(address).map_err(bad_certificate)?);
         let tls = MakeTlsConnect::<TcpStream>::make_tls_connect(&mut tls, &host.host);
         let tls = tls.map_err(|error| bad_certificate(error.to_string()))?;
-        let (client, connection) = options.connect_raw(dial(host).await?, tls).await.map_err(|error| {
-            RemoteError::Login { host: host.clone(), code: error.code().cloned(), why: describe(&error) }
-        })?;
-        let remote = Self { client, host: host.clone(), driver: tokio::spawn(connection).abort_handle() };
+        let refused = |error: tokio_postgres::Error| RemoteError::Login {
+            host: host.clone(),
+            code: error.code().cloned(),
+            why: describe(&error),
+        };
+        let stream = dial(host).await?;
+        let (client, driver) = match backend {
+            Backend::Ordinary => {
+                let (client, connection) = options.connect_raw(stream, tls).await.map_err(refused)?;
+                (client, tokio::spawn(connection))
+            }
+            Backend::WalSender => {
+                let stream = super::wal_sender::negotiate(stream, address.sslmode, tls).await;
+                let stream = stream.map_err(|error| RemoteError::Login {
+                    host: host.clone(),
+                    code: None,
+                    why: error.to_string(),
+                })?;
+                options.ssl_mode(config::SslMode::Disable);
+                let (client, connection) = options.connect_raw(stream, tokio_postgres::NoTls).await.map_err(refused)?;
+                (client, tokio::spawn(connection))
+            }
+        };
+        let remote = Self { client, host: host.clone(), driver: driver.abort_handle() };
         remote.rows("prepare the session", SESSION).await?;
         Ok(remote)
     }

@@ -4,6 +4,7 @@ mod connection;
 mod conninfo;
 mod error;
 mod tls;
+mod wal_sender;
 
 pub use connection::{Remote, quote_identifier, quote_literal};
 pub use conninfo::{conninfo, conninfo_word, write_conninfo};

@@ -157,6 +157,7 @@ impl Cluster {
             logical_replication: false,
             clients: Default::default(),
             denied: Default::default(),
+            links: Default::default(),
             guard: GuardLaunch { program: self.guard.clone(), args: vec!["guard".to_string()], cgroup: None },
         };
         Member { instance: Arc::new(Instance::open(config).await.unwrap()) }

@@ -140,9 +140,9 @@ fn has_secret(json: &Value) -> bool {
 
 fn operation_of(command: &Command) -> Option<(OperationId, ClusterId)> {
     match command {
-        Command::CreateCluster { cluster, .. } | Command::ForkCluster { cluster, .. } => {
-            Some((cluster.operation, cluster.id))
-        }
+        Command::CreateCluster { cluster, .. }
+        | Command::ImportByLink { cluster, .. }
+        | Command::ForkCluster { cluster, .. } => Some((cluster.operation, cluster.id)),
         Command::RollBackCluster { takes_place, .. } => Some((takes_place.operation, takes_place.of)),
         Command::ChangeCluster { cluster, change, .. } => match change {
             ClusterChange::ScheduleSwitchover { scheduled } => Some((scheduled.operation, *cluster)),

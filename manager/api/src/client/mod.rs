@@ -21,6 +21,7 @@ mod https;
 mod imports;
 mod known_nodes;
 mod lines;
+mod links;
 mod lock_outs;
 mod maintenance;
 mod mesh;

@@ -38,6 +38,7 @@ mod fleet;
 mod handle;
 mod history;
 mod imports;
+mod links;
 mod listener;
 mod network;
 mod placement;
@@ -86,6 +87,9 @@ impl Backend for Fake {
         self
     }
     fn access(&self) -> &dyn crate::access::AccessService {
+        self
+    }
+    fn links(&self) -> &dyn crate::links::LinkService {
         self
     }
     async fn observed(&self) -> Option<Observations> {

@@ -22,8 +22,10 @@ pub mod imports;
 pub mod join;
 pub mod leaders;
 pub mod lines;
+pub mod links;
 mod listed_roles;
 pub mod lock_outs;
+pub mod logical_imports;
 pub mod maintenance;
 pub mod members;
 pub mod mesh;
@@ -47,6 +49,7 @@ pub mod snapshots;
 pub mod status;
 pub mod tokens;
 pub mod upgrades;
+pub mod verifications;
 pub mod volumes;
 pub mod webhooks;
 

@@ -89,6 +89,10 @@ pub(super) fn right_body(operation: &str) -> Value {
         "putReplay" => json!({ "cluster": "app", "port": 8080, "backends": { "local": ["10.0.1.21:3000"] } }),
         "enableSharedPort" => json!({ "port": 5432 }),
         "createExtension" => json!({ "name": "hstore" }),
+        "createLink" => json!({ "name": "app-eu", "from": "app", "to": "eu" }),
+        "changeLinkSource" => json!({ "source": right_body("importLogically")["source"] }),
+        "importLogically" | "checkLogicalImport" => json!({ "spec": { "name": "new" },
+            "source": { "hosts": [{ "host": "db.example", "port": 5432 }], "user": "app", "database": "app" } }),
         "createRole" | "createDatabase" => json!({ "name": "shop" }),
         "stepCa" | "stepClusterCa" => json!({ "step": "rotate" }),
         "setCertificate" => json!({ "chain_pem": "chain", "key_pem": "key" }),
@@ -195,6 +199,7 @@ pub(super) fn filled(path: &str) -> String {
     let path = path
         .replace("{address}", "db")
         .replace("{import}", "app")
+        .replace("{link}", "app-eu")
         .replace("{replay}", "web")
         .replace("{webhook}", "pager")
         .replace("{project}", "default");

@@ -53,6 +53,12 @@ pub enum ClusterCommands {
     #[command(after_help = "Examples:\n  pgstead cluster promote app\n  \
         pgstead cluster promote app --stop-source 'ssh db1 sudo systemctl stop postgresql'\n  pgstead cluster promote app --cancel")]
     Promote(super::PromoteArgs),
+    /// Compare all rows of an imported or linked cluster with those of its source
+    Verify {
+        /// Name or id
+        #[arg(value_name = "CLUSTER")]
+        name: String,
+    },
     /// Restore backups into a new cluster, to any point in time, and wait until it accepts connections
     #[command(after_help = "Examples:\n  pgstead cluster restore app app-tuesday --at \"2026-12-15 14:03:20+01\"\n  \
         pgstead cluster restore app app-copy --latest --members 3 --dry-run")]

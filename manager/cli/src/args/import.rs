@@ -12,6 +12,12 @@ pub struct ImportArgs {
     /// List every obstacle with its remedy, and change nothing
     #[arg(long)]
     pub dry_run: bool,
+    /// Use logical replication: for a managed service, or for an older version. It needs no superuser
+    #[arg(long)]
+    pub logical: bool,
+    /// With --logical, import this database besides the one in the connection string; may be repeated
+    #[arg(long, value_name = "NAME", requires = "logical")]
+    pub also_database: Vec<String>,
     /// Let this superuser of the source log in to the cluster; may be repeated. It can run programs on the members' hosts
     #[arg(long, value_name = "ROLE")]
     pub allow_superuser: Vec<String>,
@@ -32,6 +38,9 @@ pub struct PromoteArgs {
     /// Promote although the source is lost or silent. Its commits that have not arrived are lost
     #[arg(long)]
     pub accept_data_loss: bool,
+    /// For a logical import: do not replicate the new writes back to the source
+    #[arg(long)]
+    pub no_way_back: bool,
     /// Cancel a promotion that is waiting for the source
     #[arg(long, conflicts_with_all = ["stop_source", "accept_data_loss", "no_wait", "timeout"])]
     pub cancel: bool,

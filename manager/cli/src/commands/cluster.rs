@@ -52,6 +52,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Restore(args) => restore::to_new_cluster(args, client, screen).await,
         ClusterCommands::Import { import, create } => super::import::run(import, create, client, screen).await,
         ClusterCommands::Promote(args) => super::promote::run(args, client, screen).await,
+        ClusterCommands::Verify { name } => super::link::verify("clusters", name, client, screen).await,
         ClusterCommands::List { project } => {
             let all = super::project::clusters(project.as_deref(), client).await?;
             screen.show(&all, |all, width| render::clusters(all, width))

@@ -16,6 +16,9 @@ pub async fn run(
 ) -> Result<(), Failure> {
     let name = &create.name;
     let Some(file) = &args.from_file else {
+        if let Some(link) = super::logical_import::link_of(name, client).await {
+            return super::link::remove(&link, false, create.wait, client, screen).await;
+        }
         client.finish_import(name).await?;
         return screen.show(&json!({ "finished": name }), |_, _| format!("pgstead has forgotten the source of {name}"));
     };
@@ -24,6 +27,9 @@ pub async fn run(
         spec: spec::read(create, screen.input)?,
         allow_superusers: args.allow_superuser.iter().cloned().collect(),
     };
+    if args.logical {
+        return super::logical_import::run(args, body, create.wait, client, screen).await;
+    }
     if args.dry_run {
         let plan = client.check_import(&body).await?;
         screen.show(&plan, render::import_plan)?;

@@ -21,7 +21,9 @@ mod follow_repository;
 mod history;
 mod import;
 mod leaders;
+mod link;
 pub mod lock_out;
+mod logical_import;
 mod member;
 mod mesh;
 mod minor_upgrade;
@@ -98,6 +100,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         }
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
+        Commands::Link(command) => link::run(command, client, screen).await,
         Commands::Webhook(command) => webhook::run(command, client, screen).await,
         Commands::Queries(args) => queries::run(args, client, screen).await,
         Commands::Export(args) => export::run(args, client, screen).await,

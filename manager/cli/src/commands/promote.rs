@@ -9,6 +9,9 @@ use pgstead_api::imports::PromoteBody;
 
 pub async fn run(args: &PromoteArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let name = &args.name;
+    if let Some(link) = super::logical_import::link_of(name, client).await {
+        return super::logical_import::promote(args, &link, client, screen).await;
+    }
     if args.cancel {
         let cancelled = client.cancel_promotion(name).await?;
         return screen.show(&cancelled, |_, _| {

@@ -13,6 +13,7 @@ mod import;
 mod layout;
 mod leaders;
 mod lines;
+pub mod links;
 mod lists;
 mod lock_out;
 mod log;

@@ -325,6 +325,8 @@ fn kind(command: &Command) -> &'static str {
         Command::KeepSessions { .. } => "keep_sessions",
         Command::Network { .. } => "network",
         Command::Webhook { .. } => "webhook",
+        Command::Link { .. } => "link",
+        Command::ImportByLink { .. } => "import_by_link",
         Command::Requested { .. } => "requested",
     }
 }
@@ -538,6 +540,33 @@ fn the_entries_for_kept_sessions_keep_their_stored_form_and_migrate_a_snapshot_t
     let sessions = &stored["body"]["clusters"][cluster.id.to_string()]["sessions"];
     assert_eq!(sessions, &json!({ "continuity": continuity, "step": 0 }));
     assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
+}
+
+#[test]
+fn the_entries_of_links_keep_their_stored_form() {
+    use serde_json::json;
+    let id = pgstead_types::LinkId::from_u128(1);
+    let databases = json!([{ "from": "shop", "to": "app", "connection_limit": -1 }]);
+    let lsn = pgstead_types::Lsn(16);
+    for change in [
+        json!({ "create": { "id": id, "name": "eu", "purpose": "two_way", "from": { "cluster": id }, "to": id,
+            "databases": databases, "tables": ["public.orders"], "superusers": [], "secret": "s", "created_at": 5,
+            "state": { "fenced": { "way_back": true } }, "revision": 1, "writer": "from", "streams": true,
+            "failure": null, "slot_position": lsn, "verified": { "at": 5, "differing": [] } } }),
+        json!({ "subscribe": { "id": id, "after": lsn } }),
+        json!({ "promote": { "id": id, "way_back": true } }),
+        json!({ "force_promote": { "id": id } }),
+        json!({ "hand_back": { "id": id } }),
+        json!({ "advance": { "id": id, "revision": 1, "published": { "databases": databases, "slot_position": lsn } } }),
+        json!({ "fail": { "id": id, "revision": 1, "why": "no answer" } }),
+        json!({ "note_verified": { "id": id, "differing": ["public.orders"] } }),
+        json!({ "remove": { "id": id } }),
+        json!({ "force_remove": { "id": id } }),
+    ] {
+        let stored = json!({ "kind": "link", "body": { "at": 5, "change": change } });
+        let command: Command = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(&command).unwrap(), stored);
+    }
 }
 
 #[test]

@@ -14,6 +14,7 @@ pub mod home_regions;
 pub mod leader_isolation;
 pub mod leader_lost;
 pub mod lease;
+pub mod link_status;
 pub mod missing_software;
 pub mod node_roots;
 pub mod promises;

@@ -12,6 +12,7 @@ pub mod forced_failover;
 pub mod hanging_commits;
 pub mod import_plan;
 pub mod isolated_leader;
+pub mod links;
 pub mod lock_out;
 pub(crate) mod minor_upgrade;
 pub mod move_member;

@@ -14,6 +14,7 @@ mod home_regions;
 pub mod in_progress;
 mod lacking_software;
 pub mod leader_changes;
+pub mod links;
 pub mod lock_out;
 pub mod minor_upgrade;
 pub mod move_members;

@@ -64,6 +64,7 @@ pub struct NodeBackend {
     pub kept_postgres: crate::host::kept_postgres::KeptPostgres,
     pub reachability: Reachability,
     pub lines: LineWatch,
+    pub links: super::in_progress::links::Links,
     pub webhook_sender: std::sync::Arc<crate::webhooks::Sender>,
 }
 

@@ -61,6 +61,7 @@ pub fn instance_config(
         logical_replication: cluster.spec.logical_replication,
         clients: cluster.spec.clients.clone(),
         denied: context.consensus.record().trust.lock_outs.denied_addresses(),
+        links: context.consensus.record().links_of(cluster.id).map(|link| link.sql_name()).collect(),
         guard: GuardLaunch {
             program: context.binary.clone(),
             args: vec!["guard".to_string()],
@@ -95,6 +96,7 @@ pub fn refresh(
         && held.major == wanted.major
         && held.bin_dir == wanted.bin_dir
         && held.forked == wanted.forked
+        && held.links == wanted.links
         && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;
     if !same || held.tls != wanted.tls || held.clients != wanted.clients || held.denied != wanted.denied || !asked {

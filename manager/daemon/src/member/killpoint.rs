@@ -28,3 +28,14 @@ pub fn pass(when: When, step: Step, state: &Path) {
         std::process::abort();
     }
 }
+
+/// Aborts the controller if the environment names `link:<state>`: after the job of that state, and before its result is recorded.
+/// This point fires in every run of the daemon.
+pub fn pass_link_state(state: &str) {
+    if std::env::var(VARIABLE)
+        .is_ok_and(|wanted| wanted.split(',').any(|point| point.strip_prefix("link:") == Some(state)))
+    {
+        tracing::error!("ending the daemon at link:{state}, as {VARIABLE} asks");
+        std::process::abort();
+    }
+}

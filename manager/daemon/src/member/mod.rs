@@ -13,6 +13,7 @@ mod task;
 mod upkeep;
 
 pub use context::NodeContext;
+pub use killpoint::pass_link_state;
 pub use steps::fetch_wal::WalSegmentRequest;
 pub use steps::{fetch_delta, near_copy, timeline_start};
 pub use supervise::supervise;

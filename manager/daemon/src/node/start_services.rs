@@ -228,6 +228,7 @@ impl<'a> Services<'a> {
             backups: self.backups.clone(),
             drills: Drills::default(),
             kept_postgres: KeptPostgres::new(&self.host.layout, &self.host.postgres),
+            links: Default::default(),
             history: self.history.clone(),
             mesh: self.mesh.clone(),
             lines: self.lines.clone(),
@@ -315,6 +316,7 @@ impl<'a> Services<'a> {
         tokio::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
         tokio::spawn(backend.clone().run_sources(stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
+        tokio::spawn(backend.clone().run_links(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_minor_upgrades(stop.clone()));
         tokio::spawn(backend.clone().keep_postgres_copies(stop.clone()));

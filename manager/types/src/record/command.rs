@@ -216,6 +216,17 @@ pub enum Command {
         at: WallTime,
         change: WebhookChange,
     },
+    /// This kind and the next one need the format version [`super::MOVING`].
+    Link {
+        at: WallTime,
+        change: crate::links::LinkChange,
+    },
+    /// Creates a cluster together with the link that fills it.
+    ImportByLink {
+        at: WallTime,
+        cluster: Box<NewCluster>,
+        link: Box<crate::links::Link>,
+    },
     /// Like `ChangeCluster`, for the start of an epoch or the choice of its leader, with the reports that the event shows.
     /// This kind and the next one need the format version [`super::CONSOLE`].
     ChangeLeader {

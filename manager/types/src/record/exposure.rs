@@ -48,6 +48,7 @@ pub enum ExposedKind {
     SqlPasswords,
     SourceLogin,
     LdapPasswords,
+    Link,
     TlsKey,
     Webhook,
     WebhookUrl,
@@ -70,6 +71,7 @@ impl ExposedKind {
             Self::SqlPasswords => "sql_passwords",
             Self::SourceLogin => "source_login",
             Self::LdapPasswords => "ldap_passwords",
+            Self::Link => "link",
             Self::TlsKey => "tls_key",
             Self::Webhook => "webhook",
             Self::WebhookUrl => "webhook_url",
@@ -132,6 +134,7 @@ impl Record {
             values.extend(cluster.secrets.trust.certificate.as_ref().map(|own| own.key_pem.expose()));
         }
         values.extend(self.imports.values().flat_map(|import| import.address.secrets()));
+        values.extend(self.links.values().flat_map(|link| link.secrets()).map(|secret| secret.expose()));
         for repository in self.repositories.values() {
             values.push(repository.key.expose());
             values.extend(repository.location.credentials.as_ref().map(|key| key.secret_access_key.expose()));
@@ -193,6 +196,11 @@ impl Record {
             let option = if import.promoted { "--finish" } else { "--from-file FILE" };
             let remedy = format!("change its password or key, and run `pgstead cluster import {name} {option}`");
             all.push(Exposed::new(ExposedKind::SourceLogin, name, what, remedy));
+        }
+        for link in self.links.values().filter(|link| link.secrets().any(|secret| self.was_exposed(secret.expose()))) {
+            let (name, also) = (&link.name, link.server().map(|server| format!(", and change the login on {server}")));
+            let remedy = format!("run `pgstead link remove {name}`{}", also.unwrap_or_default());
+            all.push(Exposed::new(ExposedKind::Link, name, format!("the logins of link {name}"), remedy));
         }
         all.extend(self.exposed_ca(None, "deployment"));
         for cluster in self.clusters.values().filter(|cluster| cluster.is_in_service()) {

@@ -140,6 +140,8 @@ pub struct Record {
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: DeploymentTrust,
     #[serde(default, skip_serializing_if = "is_default")]
+    pub links: BTreeMap<crate::ids::LinkId, crate::links::Link>,
+    #[serde(default, skip_serializing_if = "is_default")]
     pub network: NetworkSettings,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub webhooks: BTreeMap<WebhookId, Webhook>,

@@ -70,7 +70,8 @@ impl Instance {
             let mut awaits_gateway = false;
             for session in list(&sql).await? {
                 let is_denied = state.denied.contains(&session.address.to_canonical());
-                let is_refused = is_denied || state.written.refuses(&session);
+                let is_refused =
+                    is_denied || (state.written.refuses(&session) && !session.role.starts_with("pgstead_link_"));
                 if is_refused && session.gateway.is_some() && gateways_go_first {
                     awaits_gateway = true;
                 } else if is_refused {

@@ -19,6 +19,7 @@ const CLIENTS_TIME_MAX: Duration = Duration::from_secs(15);
 /// slots count because a clean shutdown would wait for them. Standbys and gateways' look-ups do not count, nor do logins in progress,
 /// which Postgres 18 lists.
 pub(crate) const CLIENTS: &str = "backend_type IN ('client backend', 'parallel worker', 'walsender') AND state IS DISTINCT FROM 'starting' \
+                       AND coalesce(usename, '') !~ '^pgstead_link_.*_admin$' \
                        AND coalesce(usename, '') NOT IN ('postgres', 'pgstead_superuser', 'pgstead_replication', 'pgstead_gateway')";
 
 /// Lists the pids in `pg_stat_activity`, each with a flag that is false while the process is still logging in.

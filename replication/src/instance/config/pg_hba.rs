@@ -25,6 +25,7 @@ pub struct Rules {
     socket: bool,
     /// The addresses of locked-out hosts.
     denied: BTreeSet<IpAddr>,
+    links: BTreeSet<String>,
 }
 
 impl Rules {
@@ -45,6 +46,7 @@ impl Rules {
             clients: client_lines::render(&applied.clients.written, &applied.clients.refused, ldap),
             socket: applied.clients.written.allows_socket(),
             denied: applied.clients.denied.clone(),
+            links: applied.clients.links.clone(),
         }
     }
 }
@@ -75,6 +77,14 @@ pub fn render_hba(rules: &Rules) -> String {
          # Users never replicate. Consumers of logical slots connect to a database, which this line does not mean.\n\
          host     replication  all                 all  reject\n"
     );
+    for link in &rules.links {
+        // The controller works for a link also in a closed cluster. The link's subscriber is a consumer like any other.
+        let streams = rules.consumers && rules.access == ClientAccess::Open;
+        let reader = if streams { format!(",{link}_reader") } else { String::new() };
+        text.push_str(&format!("hostssl  all  {link}_admin,{link}_builder{reader}  all  scram-sha-256\n"));
+    }
+    // A fork has the roles of its source's links.
+    text.push_str("host     all          +pgstead_links      all  reject\n");
     if !rules.consumers {
         text.push_str(&format!("host     all          {CONSUMER_ROLE}    all  reject\n"));
     }
@@ -82,7 +92,7 @@ pub fn render_hba(rules: &Rules) -> String {
         let consumer = if rules.consumers { String::new() } else { format!(",{CONSUMER_ROLE}") };
         text.push_str(&format!(
             "# The pools of this host's gateway. Only root and Postgres' OS user can open the socket.\n\
-             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE}{consumer}  reject\n\
+             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},+pgstead_links{consumer}  reject\n\
              local    all          all  scram-sha-256\n"
         ));
     }
@@ -125,7 +135,16 @@ mod tests {
 
     fn open() -> Rules {
         let (access, denied) = (ClientAccess::Open, BTreeSet::new());
-        Rules { access, slots_read: false, consumers: true, gateways: true, clients: scram(), socket: true, denied }
+        Rules {
+            access,
+            slots_read: false,
+            consumers: true,
+            gateways: true,
+            clients: scram(),
+            socket: true,
+            denied,
+            links: BTreeSet::new(),
+        }
     }
 
     #[test]
@@ -159,6 +178,7 @@ mod tests {
             clients: scram(),
             socket: true,
             denied: BTreeSet::new(),
+            links: BTreeSet::new(),
         };
         assert!(!render_hba(&rules(ClientAccess::Holding)).contains("scram"));
         for access in [ClientAccess::Holding, ClientAccess::Open] {
@@ -177,6 +197,7 @@ mod tests {
             clients: scram(),
             socket: true,
             denied: BTreeSet::new(),
+            links: BTreeSet::new(),
         };
         let text = render_hba(&rules);
         let refused = text.find(&format!("host     all          {CONSUMER_ROLE}    all  reject")).unwrap();

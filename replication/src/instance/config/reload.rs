@@ -76,6 +76,7 @@ impl Instance {
                 applied.clients = ClientRulesState { written: config.clients.clone(), ..ClientRulesState::default() };
             }
             applied.clients.deny(&config.denied);
+            applied.clients.links.clone_from(&config.links);
             applied.clients.sessions_pending &= !forget_seen;
             if applied.presented.as_ref() != Some(&SettingsAndTls::of(&config)) {
                 applied.presented = None;
@@ -202,6 +203,7 @@ impl Instance {
         applied.presented.as_ref().is_some_and(|presented| presented.is_of(&config))
             && applied.enforces(&config.clients)
             && applied.clients.denied == config.denied
+            && applied.clients.links == config.links
     }
 
     /// Like [`Instance::has_loaded_config`], but the rules for clients need not be in force yet.

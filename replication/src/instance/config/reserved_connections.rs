@@ -152,6 +152,7 @@ pub mod tests {
             logical_replication: false,
             clients: Default::default(),
             denied: Default::default(),
+            links: Default::default(),
             guard: GuardLaunch { program: PathBuf::new(), args: Vec::new(), cgroup: None },
         }
     }

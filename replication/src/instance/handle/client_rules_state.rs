@@ -12,6 +12,9 @@ pub struct ClientRulesState {
     /// The denied addresses in the last written `pg_hba.conf`.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub denied: BTreeSet<IpAddr>,
+    /// The links in the last written `pg_hba.conf`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub links: BTreeSet<String>,
     /// True if Postgres has parsed their lines.
     pub checked: bool,
     /// The lines that Postgres cannot use, each with its message.

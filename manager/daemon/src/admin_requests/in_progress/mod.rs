@@ -3,5 +3,6 @@
 pub mod drains;
 pub mod drills;
 pub mod forks;
+pub mod links;
 pub mod rollbacks;
 pub mod sources;

@@ -37,6 +37,11 @@ const LISTED: &[(&str, &str, Setter)] = &[
     ("ServerAddress.client_key_pem", "source_login:twin", |record, new| {
         import(record).address.client_key_pem = Some(new)
     }),
+    ("Link.secret", "link:eu", |record, new| {
+        let link =
+            crate::links::Link::for_upgrade(crate::LinkId::from_u128(1), "eu".into(), APP, APP, new, WallTime(0));
+        record.links.insert(link.id, link);
+    }),
     ("Webhook.secret", "webhook:pager", |record, new| webhook(record).secret = new),
     ("Webhook.url", "webhook_url:pager", |record, new| webhook(record).url = new),
     ("RepositoryRecord.key", "repository_key:near", |record, new| repository(record).key = new),

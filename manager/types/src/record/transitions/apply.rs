@@ -164,6 +164,8 @@ impl Record {
             }
             Command::Project { at, change } => self.change_project(*at, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
+            Command::Link { at, change } => self.change_link(*at, change)?,
+            Command::ImportByLink { at, cluster, link } => self.import_by_link(*at, cluster, link)?,
             Command::Webhook { at, change } => {
                 self.change_webhooks(*at, change)?;
                 // A saved cursor must not make any member or gateway look at its state again.

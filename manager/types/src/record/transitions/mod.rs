@@ -15,6 +15,7 @@ mod epoch;
 mod event_data;
 mod following;
 mod home;
+mod links;
 mod lock_out;
 pub(super) mod members;
 mod minor_upgrade;

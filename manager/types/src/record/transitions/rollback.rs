@@ -102,6 +102,7 @@ impl Record {
             ));
         }
         self.check_can_be_replaced(of)?;
+        self.check_no_links(of.id)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };
         let copied = ClusterSpec { settings: of.spec.settings.clone(), memory: of.spec.memory, ..copied };
         if copied != of.spec || new.secrets != of.secrets {
@@ -138,6 +139,7 @@ impl Record {
                 let to = self.clusters.get(&aside.to).ok_or_else(|| not_found("cluster", aside.to))?;
                 to.check_active()?;
                 self.check_can_be_replaced(to)?;
+                self.check_no_links(to.id)?;
                 self.check_kept_as(kept_as)
             }
             // During a rollback the spec and passwords must not change, because the replacement cluster was created from them.

@@ -34,6 +34,7 @@ impl Record {
         let credentials = self.repositories.values().filter_map(|repository| repository.location.credentials.as_ref());
         let keys = certificates.map(|own| &own.key_pem).chain(credentials.map(|key| &key.secret_access_key));
         let keys = keys.chain(self.webhooks.values().flat_map(|webhook| [&webhook.secret, &webhook.url]));
+        let keys = keys.chain(self.links.values().flat_map(|link| link.secrets()));
         keys.map(|key| Fingerprint::of(key.expose())).collect()
     }
 

@@ -47,7 +47,7 @@ pub async fn with_host_access(sql: &Sql, rules: &ClientRules) -> Result<BTreeSet
         "WITH mighty AS MATERIALIZED (SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN ('{}')) \
          SELECT coalesce(json_agg(rolname), '[]') FROM (SELECT rolname FROM pg_authid AS login \
          WHERE rolcanlogin AND (rolpassword IS NOT NULL OR rolname = ANY ({need_no_password})) \
-         AND rolname NOT IN ('{}', '{}') \
+         AND rolname NOT IN ('{}', '{}') AND rolname !~ '^pgstead_link_' \
          AND EXISTS (SELECT FROM mighty WHERE pg_has_role(login.oid, mighty.oid, 'MEMBER')) \
          ORDER BY rolname LIMIT {HOST_ACCESS_MAX}) AS found",
         HOST_ACCESS_ROLES.join("', '"),

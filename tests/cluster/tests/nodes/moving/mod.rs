@@ -3,6 +3,7 @@
 mod import;
 mod minor_upgrades;
 mod repository_standbys;
+mod links;
 mod upgrade;
 mod upgrade_backups;
 mod upgrade_bed;

@@ -1,0 +1,76 @@
+//! The work for a link that needs a member's own host: its Unix socket, its files or its programs.
+
+use crate::admin_requests::node_backend::NodeBackend;
+use crate::member_state::instances::Instances;
+use crate::network::peers::{Lane, PeerAddress};
+use pgstead_replication::link::{self, DumpRequest, Table};
+use pgstead_types::links::Link;
+use pgstead_types::record::Leadership;
+use pgstead_types::server_address::ServerAddress;
+use pgstead_types::{ClusterId, MemberId};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Asked {
+    Admit(Link),
+    Dismiss(Link),
+    Dump(DumpRequest),
+    Compare { source: ServerAddress, table: Table },
+}
+
+impl Asked {
+    fn time_max(&self) -> Duration {
+        match self {
+            Self::Admit(_) | Self::Dismiss(_) => Duration::from_secs(60),
+            Self::Dump(_) => DumpRequest::TIME_MAX,
+            Self::Compare { .. } => Duration::from_secs(24 * 3600),
+        }
+    }
+}
+
+pub async fn answer(instances: &Instances, member: MemberId, asked: Asked) -> Result<Value, String> {
+    let config = instances.get(member)?.config();
+    let done = match asked {
+        Asked::Admit(link) => link::admit(&config, &link).await.map(Value::from),
+        Asked::Dismiss(link) => link::dismiss(&config, &link).await.map(Value::from),
+        Asked::Dump(asked) => link::dump_schema(&config, &asked).await.map(Value::from),
+        Asked::Compare { source, table } => {
+            link::compare_with_standby(&config, &source, &table).await.map(|compared| json!(compared))
+        }
+    };
+    done.map_err(|error| crate::error_chain::chain(&error))
+}
+
+impl NodeBackend {
+    /// Asks the node of a cluster's leader, or of its head.
+    pub(super) async fn ask_for_link<T: DeserializeOwned>(
+        &self,
+        cluster: ClusterId,
+        asked: Asked,
+    ) -> Result<T, String> {
+        let record = self.consensus.record();
+        let cluster = record.clusters.get(&cluster).ok_or("the cluster is deleted")?;
+        let member = match (&cluster.leadership, &asked) {
+            (Leadership::Following { head, .. }, Asked::Compare { .. }) => cluster.members.get(head),
+            _ => cluster.leader(),
+        };
+        let member = member.ok_or_else(|| format!("cluster {} has no leader", cluster.spec.name))?;
+        if member.node == self.consensus.node() {
+            return serde_json::from_value(answer(&self.instances, member.id, asked).await?)
+                .map_err(|error| error.to_string());
+        }
+        let node = record.nodes.get(&member.node).ok_or("the member's node is removed")?;
+        let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
+        let (path, body) = (format!("/internal/members/{}/link", member.id), json!(asked).to_string().into_bytes());
+        let answer = self.peers.post_json(&to, Lane::Api, &path, body, asked.time_max()).await;
+        let answer = answer.map_err(|error| format!("node {} does not answer: {error}", node.name))?;
+        match answer.status().is_success() {
+            true => serde_json::from_slice(answer.body()).map_err(|error| error.to_string()),
+            false => Err(String::from_utf8_lossy(answer.body()).into_owned()),
+        }
+    }
+}

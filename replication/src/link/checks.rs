@@ -1,0 +1,104 @@
+//! Finds the obstacles to publishing a database. It changes nothing.
+
+use super::error::Result;
+use super::session::{Session, THIS_DATABASE, text_array};
+use super::tables::{NAMED, linked, relations};
+use std::collections::BTreeSet;
+
+const NO_OPERATOR: &str = "42883";
+const DOING: &str = "check the tables";
+
+/// A publication makes `UPDATE` and `DELETE` fail on a table without a usable replica identity.
+pub async fn of_tables(session: &Session, names: &BTreeSet<String>) -> Result<Vec<String>> {
+    let (tables, mut found) = (linked(names), Vec::new());
+    let unknown = format!(
+        "SELECT format('%s is not a logged table of database %I', name, current_database()) FROM unnest({}) name
+         WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = {NAMED} AND relkind IN ('r', 'p') AND relpersistence = 'p')",
+        text_array(names)
+    );
+    found.extend(session.values(DOING, &unknown).await?);
+    let has_key = "EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+        AND CASE relreplident WHEN 'i' THEN indisreplident WHEN 'n' THEN false ELSE indisprimary END)";
+    let keyless = format!(
+        "SELECT oid::regclass, relreplident FROM {tables} c WHERE NOT {has_key} AND pg_has_role(relowner, 'USAGE')
+           AND NOT row_security_active(oid) ORDER BY 1"
+    );
+    for [table, identity] in session.rows(DOING, &keyless).await? {
+        match session.run(DOING, &format!("SELECT DISTINCT true, * FROM ONLY {table} WHERE false")).await {
+            Ok(()) if identity == "f" => {}
+            Ok(()) => found.push(format!(
+                "table {table} has no usable key, so its updates would fail once it is published; add a primary key \
+                 that is not deferrable, or run: ALTER TABLE {table} REPLICA IDENTITY FULL"
+            )),
+            Err(error) if error.code() == Some(NO_OPERATOR) => found.push(format!(
+                "table {table} has no usable key, and a column of a type without equality, such as json; run: ALTER \
+                 TABLE {table} ADD PRIMARY KEY (...), REPLICA IDENTITY DEFAULT"
+            )),
+            Err(error) => return Err(error),
+        }
+    }
+    let others = format!(
+        "SELECT DISTINCT format('role %1$I cannot publish the tables of %2$s; run: GRANT %2$s TO %1$I', current_user, relowner::regrole)
+           FROM {tables} c WHERE NOT pg_has_role(relowner, 'USAGE')
+         UNION ALL SELECT format('row security hides rows of table %s from the copy; run: ALTER ROLE %I BYPASSRLS', oid::regclass, current_user)
+           FROM {tables} c WHERE row_security_active(oid) AND pg_has_role(relowner, 'USAGE')
+         UNION ALL SELECT DISTINCT format('the replica identity of table %s has a generated column, so Postgres 18 would refuse \
+           its updates; give it a primary key of ordinary columns', c.oid::regclass)
+           FROM {tables} c JOIN pg_attribute ON attrelid = c.oid WHERE {} >= 18 AND attgenerated <> '' AND (relreplident = 'f'
+             OR EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND attnum = ANY (indkey)
+               AND CASE relreplident WHEN 'i' THEN indisreplident ELSE indisprimary END))",
+        session.major
+    );
+    found.extend(session.values(DOING, &others).await?);
+    Ok(found)
+}
+
+pub async fn of_publisher(session: &Session) -> Result<Vec<String>> {
+    let query = format!(
+        "SELECT 'wal_level is not logical; set it (in pgstead: `pgstead cluster update NAME --logical-replication`), and restart'
+           WHERE current_setting('wal_level') <> 'logical'
+         UNION ALL SELECT format('role %2$I cannot create a publication; run: GRANT CREATE ON DATABASE %1$I TO %2$I', current_database(), current_user)
+           WHERE NOT has_database_privilege(current_database(), 'CREATE')
+         UNION ALL SELECT 'fewer than 3 replication slots are free; raise max_replication_slots'
+           WHERE current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name !~ '^{}_') < 3",
+        session.link
+    );
+    Ok([session.values("check the server", &query).await?, of_own_tables(session).await?].concat())
+}
+
+/// A subscriber stops at the first change of a table that it lacks.
+pub async fn of_own_tables(session: &Session) -> Result<Vec<String>> {
+    let query = "SELECT format('publication %I is FOR ALL TABLES, so the link''s own tables would stop its subscribers; create it \
+        again with a list of tables or schemas', pubname) FROM pg_publication WHERE puballtables";
+    session.values("check the publications", query).await
+}
+
+/// The obstacles to moving all writes away from this database.
+pub async fn of_move(session: &Session) -> Result<Vec<String>> {
+    let query = format!(
+        "SELECT format('role %1$I cannot fence database %3$I; run: GRANT %2$s TO %1$I', current_user, datdba::regrole, datname)
+           FROM pg_database WHERE datname = current_database() AND NOT pg_has_role(datdba, 'USAGE')
+         UNION ALL SELECT format('role %1$I cannot end the sessions of other roles; run: GRANT pg_signal_backend TO %1$I', current_user)
+           WHERE NOT pg_has_role('pg_signal_backend', 'USAGE')
+         UNION ALL SELECT format('subscription %1$I would write past the fence; run: ALTER SUBSCRIPTION %1$I DISABLE', subname)
+           FROM pg_subscription WHERE subdbid = {THIS_DATABASE} AND subenabled AND subname !~ '^{}_'
+         UNION SELECT format('role %1$I cannot read the sequences or large objects of %2$s; run: GRANT %2$s TO %1$I', current_user, owner::regrole)
+           FROM (SELECT relowner FROM {} c WHERE relkind = 'S' UNION SELECT lomowner FROM pg_largeobject_metadata) owners (owner)
+           WHERE NOT pg_has_role(owner, 'USAGE')",
+        session.link,
+        relations()
+    );
+    session.values("check the database", &query).await
+}
+
+/// The obstacles to applying changes in a database that takes clients, where nothing may be suspended.
+pub async fn of_open_subscriber(session: &Session, tables: &BTreeSet<String>) -> Result<Vec<String>> {
+    let tables = format!("(SELECT to_regclass(name) FROM unnest({}) name)", text_array(tables));
+    let query = format!(
+        "SELECT format('trigger %1$I would change replicated rows; on the subscriber, run: ALTER TABLE %2$s ENABLE TRIGGER %1$I', tgname, tgrelid::regclass)
+           FROM pg_trigger WHERE tgenabled = 'A' AND tgrelid IN {tables}
+         UNION ALL SELECT format('Postgres cannot replicate into forced row security; on the subscriber, run: ALTER TABLE %s NO FORCE ROW LEVEL SECURITY', oid::regclass)
+           FROM pg_class WHERE relrowsecurity AND relforcerowsecurity AND oid IN {tables}"
+    );
+    session.values(DOING, &query).await
+}

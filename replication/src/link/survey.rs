@@ -1,0 +1,148 @@
+//! Examines a server before a logical import. It changes nothing there.
+
+use super::cutover::outside_of;
+use super::error::Result;
+use super::roles::{self, ORDINARY_POSTGRES, POSTGRES_HEIR};
+use super::session::{Session, text_array};
+use super::{checks, tables};
+use crate::remote::Remote;
+use pgstead_types::Bytes;
+use pgstead_types::links::{DATABASES_MAX, LinkedDatabase};
+use pgstead_types::server_address::ServerAddress;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Earlier versions have other catalogs, and print floating-point numbers differently.
+const MAJOR_MIN: u16 = 12;
+const DOING: &str = "examine the source";
+
+#[derive(Clone, Debug, Default)]
+pub struct Survey {
+    pub major: u16,
+    /// Both names are the source's. The address's database is the first.
+    pub databases: Vec<LinkedDatabase>,
+    /// The names that the address's role and the first database's owner get in the new cluster.
+    pub user: String,
+    pub owner: String,
+    pub tables: u64,
+    pub size: Bytes,
+    pub extensions: BTreeSet<String>,
+    pub locales: BTreeSet<String>,
+    /// The settings that change the results of queries.
+    pub settings: BTreeMap<String, String>,
+    pub md5_roles: Vec<String>,
+    pub obstacles: Vec<String>,
+    pub notes: Vec<String>,
+}
+
+/// `more` names databases besides the address's.
+pub async fn survey(address: &ServerAddress, more: &BTreeSet<String>, superusers: &BTreeSet<String>) -> Result<Survey> {
+    let first = Session::open(address, "pgstead_link").await?;
+    let mut survey = Survey { major: first.major, ..Survey::default() };
+    if first.major < MAJOR_MIN || more.len() >= DATABASES_MAX {
+        survey.obstacles.push(format!(
+            "a logical import needs Postgres {MAJOR_MIN} or later, and takes at most {DATABASES_MAX} databases"
+        ));
+        return Ok(survey);
+    }
+    survey.add_database(&first, superusers).await?;
+    for name in more.iter().filter(|name| **name != address.database) {
+        survey.add_database(&Session::open(&address.with_database(name), "pgstead_link").await?, superusers).await?;
+    }
+    survey.add_server(&first, superusers).await?;
+    if let Err(error) = Remote::connect_as_wal_sender(address).await {
+        survey.obstacles.push(format!(
+            "role {} cannot replicate ({error}); give it REPLICATION, or your provider's role for that",
+            address.user
+        ));
+    }
+    if !first.is_superuser && outside_of(address).await.is_none() {
+        survey.obstacles.push(
+            "the role must be able to lift a fence from another database; let it connect to postgres or template1"
+                .to_string(),
+        );
+    }
+    let mut named = BTreeSet::new();
+    survey.obstacles.retain(|obstacle| named.insert(obstacle.clone()));
+    Ok(survey)
+}
+
+impl Survey {
+    async fn add_database(&mut self, session: &Session, superusers: &BTreeSet<String>) -> Result<()> {
+        let (all, name) = (BTreeSet::new(), &session.database);
+        let facts = "SELECT datconnlimit, datcollate, datctype FROM pg_database WHERE datname = current_database()";
+        let [limit, collate, ctype] = session.row(DOING, facts).await?;
+        if limit == "0" {
+            self.obstacles.push(format!(
+                "database {name} has CONNECTION LIMIT 0, so its writes may have moved elsewhere; lift the limit"
+            ));
+        }
+        self.databases.push(LinkedDatabase {
+            from: name.clone(),
+            to: name.clone(),
+            connection_limit: limit.parse().unwrap_or(-1),
+        });
+        self.locales.extend([collate, ctype]);
+        self.extensions.extend(session.values(DOING, "SELECT extname FROM pg_extension").await?);
+        for table in session.tables(&all).await? {
+            self.tables += 1;
+            self.size.0 += table.size.0;
+        }
+        self.obstacles.extend(checks::of_publisher(session).await?);
+        self.obstacles.extend(checks::of_tables(session, &all).await?);
+        self.obstacles.extend(checks::of_move(session).await?);
+        let privileged = format!(
+            "SELECT format('event trigger %I needs a superuser as its owner; drop it%s', evtname, CASE WHEN rolsuper THEN ', or pass --allow-superuser ' || rolname END)
+             FROM pg_event_trigger e JOIN pg_roles r ON r.oid = evtowner WHERE NOT (rolsuper AND (rolname = 'postgres' OR rolname = ANY ({})))
+               AND e.oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_event_trigger'::regclass AND deptype = 'e')",
+            text_array(superusers)
+        );
+        self.obstacles.extend(session.values(DOING, &privileged).await?);
+        let notes = format!(
+            "SELECT format('the unlogged table %s will be empty', oid::regclass) FROM {} c WHERE relkind = 'r' AND relpersistence = 'u'
+             UNION ALL SELECT format('the cutover reads all large objects (%s) while writes pause', count(*)) FROM pg_largeobject_metadata HAVING count(*) > 0
+             UNION ALL SELECT format('publication %I and its slots are not imported', pubname) FROM pg_publication
+             UNION ALL SELECT 'jobs of pg_cron can pass the fence; stop them before the promotion' FROM pg_extension WHERE extname = 'pg_cron'",
+            tables::relations()
+        );
+        self.notes.extend(session.values(DOING, &notes).await?);
+        Ok(())
+    }
+
+    async fn add_server(&mut self, session: &Session, superusers: &BTreeSet<String>) -> Result<()> {
+        let has_heir = session.exists(DOING, ORDINARY_POSTGRES).await?;
+        let names = "SELECT current_user, pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()";
+        let renamed = |name: String| if has_heir && name == "postgres" { POSTGRES_HEIR.to_string() } else { name };
+        [self.user, self.owner] = session.row(DOING, names).await?.map(renamed);
+        let reads_passwords = roles::reads_passwords(session).await?;
+        if reads_passwords {
+            let md5 = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword ~ '^md5' AND rolname !~ '^(postgres$|pgstead_)'";
+            self.md5_roles = session.values(DOING, md5).await?;
+        }
+        // A role's or a database's own value hides the server's, and is carried with the roles.
+        let settings = "RESET timezone; RESET datestyle; RESET intervalstyle; SELECT lower(name), setting FROM pg_settings
+            WHERE lower(name) IN ('timezone', 'datestyle', 'intervalstyle', 'default_text_search_config', 'max_prepared_transactions')
+              AND source IN ('configuration file', 'command line')";
+        self.settings = session.rows(DOING, settings).await?.into_iter().map(|[name, value]| (name, value)).collect();
+        let (superusers, databases) =
+            (text_array(superusers), text_array(self.databases.iter().map(|database| &database.from)));
+        let unknown = format!(
+            "SELECT format('%I is no superuser of the source; correct --allow-superuser', name) FROM unnest({superusers}) name
+             WHERE name NOT IN (SELECT rolname FROM pg_roles WHERE rolsuper)"
+        );
+        self.obstacles.extend(session.values(DOING, &unknown).await?);
+        let notes = format!(
+            "SELECT 'the role postgres will be named {POSTGRES_HEIR}; change that in your connection strings' WHERE {has_heir}
+             UNION ALL SELECT 'the superuser postgres cannot log in over the network here' FROM pg_roles WHERE rolname = 'postgres' AND rolsuper
+             UNION ALL SELECT format('role %1$I will be no superuser, unless you pass --allow-superuser %1$I', rolname) FROM pg_roles
+               WHERE rolsuper AND rolname !~ '^(postgres$|pgstead_)' AND rolname <> ALL ({superusers})
+             UNION ALL SELECT format('the password of role %I cannot be read; give it with `pgstead cluster password` before the promotion', rolname)
+               FROM pg_roles WHERE NOT {reads_passwords} AND rolcanlogin AND NOT rolsuper AND rolname <> current_user
+             UNION ALL SELECT format('database %1$I is not imported, unless you pass --also-database %1$I', datname) FROM pg_database
+               WHERE datallowconn AND NOT datistemplate AND datname <> 'postgres' AND datname <> ALL ({databases})
+             UNION ALL SELECT 'the source keeps WAL for a stopped link without a limit; consider max_slot_wal_keep_size'
+               FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'"
+        );
+        self.notes.extend(session.values(DOING, &notes).await?);
+        Ok(())
+    }
+}
