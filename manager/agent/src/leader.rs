@@ -178,6 +178,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
         // While the pool is nearly full or the cluster is kept aside, the leader admits no clients. Its checkpoints and replication slots
         // are still handled below.
         (true, ClientAccess::Holding) if brimming || context.cluster.aside.is_some() => {}
+        (true, ClientAccess::Holding) if context.cluster.conversion.as_ref().is_some_and(|it| it.awaits_way_back) => {}
         (true, ClientAccess::Holding) => return Next::act(Action::OpenClients),
         (false, ClientAccess::Open) => return Next::act(Action::HoldClients { by: None }),
         _ => {}

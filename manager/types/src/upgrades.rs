@@ -38,6 +38,9 @@ pub struct UpgradeAsked {
     /// Indexes whose collation has another version are rebuilt within the pause. Otherwise they are an obstacle.
     #[serde(default)]
     pub reindex: bool,
+    /// The old cluster subscribes to the new one. In an undo, that link is cut over, so no write is lost.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub way_back: bool,
 }
 
 /// The stages in their order. A rehearsal has neither `Following` nor `Sealing`. An undo has only `Stopping` and `Opening`.
@@ -177,6 +180,9 @@ pub struct Conversion {
     pub seal: Option<Position>,
     pub slots: Vec<CarriedSlot>,
     pub converted: Option<Converted>,
+    /// The leader admits no client until the slots for the way back exist.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub awaits_way_back: bool,
 }
 
 /// A member's progress, as saved on its node.
@@ -248,6 +254,12 @@ pub enum UpgradeChange {
         why: String,
         obstacles: Vec<Obstacle>,
     },
+}
+
+impl UpgradeAsked {
+    pub fn undoes_by_link(&self) -> bool {
+        self.kind == UpgradeKind::Undo && self.way_back
+    }
 }
 
 impl Upgrade {

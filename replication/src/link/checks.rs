@@ -102,3 +102,9 @@ pub async fn of_open_subscriber(session: &Session, tables: &BTreeSet<String>) ->
     );
     session.values(DOING, &query).await
 }
+
+/// The obstacles to running a copy of this cluster beside it. Disabled subscriptions count, because a rehearsal disables all.
+pub async fn of_twin(session: &Session) -> Result<Vec<String>> {
+    let query = "SELECT format('both clusters would consume the slot of subscription %I; drop it', subname) FROM pg_subscription";
+    session.values("list the subscriptions", query).await
+}

@@ -139,7 +139,8 @@ impl Sides {
         }
         suspension::restore(&session).await?;
         if session.is_fenced().await? {
-            if self.link.was_forced {
+            // Without a cutover, the rows have arrived and the sequences have not.
+            if self.link.was_forced || (side, self.link.writer) == (Side::To, Side::From) {
                 sequences::advance_past_rows(&session).await?;
             }
             session.set_connection_limit(&session.database, limit).await?;

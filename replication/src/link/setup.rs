@@ -32,6 +32,9 @@ impl Sides {
             if self.link.purpose.moves() {
                 obstacles.extend(checks::of_move(&from).await?);
             }
+            if self.link.purpose == Purpose::WayBack {
+                obstacles.extend(checks::of_twin(&from).await?);
+            }
         }
         refuse_any(obstacles)?;
         let mut slot_position = Lsn(0);

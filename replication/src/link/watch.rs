@@ -8,7 +8,7 @@ use super::subscription::row_of;
 use super::tables::linked;
 use super::{checks, sequences, shape, suspension};
 use crate::remote::quote_literal;
-use pgstead_types::links::{LinkSeen, LinkState, Purpose, Side};
+use pgstead_types::links::{LinkSeen, LinkState, Purpose};
 use pgstead_types::{Bytes, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

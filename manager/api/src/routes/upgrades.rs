@@ -41,10 +41,13 @@ pub struct UpgradeBody {
     /// Rebuild the indexes whose collation has changed, within the pause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reindex: bool,
+    /// Keep the old cluster running as a subscriber of the new one, so that an undo loses no write.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub way_back: bool,
     /// Go back to the cluster that the last upgrade kept.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub undo: bool,
-    /// Required with `undo`: clients no longer see the writes since the upgrade.
+    /// Required with `undo` without a way back: clients no longer see the writes since the upgrade.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub accept_data_loss: bool,
 }
@@ -100,7 +103,9 @@ async fn begin(
         }
     };
     let max_pause_ms = body.max_pause_ms.map_or(MAX_PAUSE_DEFAULT.as_secs() * 1000, u64::from);
-    let asked = UpgradeAsked { kind, to_major, max_pause_ms, in_window: body.in_window, reindex: body.reindex };
+    let way_back = if body.undo { record.way_back_of(cluster.id).is_some() } else { body.way_back };
+    let asked =
+        UpgradeAsked { kind, to_major, max_pause_ms, in_window: body.in_window, reindex: body.reindex, way_back };
     Ok(accepted(match running.filter(|running| running.asked == asked) {
         Some(running) => Accepted { operation: running.operation, cluster: running.of },
         None => app.upgrade(cluster.id, asked).await?,
@@ -110,7 +115,7 @@ async fn begin(
 /// Returns the major version of the kept cluster.
 fn check_undo(record: &Record, cluster: &ClusterRecord, body: &UpgradeBody) -> Result<u16, Problem> {
     let kept = record.kept_for_undo(cluster).map_err(crate::backend::Rejected::Refused)?;
-    if body.accept_data_loss {
+    if body.accept_data_loss || record.way_back_of(cluster.id).is_some() {
         return Ok(kept.postgres_major);
     }
     let paused = record.upgrades.values().rev().find(|upgrade| upgrade.of == kept.id).and_then(|last| last.paused_at);

@@ -50,6 +50,8 @@ pub struct UpgradeView {
     /// The stopped cluster to which an undo goes back.
     pub kept: Option<ClusterRef>,
     pub kept_until: Option<String>,
+    /// The link by which the old cluster gets the new writes.
+    pub way_back: Option<String>,
     /// These tables are empty after the upgrade.
     pub unlogged_tables: Vec<String>,
     /// The databases whose text indexes are rebuilt within the pause.
@@ -107,6 +109,10 @@ impl UpgradeView {
             fork: copy.filter(|fork| has_succeeded && !is_real && fork.check_active().is_ok()).map(named),
             copy: copy.filter(|_| upgrade.is_running()).map(named),
             kept: kept.map(named),
+            way_back: copy
+                .filter(|_| has_swapped && kept.is_none())
+                .and_then(|copy| record.way_back_of(copy.id))
+                .map(|link| link.name.clone()),
             kept_until: kept.and_then(ClusterRecord::deleted).map(|deleted| deleted.until.to_string()),
             unlogged_tables: survey.unlogged,
             reindexed: survey.reindexed,
@@ -173,6 +179,7 @@ pub(super) fn describe_upgrade(record: &Record, upgrade: &Upgrade) -> Option<Str
         UpgradeStage::Sealing => "writing checkpoints, then stopping the old leader".to_string(),
         UpgradeStage::Sealed => "running pg_upgrade".to_string(),
         UpgradeStage::Converted => format!("starting the members on Postgres {to}"),
+        UpgradeStage::Stopping if upgrade.asked.way_back => format!("moving the writes back to {copy}"),
         UpgradeStage::Stopping => format!("stopping Postgres {}", upgrade.from_major),
         UpgradeStage::Opening => "promoting the leader".to_string(),
         UpgradeStage::Analyzing => format!("{copy} admits clients on Postgres {to}; running ANALYZE"),

@@ -28,6 +28,9 @@ pub struct UpgradeArgs {
     /// Rebuild the indexes whose collation has changed, within the pause
     #[arg(long, conflicts_with_all = ["undo", "cancel"])]
     pub reindex: bool,
+    /// Keep the old cluster running as a subscriber, so that --undo loses no write. Every table needs a key
+    #[arg(long, requires = "to", conflicts_with_all = ["undo", "cancel"])]
+    pub way_back: bool,
     /// Go back to the cluster that the last upgrade kept. The current cluster is kept in turn
     #[arg(long, conflicts_with = "cancel")]
     pub undo: bool,

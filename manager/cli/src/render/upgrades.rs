@@ -51,6 +51,10 @@ fn describe_result(view: &UpgradeView) -> Vec<String> {
         lines.push(line("kept", &format!("{}, stopped, until {until}", kept.name)));
         lines.push(line("", &format!("`pgstead cluster upgrade {name} --undo` loses the writes after {paused}")));
     }
+    if let Some(link) = &view.way_back {
+        lines.push(line("way back", &format!("`pgstead cluster upgrade {name} --undo` keeps all writes")));
+        lines.push(line("", &format!("`pgstead link remove {link}` ends that, and stops the old cluster")));
+    }
     lines.extend(view.unlogged_tables.iter().map(|table| line("emptied", &format!("unlogged table {table}"))));
     lines.extend(view.reindexed.iter().map(|database| line("reindexed", &format!("database {database}"))));
     lines.extend(view.to_do.iter().map(|statement| line("to do", statement)));

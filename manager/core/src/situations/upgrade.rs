@@ -76,6 +76,9 @@ impl Run<'_> {
                 ConvertedData::NotYet | ConvertedData::Unusable { .. } => None,
             },
             UpgradeStage::Converted => self.take_place(),
+            // The link's own entries swap the clusters. The end of the undo lifts its fence.
+            UpgradeStage::Stopping if self.upgrade.asked.undoes_by_link() => None,
+            UpgradeStage::Opening if self.upgrade.asked.undoes_by_link() && !self.is_old_closed() => None,
             UpgradeStage::Stopping => self.swap_back(),
             UpgradeStage::Opening => self.serving(self.copy).map(|_| UpgradeChange::NoteOpen),
             UpgradeStage::Analyzing => self.finish(),
@@ -88,6 +91,13 @@ impl Run<'_> {
 
     fn old(&self) -> Option<&ClusterRecord> {
         self.record.clusters.get(&self.upgrade.of)
+    }
+
+    fn is_old_closed(&self) -> bool {
+        let Some(old) = self.old().filter(|old| old.check_active().is_ok()) else { return true };
+        old.aside.is_some_and(|aside| {
+            super::rollback::check_accepts_no_clients(old, aside, self.observed, self.policy).is_ok()
+        })
     }
 
     fn report(&self, member: MemberId) -> Option<&MemberReport> {

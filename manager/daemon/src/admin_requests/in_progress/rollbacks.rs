@@ -27,6 +27,12 @@ impl PendingRollbacks {
             let (name, by) = (&cluster.spec.name, &to.spec.name);
             let text = match record.pending_rollback_of(cluster.id) {
                 Some(_) => format!("{name} accepts no clients: {by} is replacing it"),
+                None if let Some(link) = record.links_of(cluster.id).next() => {
+                    format!(
+                        "{name} accepts no clients: {by} has taken its place. It runs until the link {} is removed",
+                        link.name
+                    )
+                }
                 None if cluster.is_kept_by_upgrade() && to.aside.is_none() => format!(
                     "{name} is stopped and kept: {by} has taken its place. `pgstead cluster upgrade {by} --undo` \
                      swaps them back; `pgstead cluster delete {name} --now` removes it"

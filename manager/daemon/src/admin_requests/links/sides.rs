@@ -117,7 +117,9 @@ impl Worker {
     async fn remove(&mut self, link: &Link) -> Result<(), String> {
         let (mut result, mut reached) = (Ok(()), Vec::new());
         for side in Side::BOTH {
-            if self.route.addresses[side as usize].is_some() {
+            // A rehearsal's link has one cluster on both sides.
+            let is_repeated = side == Side::To && link.cluster_on(Side::From) == Some(link.to);
+            if self.route.addresses[side as usize].is_some() && !is_repeated {
                 result = result.and(self.ensure_admitted(link, side).await.map(|()| reached.push(side)));
             }
         }

@@ -164,7 +164,7 @@ impl Record {
             }
             Command::Project { at, change } => self.change_project(*at, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
-            Command::Link { at, change } => self.change_link(*at, change)?,
+            Command::Link { at, change } => self.change_link_and_upgrade(*at, change)?,
             Command::ImportByLink { at, cluster, link } => self.import_by_link(*at, cluster, link)?,
             Command::Webhook { at, change } => {
                 self.change_webhooks(*at, change)?;

@@ -53,7 +53,12 @@ impl Record {
     }
 
     pub fn has_deleted_side(&self, link: &Link) -> bool {
-        link.clusters().any(|id| self.clusters.get(&id).is_none_or(|held| held.lifecycle != Lifecycle::Active))
+        // A kept cluster is started only after the way back has been published.
+        let may_be_kept = link.purpose == Purpose::WayBack && link.state == LinkState::Publishing;
+        let is_there = |held: &crate::record::ClusterRecord| {
+            held.lifecycle == Lifecycle::Active || (may_be_kept && held.is_kept_by_upgrade())
+        };
+        !link.clusters().all(|id| self.clusters.get(&id).is_some_and(is_there))
     }
 
     pub(super) fn import_by_link(&mut self, at: WallTime, cluster: &NewCluster, link: &Link) -> Result<(), Refusal> {

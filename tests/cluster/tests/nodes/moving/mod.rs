@@ -1,9 +1,9 @@
 //! Tests moving data: upgrades, imports, standby clusters and links.
 
 mod import;
+mod links;
 mod minor_upgrades;
 mod repository_standbys;
-mod links;
 mod upgrade;
 mod upgrade_backups;
 mod upgrade_bed;

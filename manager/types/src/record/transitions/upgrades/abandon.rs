@@ -22,6 +22,7 @@ impl Record {
                     return Err(conflict("the clusters are swapped already; only --undo goes back now"));
                 }
             }
+            _ if upgrade.asked.undoes_by_link() => self.release_way_back(at, upgrade)?,
             _ if upgrade.asked.kind == UpgradeKind::Undo => self.start_kept(upgrade.of)?,
             Some(copy) if upgrade.awaits_operator => {
                 upgrade.copy = None;

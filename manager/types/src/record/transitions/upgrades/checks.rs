@@ -43,6 +43,11 @@ impl Record {
     /// The cluster to which an undo of `cluster` goes back.
     pub fn kept_for_undo(&self, cluster: &ClusterRecord) -> Result<&ClusterRecord, Refusal> {
         let replaced = self.clusters.values().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster.id));
+        if let Some(running) =
+            self.way_back_of(cluster.id).and_then(|link| replaced.clone().find(|held| held.id == link.to))
+        {
+            return Ok(running);
+        }
         let kept = replaced.filter(|held| held.is_kept_by_upgrade());
         let name = &cluster.spec.name;
         kept.max_by_key(|held| held.deleted().map(|deleted| deleted.until))
@@ -71,6 +76,7 @@ impl Record {
         }
         self.check_can_be_replaced(old)?;
         old.check_idle()?;
+        self.check_links_for_upgrade(old, asked)?;
         if old.following.is_some() || old.seal.is_some() {
             return Err(conflict(format!("cluster {name} is a standby cluster, or is becoming one; promote it first")));
         }
@@ -121,6 +127,10 @@ impl Record {
         change: &ClusterChange,
     ) -> Result<(), Refusal> {
         use ClusterChange::*;
+        // A stopped cluster would keep its link's fence, and an undo would then serve nobody.
+        if let (DeleteForNow { .. }, Some(_), Some(link)) = (change, cluster.aside, self.links_of(cluster.id).next()) {
+            return Err(conflict(format!("`pgstead link remove {}` stops and keeps this cluster", link.name)));
+        }
         let successor = cluster.aside.and_then(|aside| self.clusters.get(&aside.to));
         if let (Undelete { .. }, true, Some(successor)) = (change, cluster.is_kept_by_upgrade(), successor) {
             let (name, by) = (&cluster.spec.name, &successor.spec.name);

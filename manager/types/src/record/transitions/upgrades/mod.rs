@@ -5,6 +5,7 @@ mod abandon;
 mod checks;
 mod stages;
 mod swap;
+mod way_back;
 
 use crate::ids::{ClusterId, OperationId};
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -35,6 +36,9 @@ impl Record {
                 record.take_upgraded_place(at, upgrade, *epoch, *start, standbys)
             }
             (Stage::Stopping, Change::SwapBack { revision }) => record.swap_back(at, upgrade, *revision),
+            (Stage::Opening, Change::NoteOpen) if upgrade.asked.undoes_by_link() => {
+                record.release_way_back(at, upgrade).map(|()| record.note_upgrade_open(at, upgrade))
+            }
             (Stage::Opening, Change::NoteOpen) => Ok(record.note_upgrade_open(at, upgrade)),
             (Stage::Analyzing, Change::Finish { sent, obstacles }) => {
                 record.finish_upgrade(at, upgrade, sent, obstacles)

@@ -61,6 +61,7 @@ impl Record {
             seal: None,
             slots: Vec::new(),
             converted: None,
+            awaits_way_back: false,
         }));
         Ok(stage)
     }

@@ -40,10 +40,16 @@ impl Record {
             self.stop_replaced(at, upgrade, id)?;
             self.hand_over_place(at, upgrade)?;
         }
+        if upgrade.asked.way_back {
+            self.begin_way_back(at, upgrade)?;
+        }
         Ok(UpgradeStage::Opening)
     }
 
     pub(super) fn begin_undo(&mut self, at: WallTime, upgrade: &mut Upgrade) -> Result<UpgradeStage, Refusal> {
+        if upgrade.asked.way_back {
+            return self.begin_undo_by_link(at, upgrade);
+        }
         let old = self.old_mut(upgrade)?.clone();
         let kept = self.kept_for_undo(&old)?.id;
         (upgrade.copy, upgrade.paused_at) = (Some(kept), Some(at));
@@ -78,7 +84,7 @@ impl Record {
         Ok(TakesPlace { operation, of: old.id, kept_as })
     }
 
-    fn hand_over_place(&mut self, at: WallTime, upgrade: &Upgrade) -> Result<(), Refusal> {
+    pub(super) fn hand_over_place(&mut self, at: WallTime, upgrade: &Upgrade) -> Result<(), Refusal> {
         let of_revision = self.old_mut(upgrade)?.revision;
         let copy = self.copy_mut(upgrade)?;
         let (id, revision) = (copy.id, copy.revision);

@@ -4,3 +4,4 @@ mod between_clusters;
 mod faults;
 mod imports;
 mod steps;
+mod way_back;
