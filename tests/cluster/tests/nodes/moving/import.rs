@@ -3,6 +3,7 @@
 mod faults;
 mod patroni;
 mod steps;
+mod upkeep;
 
 use crate::support::{SOON, session};
 use anyhow::{Context, ensure};

@@ -2,20 +2,11 @@
 
 mod long {
     use super::super::steps::*;
-    use crate::support::{Bed, LATER, SOON};
+    use crate::support::{Bed, SOON};
     use anyhow::{Context, ensure};
     use pgstead_api::view::{ClusterView, Phase};
     use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
     use pgstead_types::Tick;
-
-    async fn wait_until(bed: &Bed, what: &str, holds: impl Fn(&ClusterView) -> bool) -> anyhow::Result<ClusterView> {
-        let client = bed.client()?;
-        let look = async || {
-            let view = client.cluster("app").await.map_err(|error| error.to_string())?;
-            if holds(&view) { Ok(view) } else { Err(view.why) }
-        };
-        bed.wait_for(what, LATER, look).await
-    }
 
     async fn head_node(bed: &Bed) -> anyhow::Result<usize> {
         let view = wait_until(bed, "app has a head", |view| view.standby.is_some()).await?;

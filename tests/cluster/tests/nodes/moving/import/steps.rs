@@ -2,7 +2,7 @@
 
 use crate::support::{Bed, LATER, LOAD, LONG_LEASE, SOON};
 use anyhow::{bail, ensure};
-use pgstead_api::view::Health;
+use pgstead_api::view::{ClusterView, Health};
 use pgstead_cluster_tests::fixtures::{Contents, awkward};
 use pgstead_cluster_tests::{ForeignPostgres, Setup, Target, Writers, check};
 use pgstead_types::{Lsn, Tick};
@@ -29,6 +29,15 @@ pub async fn refused(bed: &Bed, line: &str, texts: &[&str]) -> anyhow::Result<()
     );
     ensure!(!all.contains(ForeignPostgres::PASSWORD), "{all}");
     Ok(())
+}
+
+pub async fn wait_until(bed: &Bed, what: &str, holds: impl Fn(&ClusterView) -> bool) -> anyhow::Result<ClusterView> {
+    let client = bed.client()?;
+    let look = async || {
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        if holds(&view) { Ok(view) } else { Err(view.why) }
+    };
+    bed.wait_for(what, LATER, look).await
 }
 
 pub async fn fill(source: &ForeignPostgres) -> anyhow::Result<()> {
