@@ -24,7 +24,7 @@ pub async fn of_tables(session: &Session, names: &BTreeSet<String>) -> Result<Ve
            AND NOT row_security_active(oid) ORDER BY 1"
     );
     for [table, identity] in session.rows(DOING, &keyless).await? {
-        match session.run(DOING, &format!("SELECT DISTINCT true, * FROM ONLY {table} WHERE false")).await {
+        match session.run(DOING, &format!("SELECT DISTINCT true, (NULL::{table}).*")).await {
             Ok(()) if identity == "f" => {}
             Ok(()) => found.push(format!(
                 "table {table} has no usable key, so its updates would fail once it is published; add a primary key \

@@ -2,6 +2,7 @@
 //! Nothing here needs a superuser on a server outside the deployment.
 
 mod checks;
+mod confined;
 mod cutover;
 mod error;
 mod fence;

@@ -67,6 +67,7 @@ impl Session {
         let grants = format!(
             "WITH tables AS (SELECT c.oid, relnamespace FROM unnest({tables}) name JOIN pg_class c ON c.oid = to_regclass(name))
              SELECT format('GRANT {privileges} ON %s TO {role}', oid::regclass) FROM tables
+               WHERE EXISTS (SELECT FROM unnest(string_to_array('{privileges}', ', ')) one WHERE NOT has_table_privilege('{role}', oid, one))
              UNION SELECT format('GRANT USAGE ON SCHEMA %s TO {role}', relnamespace::regnamespace) FROM tables
                WHERE NOT has_schema_privilege('{role}', relnamespace, 'USAGE')
              UNION SELECT format('GRANT CONNECT ON DATABASE %I TO {role}', current_database())

@@ -18,10 +18,12 @@ pub async fn copy(writer: &Session, reader: &Session) -> Result<()> {
     let names = Vec::from_iter(writer.names(&all).await?);
     // Each sequence takes a lock until the commit.
     for some in names.chunks(500) {
-        let read: Vec<String> = some.iter().map(|name| format!("SELECT last_value, is_called FROM {name}")).collect();
-        let values = writer.rows(DOING, &read.join("; ")).await?;
-        let set = |(name, [value, called]): (&String, [String; 2])| {
-            format!("SELECT setval({}, {}, {})", quote_literal(name), quote_literal(&value), called == "t")
+        let read: Vec<String> =
+            some.iter().map(|name| format!("SELECT concat(last_value, is_called) FROM {name}")).collect();
+        let values = writer.read(some, &read).await?;
+        let set = |(name, state): (&String, String)| {
+            let value = quote_literal(state.trim_end_matches(['t', 'f']));
+            format!("SELECT setval({}, {value}, {})", quote_literal(name), state.ends_with('t'))
         };
         reader.run_all(DOING, &some.iter().zip(values).map(set).collect::<Vec<_>>()).await?;
     }
@@ -39,14 +41,17 @@ const FILLED: &str = "(SELECT seqrelid, seqincrement, seqmin, seqmax, attrelid, 
 /// Moves each sequence past the values in its columns, for a promotion whose source is lost.
 pub async fn advance_past_rows(session: &Session) -> Result<()> {
     let statements = format!(
-        "SELECT format('SELECT setval(%1$s, used) FROM (SELECT %4$s(%2$I)::int8 AS used FROM %3$s) t, %6$s s
-             WHERE used %5$s s.last_value AND used BETWEEN %7$s AND %8$s', seqrelid, attname, attrelid::regclass,
+        "SELECT seqrelid::regclass, attrelid::regclass, format('SELECT used::text FROM (SELECT %4$s(%2$I)::int8 AS used FROM %3$s) t, %1$s s
+             WHERE used %5$s s.last_value AND used BETWEEN %6$s AND %7$s', seqrelid::regclass, attname, attrelid::regclass,
            CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END,
-           seqrelid::regclass, seqmin, seqmax)
+           seqmin, seqmax)
          FROM {FILLED} WHERE atttypid::regtype IN ('int2', 'int4', 'int8') AND attrelid IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p'))"
     );
-    for statement in session.values(DOING, &statements).await? {
-        session.run_slow(DOING, &statement).await?;
+    for [sequence, table, query] in session.rows(DOING, &statements).await? {
+        let name = quote_literal(&sequence);
+        for used in session.read(&[sequence, table], &[query]).await? {
+            session.run(DOING, &format!("SELECT setval({name}, {})", quote_literal(&used))).await?;
+        }
     }
     Ok(())
 }
@@ -64,7 +69,8 @@ pub async fn interleave(from: &Session, to: &Session, tables: &BTreeSet<String>)
         let step: i128 = doubled.get(&name).unwrap_or(&step).parse().unwrap_or(1);
         let double =
             format!("ALTER SEQUENCE {name} INCREMENT BY {}; {}", 2 * step, from.noting(KIND, &name, &step.to_string()));
-        let [next] = from.row(DOING, &format!("{double}; SELECT last_value + {step} FROM {name}")).await?;
+        from.run(DOING, &double).await?;
+        let next = from.read_one(&name, format!("SELECT (last_value + {step})::text FROM {name}")).await?;
         to.run(DOING, &format!("{double}; SELECT setval({}, {}, false)", quote_literal(&name), quote_literal(&next)))
             .await?;
     }

@@ -25,6 +25,8 @@ pub struct Session {
     pub database: String,
     pub major: u16,
     pub is_superuser: bool,
+    /// True in a pgstead cluster, where the link has its own roles.
+    pub is_link_admin: bool,
     /// The link's name in SQL. It needs no quotes.
     pub link: String,
 }
@@ -36,8 +38,14 @@ impl Session {
             Err(error) if error.is_over_limit() => Remote::connect_as_wal_sender(address).await.map_err(|_| error)?,
             other => other?,
         };
-        let mut session =
-            Self { remote, database: address.database.clone(), major: 0, is_superuser: false, link: link.to_string() };
+        let mut session = Self {
+            remote,
+            database: address.database.clone(),
+            major: 0,
+            is_superuser: false,
+            is_link_admin: address.user == super::logins::Login::Admin.role(link),
+            link: link.to_string(),
+        };
         let doing = "prepare the session";
         session.run(doing, &format!("{SETTINGS}; {SAME_TEXT}")).await?;
         let facts = "SELECT current_setting('server_version_num')::int / 10000, current_setting('is_superuser')";

@@ -67,8 +67,4 @@ impl Session {
         };
         Ok(self.rows("list the tables", &query).await?.into_iter().map(table).collect())
     }
-
-    pub async fn has_rows(&self, table: &str) -> Result<bool> {
-        self.exists("look for rows", &format!("ONLY {table}")).await
-    }
 }

@@ -59,7 +59,7 @@ async fn hash_query(source: &Session, table: &str) -> Result<String> {
     let [columns] = source.row(DOING, &columns).await?;
     Ok(format!(
         "SELECT concat(count(*), ' ', sum(('x' || left(md5(convert_to(ROW({columns})::text,
-           CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END::name)), 16))::bit(64)::int8)) FROM ONLY {table} t; COMMIT"
+           CASE getdatabaseencoding() WHEN 'SQL_ASCII' THEN 'SQL_ASCII' ELSE 'UTF8' END::name)), 16))::bit(64)::int8)) FROM ONLY {table} t"
     ))
 }
 
@@ -98,6 +98,9 @@ impl Comparison {
     pub async fn compare(&self, table: &str) -> Result<Compared> {
         let [source, copy] = &self.readers;
         let query = hash_query(source, table).await?;
+        for session in &self.readers {
+            session.allow_reading(&BTreeSet::from([table.to_string()])).await?;
+        }
         // In a two-way link, a lock also stops the apply worker. A row that is on its way then holds the marker back.
         let (tries, wait) =
             if self.lockers.len() == 1 { (TRIES, LOCKED_TIME_MAX) } else { (10 * TRIES, LOCKED_TIME_MAX / 5) };
@@ -113,8 +116,9 @@ impl Comparison {
                 Err(_) => {}
             }
         }
-        let (wanted, held) = tokio::try_join!(hash(source, &query), hash(copy, &query))?;
-        Ok(Compared::of(&wanted, &held))
+        let query = [query];
+        let (wanted, held) = tokio::try_join!(source.read_and_roll_back(&query), copy.read_and_roll_back(&query))?;
+        Ok(Compared::of(&wanted.concat(), &held.concat()))
     }
 
     async fn catch_up(&self, time: Duration) -> Result<()> {
@@ -162,7 +166,7 @@ pub async fn compare_with_standby(config: &InstanceConfig, address: &ServerAddre
     locker.run(DOING, "ROLLBACK").await?;
     let held = async { standby.values_within(DOING, &query, SLOW_TIME_MAX).await.map_err(LinkError::from) };
     // The source keeps its snapshot to the end, so that no vacuum there cancels the standby's query.
-    let (wanted, held) = tokio::try_join!(hash(&source, query.trim_end_matches("; COMMIT")), held)?;
+    let (wanted, held) = tokio::try_join!(hash(&source, &query), held)?;
     Ok(Compared::of(&wanted, &held.into_iter().flatten().collect::<String>()))
 }
 

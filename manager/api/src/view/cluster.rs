@@ -572,6 +572,9 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
     if let Some(why) = writes::refused(world, cluster, primary) {
         return (Health::WritesWait, why);
     }
+    if let Some(closed) = finding::first_with(world, cluster, &["import_not_promoted"]) {
+        return (Health::Degraded, closed.message.clone());
+    }
     if let Some(why) = durability::at_risk(world, cluster) {
         return (Health::Degraded, why);
     }

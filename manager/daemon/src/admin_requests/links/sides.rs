@@ -13,6 +13,8 @@ use std::time::Duration;
 /// How long a leader may take to load the lines of `pg_hba.conf` for a new link.
 const ADMISSION_TIME_MAX: Duration = Duration::from_secs(20);
 const ADMISSION_AGAIN: Duration = Duration::from_millis(50);
+/// A cutover that hangs is abandoned after this time. It suffices to hash tens of gigabytes of large objects.
+const FENCED_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Where the sides are. Sessions and running jobs end when it changes, because they may wait for a dead leader.
 #[derive(Clone, PartialEq)]
@@ -89,7 +91,10 @@ impl Worker {
             Job::Prepare { way_back } => {
                 sides.prepare(way_back).await.map(done).inspect(|_| self.prepared = Some(link.revision))
             }
-            Job::CutOver { way_back } => sides.cut_over(way_back).await.map(done),
+            Job::CutOver { way_back } => match tokio::time::timeout(FENCED_TIME_MAX, sides.cut_over(way_back)).await {
+                Ok(result) => result.map(done),
+                Err(_) => return Err(format!("the cutover took more than {} s", FENCED_TIME_MAX.as_secs())),
+            },
             Job::Open => sides.open().await.map(done),
             Job::Remove => return self.remove(link).await.map(done),
         };

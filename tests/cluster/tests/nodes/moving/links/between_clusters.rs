@@ -21,12 +21,17 @@ async fn a_link_carries_its_tables_without_a_superusers_rights_and_leaves_nothin
     let bed = bed(1, &[]).await?;
     let [app, eu] = clusters(&bed).await?;
     app.batch_execute("CREATE TABLE keyless AS SELECT 1 AS n").await?;
+    // The planner calls this function for every query on the table.
+    let guard = "CREATE FUNCTION plain() RETURNS bool IMMUTABLE LANGUAGE plpgsql AS
+          'BEGIN ASSERT NOT rolsuper FROM pg_roles WHERE rolname = current_user; RETURN true; END';
+        CREATE INDEX ON shop.prices (cents) WHERE plain()";
     refused(&bed, "link create app eu --two-way", &["Postgres 16"]).await?;
     refused(&bed, "link create app eu --tables keyless,nowhere", &["keyless REPLICA IDENTITY FULL", "nowhere is not"])
         .await?;
     app.batch_execute("UPDATE keyless SET n = 2").await?;
     let orders = Orders::on(bed.read_write("app").await?);
     run(&bed, "link create app eu --tables orders,shop.prices").await?;
+    app.batch_execute(guard).await?;
     run(&bed, "link verify app-eu").await?;
     orders.go_only_to(0).await?;
     orders.are_all_in(&bed, &eu).await?;

@@ -45,7 +45,7 @@ mod long {
         }
         source.stop("immediate").await?;
         source.start_again().await?;
-        bed.wait_healthy("app", LATER).await?;
+        link_is(&bed, |link| link.progress.lag_bytes.is_some()).await?;
         orders.add(imported(&bed).await?);
         begin(&bed, "cluster promote app").await?;
         dies(&mut bed, "preparing").await?;
@@ -61,7 +61,6 @@ mod long {
         source.sql("app", "INSERT INTO depot.fees VALUES (3, 3)").await?;
         restart(&mut bed, "opening")?;
         link_is(&bed, |link| link.progress.lag_bytes.is_some()).await?;
-        bed.wait_healthy("app", LATER).await?;
         begin(&bed, "cluster promote app").await?;
         for states in ["opening", "promoted", "removing"].windows(2) {
             dies(&mut bed, states[0]).await?;

@@ -96,7 +96,7 @@ async fn there_and_back(bed: &Bed, source: &ForeignPostgres) -> anyhow::Result<(
     run(bed, "cluster verify app").await?;
     run(bed, "link hand-back app").await?;
     orders.go_only_to(0).await?;
-    bed.finding("app", "import_not_promoted").await?;
+    bed.health("app", pgstead_api::view::Health::Degraded).await?;
     let (there, here) = (source.session("app").await?, bed.superuser("app", "app").await?);
     orders.are_all_in(bed, &there).await?;
     run(bed, "cluster verify app").await?;
