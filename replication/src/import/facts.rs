@@ -7,7 +7,7 @@ use pgstead_types::software::{library_key, locale_key};
 use pgstead_types::source_facts::{CollationVersion, MAJOR_MIN, SourceFacts};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 const DOING: &str = "examine the server";
 
@@ -65,11 +65,6 @@ pub async fn read_facts(address: &ServerAddress, primary: &Remote) -> Result<Sou
         facts.collations.extend(found.collations);
     }
     Ok(facts)
-}
-
-/// Reads [`SourceFacts::superusers`] alone.
-pub async fn read_superusers(server: &Remote) -> Result<BTreeSet<String>, RemoteError> {
-    Ok(server.values(DOING, &superusers_query()).await?.into_iter().collect())
 }
 
 fn server_query() -> String {

@@ -5,7 +5,7 @@ mod host_states;
 mod node_trial;
 mod source_objects;
 
-pub use facts::{read_facts, read_superusers};
+pub use facts::read_facts;
 pub use host_states::{has_standby_signal, observe_hosts};
 pub use node_trial::NodeTrial;
 pub use source_objects::{drop_roles, drop_slot, ensure_roles};

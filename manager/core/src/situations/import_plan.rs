@@ -50,8 +50,25 @@ pub fn plan_import(
     plan
 }
 
+/// The obstacles that the source has gained since it was imported with this spec.
+pub fn obstacles_since_import(
+    spec: &ClusterSpec,
+    facts: &SourceFacts,
+    allowed: &BTreeSet<String>,
+) -> Vec<ImportObstacle> {
+    let obstacles = superuser_obstacle(&facts.superusers, allowed).into_iter().collect();
+    let mut plan = ImportPlan { spec: spec.clone(), obstacles, notes: Vec::new() };
+    plan.check_storage(facts);
+    let locked_out = listed(facts.md5_roles.iter().filter(|role| !spec.clients.methods.contains_key(*role)));
+    if !locked_out.is_empty() {
+        let remedy = "give them the method md5 in [clients], or store their passwords as SCRAM on the source";
+        plan.refuse(format!("these roles have MD5 passwords, and could not log in: {locked_out}"), remedy);
+    }
+    plan.obstacles
+}
+
 /// The obstacle if the source has superusers that the operator has not accepted.
-pub fn superuser_obstacle(superusers: &BTreeSet<String>, allowed: &BTreeSet<String>) -> Option<ImportObstacle> {
+fn superuser_obstacle(superusers: &BTreeSet<String>, allowed: &BTreeSet<String>) -> Option<ImportObstacle> {
     let first = superusers.difference(allowed).next()?;
     Some(ImportObstacle {
         problem: format!(

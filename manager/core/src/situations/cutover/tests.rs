@@ -92,3 +92,69 @@ fn a_request_expires_only_while_the_source_takes_writes() {
     assert!(matches!(step, Ok(SourceChange::EndPromotion { failure: Some(_), .. })), "{step:?}");
     assert!(matches!(decide(&stopped(), old, &[HostState::Stopped]), Ok(SourceChange::Promote { .. })));
 }
+
+/// The end of a server's WAL, and the shutdown checkpoint that ends it.
+type Wal = (u64, Option<u64>);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+struct Model {
+    source: Wal,
+    head: Wal,
+    is_running: bool,
+    is_connected: bool,
+    source_reached: u64,
+}
+
+impl Model {
+    fn streamed(self) -> Self {
+        Self { head: if self.is_running && self.is_connected { self.source } else { self.head }, ..self }
+    }
+
+    /// The state after one round of the controller. `None` if it promotes.
+    fn observed(self) -> Option<Self> {
+        let wal = WalHistory { end: at(2, self.head.0), forks: Vec::new() };
+        let seen =
+            FollowingSeen { wal, shutdown_checkpoint: self.head.1.map(|lsn| at(2, lsn)), ..FollowingSeen::default() };
+        let world = if self.is_running && self.is_connected { streaming() } else { stopped() };
+        let upstream = pgstead_types::report::Upstream::of(member("b"), world.record.epoch);
+        let world = world
+            .report("b", |report| report.following = Some(seen))
+            .on_standby("b", |head| head.upstream = Some(upstream));
+        let host = if self.is_running { HostState::Primary(at(2, self.source.0)) } else { HostState::Stopped };
+        match decide(&world, requested_at(self.source_reached), &[host]) {
+            Ok(SourceChange::NoteSourceReached { position }) => Some(Self { source_reached: position.lsn.0, ..self }),
+            Ok(_) => {
+                assert!(!self.is_running && self.head == self.source, "{self:?}");
+                None
+            }
+            Err(_) => Some(self),
+        }
+    }
+
+    /// A commit, a clean stop, a crash, a start, or a change of the head's connection. The controller sees each run at least once.
+    fn successors(self) -> Vec<Self> {
+        let (end, mut next) = (self.source.0, vec![Self { is_connected: !self.is_connected, ..self }.streamed()]);
+        if self.is_running {
+            next.push(Self { source: (end + 1, None), ..self }.streamed());
+            next.push(Self { is_running: false, ..Self { source: (end + 1, Some(end)), ..self }.streamed() });
+            next.push(Self { is_running: false, ..self });
+        } else {
+            next.extend(Self { is_running: true, ..self }.streamed().observed());
+        }
+        next
+    }
+}
+
+#[test]
+fn no_order_of_restarts_and_broken_streams_promotes_without_every_commit() {
+    let start =
+        Model { source: (END, None), head: (END, None), is_running: true, is_connected: true, source_reached: END };
+    let (mut open, mut visited, mut promotions) = (vec![start], std::collections::BTreeSet::new(), 0);
+    while let Some(state) = open.pop() {
+        if state.source.0 <= END + 6 && visited.insert(state) {
+            promotions += usize::from(state.observed().is_none());
+            open.extend(state.successors().into_iter().chain(state.observed()));
+        }
+    }
+    assert!(promotions > 0 && visited.len() > 100, "{promotions} promotions in {} states", visited.len());
+}

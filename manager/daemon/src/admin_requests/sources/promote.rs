@@ -3,11 +3,11 @@
 use crate::admin_requests::node_backend::{NodeBackend, internal};
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportService, PromoteBody};
-use pgstead_core::{Cutover, ImportObstacle, SourceSeen, superuser_obstacle};
-use pgstead_replication::import::{has_standby_signal, read_superusers};
+use pgstead_core::{Cutover, Observed, SourceSeen, obstacles_since_import};
+use pgstead_replication::import::{has_standby_signal, read_facts};
 use pgstead_replication::remote::Remote;
 use pgstead_types::record::{ClusterRecord, Import, Promotion, SourceChange};
-use pgstead_types::{ClusterId, OperationId, WallTime};
+use pgstead_types::{ClusterId, OperationId, WallTime, software};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;
@@ -38,7 +38,7 @@ impl NodeBackend {
         };
         obstacle.map_or(Ok(()), |why| Err(refused(why)))?;
         let mut warnings = match record.imports.get(&id).filter(|_| source.primary_position().is_some()) {
-            Some(import) => check_running_source(import).await?,
+            Some(import) => check_running_source(import, &cluster, &view.observed).await?,
             None => Vec::new(),
         };
         let limits = self.limits_of_head(&cluster).await?;
@@ -65,12 +65,23 @@ impl NodeBackend {
     }
 }
 
-/// Checks the roles again, because the source may have got new ones since the copy. Returns warnings.
-async fn check_running_source(import: &Import) -> Result<Vec<String>, Rejected> {
+/// Checks the source again, because it may have got new roles or extensions since the copy. Returns warnings.
+async fn check_running_source(
+    import: &Import,
+    cluster: &ClusterRecord,
+    observed: &Observed,
+) -> Result<Vec<String>, Rejected> {
     let primary = Remote::connect_to_primary(&import.address).await.map_err(refused)?;
-    let superusers = read_superusers(&primary).await.map_err(refused)?;
-    if let Some(ImportObstacle { problem, remedy }) = superuser_obstacle(&superusers, &import.allowed_superusers) {
-        return Err(refused(format!("{problem}; {remedy}")));
+    let facts = read_facts(&import.address, &primary).await.map_err(refused)?;
+    let obstacles = obstacles_since_import(&cluster.spec, &facts, &import.allowed_superusers);
+    let mut obstacles: Vec<String> = obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
+    for member in cluster.members.values() {
+        let installed = observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
+        let lacking = installed.and_then(|installed| software::named(&installed.lacks(facts.major, &facts.software)));
+        obstacles.extend(lacking.map(|lacking| format!("the host of {} lacks {lacking} (install it)", member.name)));
+    }
+    if !obstacles.is_empty() {
+        return Err(refused(obstacles.join("; ")));
     }
     let warning = format!(
         "{} would start again as a second primary; create standby.signal in its data directory, and pause Patroni or repmgr",

@@ -73,3 +73,22 @@ fn only_the_sources_higher_limits_enter_the_spec() {
     let settings = &pending().clusters[&TWIN].spec.settings;
     assert_eq!(*settings, BTreeMap::from([("max_connections".to_string(), "300".to_string())]));
 }
+
+#[test]
+fn only_one_import_of_a_server_waits_for_its_stop() {
+    let mut record = pending();
+    let promotion = record.promotions.remove(&TWIN).unwrap();
+    record.imports.insert(APP, import(APP));
+    record.promotions.insert(APP, promotion);
+    let refusal = apply(&mut record, SourceChange::RequestPromotion { promotion, limits: [].into() }).unwrap_err();
+    assert!(refusal.to_string().contains("the same server"), "{refusal}");
+}
+
+/// Lines may be added, and must never change.
+#[test]
+fn the_entries_keep_their_stored_form() {
+    for line in include_str!("../../../../consensus/golden/entries-sources.jsonl").lines() {
+        let command: Command = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::json!(command), serde_json::from_str::<serde_json::Value>(line).unwrap());
+    }
+}

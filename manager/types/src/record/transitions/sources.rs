@@ -96,6 +96,7 @@ impl Record {
         mut promotion: Promotion,
         limits: &BTreeMap<String, u64>,
     ) -> Result<(), Refusal> {
+        self.check_only_successor(id)?;
         let cluster = self.clusters.get_mut(&id).ok_or_else(|| not_found("cluster", id))?;
         cluster.check_promotable()?;
         let earlier = self.promotions.get(&id).copied();
@@ -116,6 +117,20 @@ impl Record {
         let loss = if promotion.accepts_data_loss { ", even if commits of its source are lost" } else { "" };
         self.note(at, "promotion_requested", format!("cluster {name} is to be promoted{loss}"), Some(id), None);
         Ok(())
+    }
+
+    /// Two imports of one server would both take its stop for their seal.
+    fn check_only_successor(&self, id: ClusterId) -> Result<(), Refusal> {
+        let Some(own) = self.imports.get(&id) else { return Ok(()) };
+        let mut pending =
+            self.promotions.keys().filter(|other| **other != id).filter_map(|other| self.imports.get(other));
+        match pending.find(|other| other.system_identifier == own.system_identifier) {
+            Some(other) => Err(conflict(format!(
+                "cluster {} is being promoted from the same server; cancel that first",
+                other.name
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn promote_standby(

@@ -26,6 +26,7 @@ async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() 
     let before = contents(&source.session("app").await?).await?.without("feeder");
     import(&bed, &source, &source.uri("app"), "--members 2").await?;
     let writers = writers(&bed).await?;
+    steps::caught_up(&bed, &source).await?;
     let shown = run(&bed, "cluster show app").await?;
     ensure!(shown.contains("behind the source") && !shown.contains(ForeignPostgres::PASSWORD), "{shown}");
     refused(&bed, "cluster switchover app", &["standby cluster", "cluster promote app"]).await?;
@@ -35,9 +36,9 @@ async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() 
     refused(&bed, "cluster promote app", &["no host of the source runs as a primary"]).await?;
     source.configure("max_connections = 120")?;
     source.start_again().await?;
-    source.sql("app", "CREATE ROLE late LOGIN SUPERUSER PASSWORD 'x'").await?;
+    source.sql("app", "SET password_encryption = md5; CREATE ROLE late LOGIN SUPERUSER PASSWORD 'x'").await?;
     steps::caught_up(&bed, &source).await?;
-    refused(&bed, "cluster promote app", &["--allow-superuser late"]).await?;
+    refused(&bed, "cluster promote app", &["--allow-superuser late", "could not log in: late"]).await?;
     source.sql("app", "ALTER ROLE late NOLOGIN").await?;
 
     steps::request_promotion(&bed).await?;
@@ -45,10 +46,13 @@ async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() 
     run(&bed, "cluster promote app --cancel").await?;
     ensure!(bed.client()?.cluster("app").await?.standby.context("it follows")?.promotion.is_none());
     steps::request_promotion(&bed).await?;
-    source.sql("app", "ALTER ROLE late LOGIN").await?;
+    let failed = bed.pgstead(&["cluster", "promote", "app", "--stop-source", "exit 3"]).await?;
+    ensure!(failed.code == Some(1) && failed.stderr.contains("--cancel"), "{failed:?}");
     writers.all_write_again(Tick::now(), SOON).await?;
+    // The superuser returns after the last check.
+    let stop = format!("psql -X {} -c 'ALTER ROLE late LOGIN' && {}", source.uri("app"), source.stop_command());
     let stopped = Tick::now();
-    bed.pgstead(&["cluster", "promote", "app", "--stop-source", &source.stop_command()]).await?.output()?;
+    bed.pgstead(&["cluster", "promote", "app", "--stop-source", &stop]).await?.output()?;
     writers.all_write_again(Tick::now(), SOON).await?;
     println!("writes paused for {:?}", writers.longest_gap(stopped).length);
     let after = kept_everything(&bed, writers).await?;
