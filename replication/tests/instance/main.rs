@@ -17,6 +17,7 @@ mod lease;
 mod lifecycle;
 mod logical_slot_copies;
 mod logical_slot_sync;
+mod major_upgrade;
 mod management_sessions;
 mod other_wal_senders;
 mod pg_dumpall;

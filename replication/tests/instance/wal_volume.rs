@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 const PLENTY: Bytes = Bytes(u64::MAX);
 
-async fn with_wal_volume(cluster: &Cluster, number: u128) -> Member {
+pub async fn with_wal_volume(cluster: &Cluster, number: u128) -> Member {
     let member = cluster.member(number).await;
     let mut config = (*member.instance.config()).clone();
     let wal_dir = config.data_dir.with_file_name("wal");
@@ -26,7 +26,7 @@ fn link(member: &Member) -> PathBuf {
     fs::read_link(member.instance.config().data_dir.join("pg_wal")).unwrap()
 }
 
-fn wal_directories(member: &Member) -> Vec<String> {
+pub fn wal_directories(member: &Member) -> Vec<String> {
     let entries = fs::read_dir(member.instance.config().wal_dir.as_ref().unwrap()).unwrap();
     let mut names: Vec<String> = entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect();
     names.retain(|name| name != "probe");

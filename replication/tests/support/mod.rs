@@ -39,7 +39,7 @@ pub fn postgres_user() -> RunAs {
 }
 
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
-fn newer_postgres() -> PathBuf {
+pub fn newer_postgres() -> PathBuf {
     let fetched = || {
         let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap();
         root.join("target/postgres-17/usr/lib/postgresql/17/bin")
@@ -357,9 +357,12 @@ impl Member {
         self.login_locally("postgres").await
     }
     pub async fn login_locally(&self, database: &str) -> tokio_postgres::Client {
+        self.login_locally_as("postgres", database).await
+    }
+    pub async fn login_locally_as(&self, superuser: &str, database: &str) -> tokio_postgres::Client {
         let config = self.instance.config();
         let mut options = tokio_postgres::Config::new();
-        options.host_path(&config.run_dir).port(config.port).user("postgres").dbname(database);
+        options.host_path(&config.run_dir).port(config.port).user(superuser).dbname(database);
         let (client, connection) = options.connect(tokio_postgres::NoTls).await.unwrap();
         tokio::spawn(connection);
         client

@@ -122,6 +122,10 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     for (name, value) in &config.settings {
         set(name, value);
     }
+    if applied.workers_held && applied.leads {
+        // The launcher waits this long between two starts of a worker. It is about the highest possible value.
+        set("wal_retrieve_retry_interval", "24d");
+    }
     if dynamic.read_only {
         set("default_transaction_read_only", "on");
     }

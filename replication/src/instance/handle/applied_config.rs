@@ -118,6 +118,9 @@ pub struct Applied {
     /// True while a standby creates WAL segments without zeroing them. See `wal::sparse_segments`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse_segments: bool,
+    /// True while a leader that is about to stop for an upgrade restarts no subscription's worker.
+    #[serde(skip)]
+    pub workers_held: bool,
     /// True if an override such as `ALTER SYSTEM` may have replaced the last verified sync set. The member reports a sync set again only
     /// after the whole set has been reloaded.
     #[serde(default)]
@@ -177,6 +180,7 @@ impl Applied {
             slots_settled: false,
             leads: false,
             sparse_segments: false,
+            workers_held: false,
             set_overridden: false,
             overrides: None,
             clients: ClientRulesState::default(),
@@ -199,6 +203,7 @@ impl Applied {
             slots_settled: false,
             leads: false,
             sparse_segments: false,
+            workers_held: false,
             set_overridden: false,
             overrides: None,
             clients: ClientRulesState::default(),
@@ -245,6 +250,7 @@ impl Applied {
         let before = for_senders(&self.wanted);
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
         self.sparse_segments &= wanted.upstream.is_some();
+        self.workers_held &= wanted.access == ClientAccess::Holding && wanted.admitted == self.wanted.admitted;
         self.wanted = wanted;
     }
     /// Records that Postgres was verified to use the whole configuration that pgstead wrote last.

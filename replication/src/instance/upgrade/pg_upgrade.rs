@@ -64,13 +64,15 @@ fn read_details(output: &Path) -> io::Result<Vec<String>> {
         }
     }
     let mut seen = std::collections::BTreeSet::new();
-    details.retain(|line| seen.insert(line.clone()));
+    // The server's log repeats the errors of pg_restore, without their objects.
+    let all = details.clone();
+    details.retain(|line| seen.insert(line.clone()) && !all.iter().any(|other| other.ends_with(&format!(": {line}"))));
     Ok(details)
 }
 
 /// Picks the failed object and Postgres' messages from a log. The statements are left out, because they may contain passwords.
 fn errors_in(lines: impl Iterator<Item = String>) -> Vec<String> {
-    let (mut errors, mut database) = (Vec::new(), String::new());
+    let (mut errors, mut database, mut failed) = (Vec::new(), String::new(), String::new());
     for line in lines {
         if let Some(name) = line.strip_prefix("pg_restore: connecting to new database ") {
             database = name.to_string();
@@ -78,11 +80,22 @@ fn errors_in(lines: impl Iterator<Item = String>) -> Vec<String> {
             // Three numbers come before the object, and its owner after it.
             let object =
                 entry.splitn(4, ' ').last().and_then(|rest| rest.rsplit_once(' ')).map_or(entry, |(object, _)| object);
-            errors.push(format!("{object} in database {database}"));
+            failed = format!("{object} in database {database}: ");
         } else if let Some((_, message)) =
             ["ERROR:  ", "FATAL:  ", "PANIC:  ", ": error: "].iter().find_map(|level| line.split_once(level))
         {
-            errors.push(message.to_string());
+            // After the first failure, pg_upgrade stops the server under its other jobs.
+            if ["terminating connection", "shutting down", "connection to server", "closed the connection"]
+                .iter()
+                .any(|words| message.contains(words))
+            {
+                break;
+            }
+            errors.push(format!(
+                "{}{}",
+                std::mem::take(&mut failed),
+                message.split(" at character ").next().unwrap_or(message)
+            ));
         }
         if errors.len() == LINES_PER_FILE_MAX {
             break;
@@ -94,6 +107,8 @@ fn errors_in(lines: impl Iterator<Item = String>) -> Vec<String> {
 /// `said` is the output of `pg_upgrade`: a line for each step that has passed, and then the failed step with its advice.
 fn explain(said: &str, details: &[String]) -> Obstacle {
     let failed = said.rsplit_once(" ok\n").map_or(said, |(_, rest)| rest);
+    // The warning about the old cluster does not apply, because the links lead into a fork.
+    let failed = failed.split_once("new cluster has been started.").map_or(failed, |(_, rest)| rest);
     let words: Vec<&str> = failed.split_whitespace().filter(|word| !word.starts_with("---")).collect();
     let mut step = words.join(" ").replace(" fatal ", ": ");
     for pointer_to_files in ["*failure*", "A list of", "Consult the", "Failure, exiting"] {
@@ -107,6 +122,8 @@ fn explain(said: &str, details: &[String]) -> Obstacle {
         "grow the cluster's volume or its pool"
     } else if problem.contains("out of shared memory") {
         "raise max_locks_per_transaction in the cluster's settings"
+    } else if problem.contains("not found in the new cluster") {
+        "give the database a name in ASCII for the upgrade, because its encoding is not that of template1"
     } else if problem.contains("could not load library") {
         "install the library for the new version on every node of the cluster, or drop the functions that use it"
     } else {
@@ -128,7 +145,7 @@ mod tests {
         let details = errors_in(log.lines().map(str::to_string));
         let said = "Freezing all rows     ok\nRestoring database schemas    \n*failure*\nConsult the last few lines of \"x\"\n";
         let expected =
-            "pg_upgrade failed: Restoring database schemas (SUBSCRIPTION feed in database \"shop\"; no such option)";
+            "pg_upgrade failed: Restoring database schemas (SUBSCRIPTION feed in database \"shop\": no such option)";
         assert_eq!(explain(said, &details).problem, expected);
     }
 }

@@ -18,6 +18,7 @@ pub use pgstead_types::upgrades::CarriedSlot;
 use pgstead_types::{Lsn, Tick};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
+use std::sync::PoisonError;
 use std::time::Duration;
 
 const DOING: &str = "wait for the consumers of logical slots";
@@ -69,6 +70,7 @@ impl Instance {
         }
         {
             let _changing = self.changing.lock().await;
+            self.applied.lock().unwrap_or_else(PoisonError::into_inner).workers_held = true;
             self.load_config(DynamicConfig { access: ClientAccess::Holding, ..self.wanted() }).await?;
         }
         let session = Session::shared(&config).await?;
@@ -115,7 +117,6 @@ fn behind(slot: &str) -> Obstacle {
 
 /// Returns the next transaction id, at a moment when all earlier transactions have ended and the consumers have confirmed them.
 async fn await_consumers(session: &Session, until: Tick) -> Result<u64, UpgradeError> {
-    // Postgres restarts a subscription's worker at once only the first time, and then after `wal_retrieve_retry_interval`.
     let end_writers = format!(
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity \
          WHERE ({CLIENTS} AND backend_type <> 'walsender') OR pid IN (SELECT pid FROM pg_stat_subscription)"
@@ -146,7 +147,7 @@ async fn await_consumers(session: &Session, until: Tick) -> Result<u64, UpgradeE
             } else {
                 lagging
             };
-            return Err(behind(&names.join(", ")).into());
+            return Err(UpgradeError::Obstacles(names.iter().take(LISTED_MAX).map(|name| behind(name)).collect()));
         }
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
