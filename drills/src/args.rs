@@ -61,9 +61,9 @@ pub struct RunArgs {
     /// Write drill.json, junit.xml, summary.md and report.html into this directory
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
-    /// The directory with the Postgres programs of a throwaway cluster [default: the newest in /usr/lib/postgresql]
+    /// The directory with the Postgres programs of a throwaway cluster. Repeat it for a drill that upgrades [default: those in /usr/lib/postgresql]
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
-    pub postgres_bin: Option<PathBuf>,
+    pub postgres_bin: Vec<PathBuf>,
     #[command(flatten)]
     pub application: ApplicationArgs,
     #[command(flatten)]

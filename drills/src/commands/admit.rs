@@ -11,7 +11,7 @@ use crate::measure::Measure;
 use crate::run::site::say;
 use crate::stage::deployment::{Deployment, spread, unwell};
 use crate::stage::real::{self, Real, needs_confirmation};
-use crate::stage::throwaway;
+use crate::stage::{throwaway, versions};
 use pgstead_cli::{Exit, Failure, Screen};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -80,6 +80,12 @@ fn admitted(drill: Drill, unsupported: Option<String>, args: &RunArgs) -> Result
 }
 
 pub fn on_this_machine(mut drill: Drill, args: &RunArgs) -> Result<Admitted, Failure> {
+    match versions::too_few(&drill, &args.postgres_bin) {
+        // Most machines have one version, and `--all` must work on them.
+        Some(why) if args.all => return Ok(Admitted { drill, skipped: Some(why) }),
+        Some(why) => return admitted(drill, Some(why), args),
+        None => {}
+    }
     let mut unsupported = throwaway::unsupported(&drill);
     if let Some(why) = unsupported.take_if(|_| drill.lines_are_optional && !drill.lines.is_empty()) {
         drill.lines = Lines::default();

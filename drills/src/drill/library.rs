@@ -28,7 +28,8 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "ten-switchovers",
     "import",
     "repository-lost",
-    "restore-to-moment"
+    "restore-to-moment",
+    "major-upgrade"
 );
 
 /// The drill's name and its text.

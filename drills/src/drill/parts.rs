@@ -101,6 +101,7 @@ pub enum Action {
     Restart,
     LoseRepository,
     Restore,
+    Upgrade,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -125,7 +126,7 @@ impl Action {
         !(self.is_planned() || self.needs_repository())
     }
     pub fn is_planned(self) -> bool {
-        matches!(self, Self::Import | Self::Switchover | Self::Restart)
+        matches!(self, Self::Import | Self::Switchover | Self::Restart | Self::Upgrade)
     }
     pub fn is_cut(self) -> bool {
         matches!(self, Self::CutOff | Self::CutInbound | Self::CutOutbound | Self::LineCut)
@@ -155,7 +156,7 @@ impl Action {
     }
     /// It could outlast the runner on a real cluster. The guards have no forecast for a cut line.
     pub fn is_throwaway_only(self) -> bool {
-        self.needs_repository() || matches!(self, Self::FillDisk | Self::Import | Self::LineCut)
+        self.needs_repository() || matches!(self, Self::FillDisk | Self::Import | Self::LineCut | Self::Upgrade)
     }
     /// `drill inject` holds it, on each node that is hit.
     pub fn is_injected(self) -> bool {

@@ -20,7 +20,8 @@ const VALUES_PER_KEYS: i64 = KEYS * 32;
 const PAUSE_MIN: Duration = Duration::from_millis(250);
 /// Further kinds of errors are counted together.
 const ERROR_KINDS_MAX: usize = 20;
-const WHO: &str = "host(inet_server_addr()), substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8)";
+const WHO: &str = "host(inet_server_addr()), substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8), \
+                   (current_setting('server_version_num')::int / 10000)::int2";
 /// A client gives up on a statement after this and connects anew.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
 /// After a failure.
@@ -270,5 +271,5 @@ impl One {
 fn answer(row: &Row) -> (Vec<i64>, Stamp) {
     let timeline: &str = row.get(2);
     let timeline = u32::from_str_radix(timeline, 16).expect("names of WAL files begin with a timeline");
-    (row.get(0), Stamp { timeline, member: row.get(1) })
+    (row.get(0), Stamp { major: row.get::<_, i16>(3).cast_unsigned(), timeline, member: row.get(1) })
 }

@@ -9,10 +9,19 @@ use std::time::Duration;
 /// Who answered.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Stamp {
+    /// The major version of the answering Postgres.
+    pub major: u16,
     /// Of the answering Postgres: each epoch of a leader has its own.
     pub timeline: u32,
     /// Its address.
     pub member: String,
+}
+
+impl Stamp {
+    /// Orders the leaders. Timelines begin again after a major upgrade.
+    pub fn leadership(&self) -> (u16, u32) {
+        (self.major, self.timeline)
+    }
 }
 
 /// One append that was tried.
@@ -178,17 +187,17 @@ impl History {
     /// A leader that is cut off may show what was true before. What it has acknowledged itself, or took over from earlier
     /// epochs, it must show.
     fn forgotten(&self) -> Vec<Fault> {
-        let mut by_key: BTreeMap<i32, Vec<(Tick, i64, u32)>> = BTreeMap::new();
+        let mut by_key: BTreeMap<i32, Vec<(Tick, i64, &Stamp)>> = BTreeMap::new();
         for (append, at, stamp, _) in self.acknowledged() {
-            by_key.entry(append.key).or_default().push((at, append.value, stamp.timeline));
+            by_key.entry(append.key).or_default().push((at, append.value, stamp));
         }
         let own = self.acknowledged().map(|(one, _, stamp, list)| (one.key, one.client, one.begun, stamp, list));
         let looks = self.looks.iter().map(|one| (one.key, one.client, one.begun, &one.stamp, &one.list));
         let mut faults = Vec::new();
         for (key, client, begun, stamp, list) in own.chain(looks) {
             let there: BTreeSet<i64> = list.iter().copied().collect();
-            for (at, value, timeline) in by_key.get(&key).into_iter().flatten() {
-                if *timeline <= stamp.timeline && *at < begun && !there.contains(value) {
+            for (at, value, by) in by_key.get(&key).into_iter().flatten() {
+                if by.leadership() <= stamp.leadership() && *at < begun && !there.contains(value) {
                     faults.push(Fault::Forgotten { key, client, value: *value, by: stamp.clone() });
                 }
             }
@@ -197,10 +206,10 @@ impl History {
     }
 
     fn two_on_a_timeline(&self) -> Vec<Fault> {
-        let mut members: BTreeMap<u32, &str> = BTreeMap::new();
+        let mut members: BTreeMap<_, &str> = BTreeMap::new();
         let mut faults = Vec::new();
         for (_, _, stamp, _) in self.acknowledged() {
-            let first = *members.entry(stamp.timeline).or_insert(&stamp.member);
+            let first = *members.entry(stamp.leadership()).or_insert(&stamp.member);
             if first != stamp.member {
                 let members = [first.to_string(), stamp.member.clone()];
                 faults.push(Fault::TwoOnATimeline { timeline: stamp.timeline, members });
@@ -214,14 +223,14 @@ impl History {
     /// answered late, so what counts is when it was begun.
     pub fn split_brain(&self) -> Vec<SplitBrain> {
         // The last beginning and the first answer of each.
-        let mut spans: BTreeMap<u32, (Tick, Tick)> = BTreeMap::new();
+        let mut spans: BTreeMap<(u16, u32), (Tick, Tick)> = BTreeMap::new();
         for (append, at, stamp, _) in self.acknowledged() {
-            let span = spans.entry(stamp.timeline).or_insert((append.begun, at));
+            let span = spans.entry(stamp.leadership()).or_insert((append.begun, at));
             *span = (span.0.max(append.begun), span.1.min(at));
         }
         let mut found = Vec::new();
-        for (&older, (last_begun, _)) in &spans {
-            for (&newer, (_, first_answer)) in spans.range(older + 1..) {
+        for (&(major, older), (last_begun, _)) in &spans {
+            for (&(_, newer), (_, first_answer)) in spans.range((major, older + 1)..) {
                 if last_begun > first_answer {
                     found.push(SplitBrain { older, newer, overlap: last_begun.since(*first_answer) });
                 }
@@ -236,7 +245,7 @@ mod tests {
     use super::*;
 
     fn stamp(timeline: u32) -> Stamp {
-        Stamp { timeline, member: format!("127.0.{timeline}.1") }
+        Stamp { major: 15, timeline, member: format!("127.0.{timeline}.1") }
     }
 
     /// Appended to key 1 within two times, by the leader on a timeline.

@@ -6,6 +6,7 @@ use super::held::Held;
 use super::log::Log;
 use super::restore::restore_to_now;
 use super::site::{Site, Stage, say};
+use super::upgrade::upgrade;
 use super::watch::Watch;
 use crate::drill::aim::{Hit, aim, other_end};
 use crate::drill::parts::{Action, Aim, Fault};
@@ -95,6 +96,7 @@ impl Course<'_> {
                 let accepted = deployment.api.restart_cluster(&deployment.cluster, None).await?;
                 deployment.finish(accepted, STEP_TIME * u32::from(scene.cluster.spec.members)).await?;
             }
+            Action::Upgrade => upgrade(deployment, &scene).await?,
             Action::Restore => log.restores.push(restore_to_now(self.site).await?),
             Action::LoseRepository => {
                 self.site.throwaway()?.swap_repository()?;

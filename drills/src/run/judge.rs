@@ -58,7 +58,7 @@ impl Evidence {
         let client_gap =
             clients.into_iter().map(|client| self.longest_gap(Some(client))).map(|(from, until)| until - from).max();
         let damage = self.lists.as_ref().map(|lists| self.damage(lists));
-        let timelines: BTreeSet<u32> = self.history.acknowledged().map(|(_, _, stamp, _)| stamp.timeline).collect();
+        let timelines: BTreeSet<_> = self.history.acknowledged().map(|(_, _, stamp, _)| stamp.leadership()).collect();
         let recoveries: Option<Vec<u64>> =
             self.log.faults.iter().map(|fault| Some(fault.recovered_ms? - fault.until_ms?)).collect();
         let expectation = |measure| {
@@ -188,7 +188,7 @@ mod tests {
     /// Rows 1, 2 and 3 are acknowledged at 100, 200 and 900 ms, and the drill ends at 1 s.
     fn evidence() -> Evidence {
         let append = |(value, ms): (i64, u64)| {
-            let stamp = Stamp { timeline: 2, member: "a".into() };
+            let stamp = Stamp { major: 15, timeline: 2, member: "a".into() };
             let outcome = load::Outcome::Acknowledged { at: Tick::from_millis(ms), stamp, list: (1..=value).collect() };
             Append { key: 0, value, client: 0, begun: Tick::from_millis(ms - 10), outcome }
         };

@@ -10,4 +10,5 @@ mod log;
 pub mod perform;
 mod restore;
 pub mod site;
+mod upgrade;
 mod watch;

@@ -11,3 +11,4 @@ pub mod real;
 pub mod scratch;
 pub mod source;
 pub mod throwaway;
+pub mod versions;

@@ -75,7 +75,7 @@ impl Throwaway {
     }
 
     /// Starts the nodes, and waits until the cluster is healthy.
-    pub async fn start(&mut self, drill: &Drill, postgres_bin: Option<&Path>) -> anyhow::Result<Deployment> {
+    pub async fn start(&mut self, drill: &Drill, postgres_bin: &[PathBuf]) -> anyhow::Result<Deployment> {
         self.add_node(drill, 1, "", postgres_bin).await?;
         let numbers = || (1..).take(drill.hosts.len());
         let mut profile = Profile::load(Path::new(&self.file("n1", "d/secrets/admin.json")))?;
@@ -125,6 +125,9 @@ impl Throwaway {
     async fn create_cluster(&self, drill: &Drill, deployment: &Deployment) -> anyhow::Result<()> {
         let mut spec = drill.spec.clone();
         spec.memory_default = spec.memory.is_none().then_some(MEMORY);
+        if spec.postgres.is_none() && drill.has(|action| action == Action::Upgrade) {
+            spec.postgres = deployment.api.nodes().await?.into_iter().flat_map(|node| node.postgres_majors).min();
+        }
         if drill.has(Action::needs_repository) {
             let (url, recovery_key) = (self.repository().display().to_string(), Secret::new("none".to_string()));
             deployment
@@ -165,7 +168,7 @@ impl Throwaway {
         drill: &Drill,
         number: u8,
         token: &str,
-        postgres_bin: Option<&Path>,
+        postgres_bin: &[PathBuf],
     ) -> anyhow::Result<()> {
         let (name, place) = (format!("n{number}"), &drill.hosts[usize::from(number) - 1]);
         let [home, config, log, disk] = ["", "node.toml", "daemon.log", "disk"].map(|file| self.file(&name, file));
@@ -177,8 +180,9 @@ impl Throwaway {
             "data_dir": self.file(&name, "d"), "pool": [{ "name": "default", "driver": "dir", "path": disk }],
             "timing": drill.timing,
         });
-        if let Some(bin) = postgres_bin {
-            keys["postgres_bin"] = json!([std::path::absolute(bin)?.display().to_string()]);
+        if !postgres_bin.is_empty() {
+            keys["postgres_bin"] =
+                serde_json::to_value(postgres_bin.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?)?;
         }
         if rustix::process::geteuid().is_root() {
             keys["run_as"] = "postgres".into();

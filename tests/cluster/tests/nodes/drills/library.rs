@@ -3,6 +3,7 @@
 use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;
 use anyhow::{Error, ensure};
+use pgstead_cluster_tests::fixtures::Pinned;
 use serde_json::Value;
 
 async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
@@ -14,7 +15,14 @@ async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Resu
     }
     // A limit on this gap also makes the fault last until each client has written, so only drills that have one get a longer one.
     let per_client = if name == "line-cut" { " --expect=client_gap=1m" } else { "" };
-    let said = bed.drill(&format!("{name} --short {ANY_SPEED}{per_client}"), &[], 0).await?;
+    let mut versions = Vec::new();
+    if name == "major-upgrade" {
+        for version in [Pinned::V15, Pinned::V17] {
+            versions.push(format!("--postgres-bin={}", version.bin()?.display()));
+        }
+    }
+    let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
+    let said = bed.drill(&format!("{name} --short {ANY_SPEED}{per_client}"), &versions, 0).await?;
     ensure!(said.stdout.starts_with(&format!("PASSED {name}: ")) && said.stdout.lines().count() == 1, "{said:?}");
     let verdict = bed.verdict()?;
     ensure!(verdict["rows_acknowledged"].as_u64() > Some(0) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
@@ -93,6 +101,7 @@ library! {
     import: changes_leader(1),
     repository_lost: restores,
     restore_to_moment: restores,
+    major_upgrade: changes_leader(1),
 }
 
 #[tokio::test]
