@@ -117,7 +117,7 @@ try-ci: ## Run the steps of the GitHub action, the GitLab template and ci/drill.
 BODIES ?=
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
-	@scripts/setup.sh build vm
+	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@cargo build --quiet $(LOCKED) -p pgstead -p pgstead-vm --bins
 	@target/debug/vm $(BODIES)
 
@@ -206,6 +206,12 @@ bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks a
 	@scripts/setup.sh build vm
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
+
+.PHONY: bench-upgrade
+bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup and a switchover (PARTS=pause,bytes for some)
+	@scripts/setup.sh build postgres pinned
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests $(if $(PGSTEAD_BIN),,--bin pgstead) --bin bench-upgrade
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-upgrade
 
 # The size of the database of `bench-backup`. It needs five times as much disk space.
 GIGABYTES ?= 2

@@ -13,6 +13,8 @@ use tempfile::TempDir;
 
 /// The prefix of the guest's last console line. The exit status of the guest's command follows it.
 const VERDICT: &str = "vm: exit status ";
+/// The room in the payload for a directory, such as an installation of Postgres. The image is a sparse file.
+const DIRECTORY_BYTES_MAX: u64 = 1 << 30;
 const MEMORY_MB: u32 = 2048;
 /// The kernel command line. Address randomisation is off, because QEMU translates code again for each new address. That makes many short
 /// programs six times faster. The other options disable security hardening, which makes emulated context switches slow.
@@ -26,7 +28,7 @@ const PROCESSOR: &str = "Westmere";
 pub struct Boot<'a> {
     /// The directory with the kernel and root image that `scripts/vm-root.sh` has built.
     pub root: &'a Path,
-    /// Files to copy into the guest's `/payload`, each with its name there and its path on the host.
+    /// Files and directories to copy into the guest's `/payload`, each with its name there and its path on the host.
     pub programs: &'a [(&'a str, &'a Path)],
     /// The shell command that the guest runs.
     pub run: &'a str,
@@ -130,6 +132,11 @@ fn make_payload(dir: &Path, boot: &Boot<'_>) -> anyhow::Result<PathBuf> {
     let mut bytes = 0;
     for (name, program) in boot.programs {
         let to = files.join(name);
+        if program.is_dir() {
+            run_here(command("cp").arg("-a").arg(program).arg(&to))?;
+            bytes += DIRECTORY_BYTES_MAX;
+            continue;
+        }
         fs::copy(program, &to).with_context(|| format!("cannot copy {}", program.display()))?;
         // Strip debug symbols. They are most of a debug build, and the guest reads programs from a slow emulated disk.
         if fs::read(&to).is_ok_and(|bytes| bytes.starts_with(b"\x7fELF")) {

@@ -15,7 +15,7 @@ const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
-const SCRIPTS: [(&str, usize, u64); 8] = [
+const SCRIPTS: [(&str, usize, u64); 9] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
     ("pool-repair.sh", 3, 6),
@@ -24,6 +24,15 @@ const SCRIPTS: [(&str, usize, u64); 8] = [
     ("wal-volume.sh", 2, 6),
     ("backups.sh", 2, 6),
     ("mesh.sh", 1, 1),
+    (UPGRADE, 2, 8),
+];
+const UPGRADE: &str = "major-upgrade.sh";
+/// The files that only that script needs, each with its directory in the repository.
+const FOR_UPGRADE: [(&str, &str); 4] = [
+    ("15.18", "target/postgres"),
+    ("17.10", "target/postgres"),
+    ("awkward_objects.sql", "tests/cluster/src/fixtures"),
+    ("contents.sql", "tests/cluster/src/fixtures"),
 ];
 
 /// One virtual machine and the command that it runs.
@@ -80,17 +89,23 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
         false => all || parts.iter().any(|part| name.contains(part.as_str())),
     };
     let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts");
-    jobs.extend(SCRIPTS.into_iter().filter(|(script, ..)| wanted(script)).map(|(script, disks, gib)| Job {
-        run: format!("exec /payload/{script}"),
-        programs: vec![
-            ("pgstead", own.with_file_name("pgstead")),
-            (COMMON, scripts.join(COMMON)),
-            (UNIT, scripts.join("../../../packaging/systemd").join(UNIT)),
-            (script, scripts.join(script)),
-        ],
-        processors: 2,
-        disks,
-        gib,
+    let for_upgrade = FOR_UPGRADE.map(|(name, directory)| (name, scripts.join("../../..").join(directory).join(name)));
+    jobs.extend(SCRIPTS.into_iter().filter(|(script, ..)| wanted(script)).map(|(script, disks, gib)| {
+        Job {
+            run: format!("exec /payload/{script}"),
+            programs: [
+                ("pgstead", own.with_file_name("pgstead")),
+                (COMMON, scripts.join(COMMON)),
+                (UNIT, scripts.join("../../../packaging/systemd").join(UNIT)),
+                (script, scripts.join(script)),
+            ]
+            .into_iter()
+            .chain(for_upgrade.iter().filter(|_| script == UPGRADE).cloned())
+            .collect(),
+            processors: 2,
+            disks,
+            gib,
+        }
     }));
     jobs
 }
