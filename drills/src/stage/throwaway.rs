@@ -103,7 +103,7 @@ impl Throwaway {
                 "/usr/lib/postgresql/{}/bin",
                 drill.spec.postgres.or(newest).unwrap_or_default()
             ));
-            let (host, bin) = (self.network.address(OWN).to_string(), postgres_bin.unwrap_or(&packaged));
+            let (host, bin) = (self.network.address(OWN).to_string(), postgres_bin.last().unwrap_or(&packaged));
             self.source = Some(Source::start(&self.scratch, host, bin, &drill.spec).await?);
         }
         if let Err(error) = self.create_cluster(drill, &deployment).await {

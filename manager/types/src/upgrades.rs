@@ -4,7 +4,7 @@
 //! on a standby cluster that takes the old cluster's place.
 
 use crate::ids::{ClusterId, Incarnation, MemberId, OperationId};
-use crate::position::{Bytes, Epoch, Position};
+use crate::position::{Bytes, Epoch, Lsn, Position};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -38,6 +38,9 @@ pub struct UpgradeAsked {
     /// Indexes whose collation has another version are rebuilt within the pause. Otherwise they are an obstacle.
     #[serde(default)]
     pub reindex: bool,
+    /// The old cluster serves during `pg_upgrade`, and a link brings the copy up to date.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub online: bool,
     /// The old cluster subscribes to the new one. In an undo, that link is cut over, so no write is lost.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back: bool,
@@ -53,12 +56,16 @@ pub enum UpgradeStage {
     Following,
     /// The copy's head runs the new version's `initdb`, and looks for obstacles.
     Preparing,
-    /// The old cluster writes checkpoints, and then its leader stops cleanly.
+    /// The old cluster writes checkpoints, and then its leader stops cleanly. In an online upgrade it gets the link's slots instead.
     Sealing,
     /// The head runs `pg_upgrade`.
     Sealed,
     /// The standbys take the delta. All members start on the new version and promise, but none is promoted.
     Converted,
+    /// In an online upgrade, the copy has a leader, and subscribes to the old cluster.
+    CatchingUp,
+    /// The link of an online upgrade fences the old cluster, and waits for its last commit.
+    CuttingOver,
     /// In an undo, the members of the serving cluster stop.
     Stopping,
     /// The copy has taken the old cluster's place, and gets its leader. The upgrade cannot be abandoned any more.
@@ -85,6 +92,9 @@ pub struct Upgrade {
     pub survey: Option<Survey>,
     /// Set once the rehearsal has passed.
     pub rehearsed: Option<Rehearsed>,
+    /// In an online upgrade, the old cluster's epoch whose WAL the head has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_epoch: Option<Epoch>,
     pub paused_at: Option<WallTime>,
     pub pause_ms: Option<u64>,
     /// The standbys that began with a snapshot on their own host. The others were copied before the pause.
@@ -163,6 +173,9 @@ pub struct Converted {
     pub delta_bytes: Bytes,
     /// The start of the shutdown checkpoint with which the new version's WAL begins.
     pub start: Position,
+    /// In an online upgrade, the data has exactly the old cluster's commits before this position.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub old_wal_end: Option<Lsn>,
 }
 
 /// The copy's side of an upgrade, which is the order for its members. It stays for as long as the cluster exists.
@@ -172,11 +185,13 @@ pub struct Conversion {
     pub from_major: u16,
     pub to_major: u16,
     pub is_rehearsal: bool,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_online: bool,
     pub reindex: bool,
     pub stage: UpgradeStage,
     /// The member that prepares and runs `pg_upgrade`.
     pub head: MemberId,
-    /// The start of the old cluster's shutdown checkpoint. A rehearsal has none.
+    /// The start of the old cluster's shutdown checkpoint. A rehearsal and an online upgrade have none.
     pub seal: Option<Position>,
     pub slots: Vec<CarriedSlot>,
     pub converted: Option<Converted>,
@@ -240,6 +255,12 @@ pub enum UpgradeChange {
     SwapBack {
         revision: u64,
     },
+    /// Lets the link of an online upgrade apply changes, because the copy's leader has rebuilt its indexes.
+    Subscribe,
+    /// Promotes that link.
+    CutOver,
+    /// Removes that link, because the old cluster was seen to admit no client.
+    Unlink,
     NoteOpen,
     /// Ends the rehearsal or the upgrade after `ANALYZE`.
     Finish {
@@ -281,6 +302,7 @@ impl Upgrade {
             restarts: 0,
             survey: None,
             rehearsed: None,
+            old_epoch: None,
             paused_at: None,
             pause_ms: None,
             seeded: BTreeSet::new(),
@@ -292,6 +314,10 @@ impl Upgrade {
     }
     pub fn is_running(&self) -> bool {
         self.stage != UpgradeStage::Ended
+    }
+    /// False during the rehearsal, which is the same for every upgrade.
+    pub fn is_online(&self) -> bool {
+        self.asked.online && self.rehearsed.is_some()
     }
     pub fn is_rehearsing(&self) -> bool {
         self.asked.kind != UpgradeKind::Undo && self.rehearsed.is_none()
@@ -309,7 +335,7 @@ impl Conversion {
     /// Whether the upgrade alone decides about the cluster. No member may be promoted then, so no background worker can write.
     pub fn holds_cluster(&self) -> bool {
         let from = if self.is_rehearsal { UpgradeStage::Preparing } else { UpgradeStage::Sealed };
-        (from..UpgradeStage::Opening).contains(&self.stage)
+        (from..=UpgradeStage::Converted).contains(&self.stage)
     }
 }
 

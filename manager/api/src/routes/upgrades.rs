@@ -41,6 +41,9 @@ pub struct UpgradeBody {
     /// Rebuild the indexes whose collation has changed, within the pause.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub reindex: bool,
+    /// Keep serving during `pg_upgrade`, and catch up by logical replication.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub online: bool,
     /// Keep the old cluster running as a subscriber of the new one, so that an undo loses no write.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub way_back: bool,
@@ -102,10 +105,20 @@ async fn begin(
             return Err(Problem::new(Code::Invalid, why));
         }
     };
+    if body.online && (kind != UpgradeKind::Upgrade || body.way_back) {
+        return Err(Problem::new(Code::Invalid, "online cannot be combined with rehearse, undo or way_back"));
+    }
     let max_pause_ms = body.max_pause_ms.map_or(MAX_PAUSE_DEFAULT.as_secs() * 1000, u64::from);
     let way_back = if body.undo { record.way_back_of(cluster.id).is_some() } else { body.way_back };
-    let asked =
-        UpgradeAsked { kind, to_major, max_pause_ms, in_window: body.in_window, reindex: body.reindex, way_back };
+    let asked = UpgradeAsked {
+        kind,
+        to_major,
+        max_pause_ms,
+        in_window: body.in_window,
+        reindex: body.reindex,
+        online: body.online,
+        way_back,
+    };
     Ok(accepted(match running.filter(|running| running.asked == asked) {
         Some(running) => Accepted { operation: running.operation, cluster: running.of },
         None => app.upgrade(cluster.id, asked).await?,

@@ -21,7 +21,8 @@ pub struct UpgradeView {
     pub from: u16,
     /// The major version afterwards.
     pub to: u16,
-    /// `forking`, `following`, `preparing`, `sealing`, `sealed`, `converted`, `stopping`, `opening`, `analyzing` or `ended`.
+    /// `forking`, `following`, `preparing`, `sealing`, `sealed`, `converted`, `catching_up`, `cutting_over`,
+    /// `stopping`, `opening`, `analyzing` or `ended`.
     #[schema(value_type = String, example = "following")]
     pub stage: UpgradeStage,
     /// The stage belongs to the rehearsal.
@@ -102,10 +103,13 @@ impl UpgradeView {
             failure: upgrade.failure.clone(),
             obstacles: obstacles.map(|one| UpgradeObstacleView { problem: one.problem, remedy: one.remedy }).collect(),
             tables: upgrade.survey.as_ref().map(|survey| survey.tables),
-            expected_pause_ms: upgrade.rehearsed.map(|rehearsed| rehearsed.pause_ms),
+            expected_pause_ms: upgrade.rehearsed.filter(|_| !upgrade.asked.online).map(|rehearsed| rehearsed.pause_ms),
             paused_at: upgrade.paused_at.filter(|_| is_real).map(|at| at.to_string()),
             pause_ms: upgrade.pause_ms.filter(|_| is_real),
-            standbys: upgraded.map(|copy| standbys(upgrade, copy)).unwrap_or_default(),
+            standbys: upgraded
+                .filter(|_| !upgrade.asked.online)
+                .map(|copy| standbys(upgrade, copy))
+                .unwrap_or_default(),
             fork: copy.filter(|fork| has_succeeded && !is_real && fork.check_active().is_ok()).map(named),
             copy: copy.filter(|_| upgrade.is_running()).map(named),
             kept: kept.map(named),
@@ -157,6 +161,8 @@ fn calc_time_left_ms(upgrade: &Upgrade) -> Option<u64> {
     let rehearsed = upgrade.rehearsed.filter(|_| upgrade.is_running())?;
     let (expected_ms, since) = match upgrade.stage {
         UpgradeStage::Analyzing => (rehearsed.analyze_ms, upgrade.stage_began_at),
+        UpgradeStage::Sealed if upgrade.is_online() => (rehearsed.pause_ms, upgrade.stage_began_at),
+        _ if upgrade.is_online() => return None,
         _ => (rehearsed.pause_ms, upgrade.paused_at?),
     };
     expected_ms.checked_sub(calc_elapsed_ms(since, WallTime::now()))
@@ -171,11 +177,24 @@ pub(super) fn describe_upgrade(record: &Record, upgrade: &Upgrade) -> Option<Str
             "it cannot go on after the recovery of the quorum; end it with --cancel".to_string()
         }
         UpgradeStage::Forking => "taking snapshots".to_string(),
-        UpgradeStage::Following => match record.upgrade_window_opens(upgrade, WallTime::now()) {
-            Some(opens) => format!("{copy} follows until the maintenance window opens at {opens}"),
-            None => format!("waiting for the members of {copy} to catch up"),
-        },
+        UpgradeStage::Following => {
+            match record.upgrade_window_opens(upgrade, WallTime::now()).filter(|_| !upgrade.is_online()) {
+                Some(opens) => format!("{copy} follows until the maintenance window opens at {opens}"),
+                None => format!("waiting for the members of {copy} to catch up"),
+            }
+        }
         UpgradeStage::Preparing => format!("checking {copy} with Postgres {to}"),
+        UpgradeStage::Sealing if upgrade.is_online() => {
+            "publishing the tables; open transactions must end first".to_string()
+        }
+        UpgradeStage::CatchingUp => match record.upgrade_window_opens(upgrade, WallTime::now()) {
+            Some(opens) => format!("{copy} subscribes until the maintenance window opens at {opens}"),
+            None => format!("{copy} subscribes, and gets its standbys and backups"),
+        },
+        UpgradeStage::CuttingOver => format!("moving the writes to {copy}"),
+        UpgradeStage::Analyzing if let Some(link) = record.link_of_upgrade(upgrade) => {
+            format!("{copy} admits clients on Postgres {to}; removing the link {}", link.name)
+        }
         UpgradeStage::Sealing => "writing checkpoints, then stopping the old leader".to_string(),
         UpgradeStage::Sealed => "running pg_upgrade".to_string(),
         UpgradeStage::Converted => format!("starting the members on Postgres {to}"),

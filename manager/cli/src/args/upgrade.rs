@@ -28,6 +28,9 @@ pub struct UpgradeArgs {
     /// Rebuild the indexes whose collation has changed, within the pause
     #[arg(long, conflicts_with_all = ["undo", "cancel"])]
     pub reindex: bool,
+    /// Keep serving during pg_upgrade, and catch up by logical replication. For schemas with many tables
+    #[arg(long, requires = "to", conflicts_with_all = ["undo", "cancel", "rehearse", "way_back"])]
+    pub online: bool,
     /// Keep the old cluster running as a subscriber, so that --undo loses no write. Every table needs a key
     #[arg(long, requires = "to", conflicts_with_all = ["undo", "cancel"])]
     pub way_back: bool,

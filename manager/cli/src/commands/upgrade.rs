@@ -53,6 +53,7 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
         max_pause_ms: args.max_pause.map(|pause| u32::try_from(pause.as_millis()).unwrap_or(u32::MAX)),
         in_window: args.in_window,
         reindex: args.reindex,
+        online: args.online,
         way_back: args.way_back,
         undo: args.undo,
         accept_data_loss: args.accept_data_loss,

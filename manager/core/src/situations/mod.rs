@@ -36,3 +36,4 @@ pub mod switchover;
 pub mod switchover_check;
 pub mod sync_set;
 pub(crate) mod upgrade;
+mod upgrade_online;

@@ -75,7 +75,7 @@ fn primary<'a>(cluster: &'a ClusterRecord, observed: &'a Observed, policy: &Poli
 }
 
 /// Checks that the new cluster matches its spec, so that commits are as safe in it as in the cluster that it replaces.
-fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Result<(), String> {
+pub(super) fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Result<(), String> {
     if cluster.creating.is_some() {
         return Err("not all of its members have been created yet".into());
     }

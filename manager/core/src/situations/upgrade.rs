@@ -1,6 +1,7 @@
 //! Decides the next step of a major upgrade or its undo. Until the clusters are swapped, every doubt ends in abandoning, because the old
 //! cluster's files are untouched.
 
+use super::upgrade_online::Online;
 use crate::assessments::{lease, promises};
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
@@ -64,6 +65,15 @@ impl Run<'_> {
             UpgradeStage::Forking | UpgradeStage::Ended => None,
             UpgradeStage::Following => Some(UpgradeChange::Prepare { head: self.ready_head()? }),
             UpgradeStage::Preparing => self.seal(),
+            UpgradeStage::Sealing if self.upgrade.is_online() => self.online().convert(),
+            // An index with a changed collation would make the subscription miss rows, so the leader must have finished its work.
+            UpgradeStage::CatchingUp if self.online().is_unsubscribed() => {
+                self.serving(self.copy).map(|_| UpgradeChange::Subscribe)
+            }
+            UpgradeStage::CatchingUp => self.online().cut_over(),
+            // The link's own entries swap the clusters.
+            UpgradeStage::CuttingOver => None,
+            UpgradeStage::Analyzing if self.online().link().is_some() => self.online().unlink(),
             UpgradeStage::Sealing => {
                 let handover = self.record.standing_seal(self.upgrade).and(self.handover())?;
                 Some(
@@ -83,6 +93,11 @@ impl Run<'_> {
             UpgradeStage::Opening => self.serving(self.copy).map(|_| UpgradeChange::NoteOpen),
             UpgradeStage::Analyzing => self.finish(),
         }
+    }
+
+    fn online(&self) -> Online<'_> {
+        let Self { record, upgrade, copy, observed, policy } = *self;
+        Online { record, upgrade, copy, observed, policy }
     }
 
     fn conversion(&self) -> Option<&Conversion> {
@@ -126,7 +141,10 @@ impl Run<'_> {
         let conversion = self.conversion().filter(|_| upgrade.can_be_abandoned() && stage != UpgradeStage::Stopping);
         let (Some(conversion), Some(old)) = (conversion, self.old()) else { return Ok(()) };
         let is_sealing = !upgrade.is_rehearsing() && stage >= UpgradeStage::Sealing;
-        if is_sealing && old.seal.is_none() {
+        if is_sealing && upgrade.is_online() {
+            self.online().check_can_go_on()?;
+            self.handover().and_then(|handover| self.hindered(handover.obstacles.clone())).map_or(Ok(()), Err)?;
+        } else if is_sealing && old.seal.is_none() {
             return Err(abandon(format!("the leader of {} did not stop cleanly, or was replaced", old.spec.name)));
         }
         if !upgrade.is_rehearsing() {
@@ -221,7 +239,8 @@ impl Run<'_> {
                     && standby.replayed.0.saturating_add(LAG_BYTES_MAX) >= primary.flushed.0
             })
         };
-        let is_time = self.record.upgrade_window_opens(self.upgrade, self.observed.wall).is_none();
+        let is_time =
+            self.upgrade.is_online() || self.record.upgrade_window_opens(self.upgrade, self.observed.wall).is_none();
         let Leadership::Following { head } = self.copy.leadership else { return None };
         (is_time && self.copy.members.keys().all(has_caught_up)).then_some(head)
     }
@@ -243,6 +262,10 @@ impl Run<'_> {
             let answer = self.report(member.id)?.answer?;
             (answer.epoch == copy.epoch && answer.incarnation == member.current()).then_some(answer.position)
         };
+        if self.upgrade.is_online() {
+            let start = promised(copy.members.get(&head)?)?;
+            return Some(UpgradeChange::TakePlace { epoch: copy.epoch, start, standbys: BTreeSet::new() });
+        }
         let may_promise = |member: &&MemberRecord| {
             let seen = self.report(member.id).and_then(|report| report.conversion.as_ref());
             !self.is_lost(member) && !seen.is_some_and(|seen| matches!(seen.data, ConvertedData::Unusable { .. }))

@@ -41,7 +41,7 @@ struct CarriedDatabase {
 
 impl Instance {
     /// Converts the data of a running member, after [`Instance::prepare_upgrade`]. Afterwards the configuration names the new version, and
-    /// Postgres is down. Without a seal, this is a rehearsal: Postgres stops wherever it is, and subscriptions lose their slots.
+    /// Postgres is down. Without a seal, Postgres stops wherever it is, and subscriptions lose their slots.
     ///
     /// A failure destroys this copy of the data, so it must belong to a fork.
     pub async fn convert(&self, new: &NewVersion, seal: Option<CleanStop>) -> Result<Converted, UpgradeError> {

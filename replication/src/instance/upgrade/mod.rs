@@ -9,6 +9,7 @@ mod collations;
 mod convert;
 mod delta;
 mod finish;
+mod online;
 pub mod outcome;
 mod pg_upgrade;
 pub mod prepare;

@@ -119,7 +119,15 @@ impl Run {
         let of = self.world.record().cluster_named("app").expect("one cluster has the name").id;
         let operation = OperationId::from_u128(u128::from(self.world.tick) << 32);
         let max_pause_ms = 2000 + self.world.rng.below(8000);
-        let asked = UpgradeAsked { kind, to_major, max_pause_ms, in_window: false, reindex: false, way_back: false };
+        let asked = UpgradeAsked {
+            kind,
+            to_major,
+            max_pause_ms,
+            in_window: false,
+            reindex: false,
+            online: false,
+            way_back: false,
+        };
         let (at, change) = (self.world.observed.wall, UpgradeChange::Request { of, asked });
         self.world.apply(&Command::Upgrade { at, operation, change }).expect("a healthy cluster accepts it");
         let mut faults = self.world.rng.below(4);

@@ -151,6 +151,7 @@ impl Member {
         self.seen.conversion.get_or_insert_default().data = match &self.data {
             None => ConvertedData::Unusable { why: "it is not at the seal".to_string() },
             Some(data) => ConvertedData::Done(Converted {
+                old_wal_end: None,
                 system_identifier: data.identity.system_identifier.clone(),
                 delta_sha256: String::new(),
                 delta_bytes: Bytes(1),

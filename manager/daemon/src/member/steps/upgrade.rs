@@ -6,7 +6,7 @@ use crate::member::instance_config::SetupError;
 use pgstead_replication::instance::{self as postgres, ChangedCollations, NewVersion, UpgradeError};
 use pgstead_types::report::CleanStop;
 use pgstead_types::upgrades::{Conversion, ConversionSeen, Converted, ConvertedData, Survey, UpgradeStage};
-use pgstead_types::{Bytes, Position};
+use pgstead_types::{Bytes, Lsn, Position};
 use std::time::Duration;
 
 /// How long the old leader waits for the consumers of its logical slots. The controller allows 10 s for this and the stop.
@@ -41,9 +41,18 @@ impl<'a> Executor<'a> {
     pub(super) async fn convert(&mut self) -> Result<(), ExecuteError> {
         let (conversion, new) = self.conversion()?;
         let seal = conversion.seal.map(|seal| CleanStop { timeline: seal.timeline, checkpoint: seal.lsn });
-        let result = self.instance.convert(&new, seal).await;
+        let converting = async {
+            let old_wal_end = match conversion.is_online {
+                // The position of an earlier conversion was lost with its daemon.
+                true if self.instance.config().major == new.major => return Err(UpgradeError::Interrupted),
+                true => Some(self.instance.stop_following().await?),
+                false => None,
+            };
+            Ok(done(self.instance.convert(&new, seal).await?, old_wal_end))
+        };
+        let result = converting.await;
         self.note_conversion(|seen| match result {
-            Ok(converted) => seen.data = done(converted),
+            Ok(converted) => seen.data = converted,
             Err(UpgradeError::Obstacles(obstacles)) => seen.obstacles = obstacles,
             Err(error) => seen.data = ConvertedData::Unusable { why: chain(&error) },
         })
@@ -53,11 +62,15 @@ impl<'a> Executor<'a> {
         let (conversion, new) = self.conversion()?;
         let Some(converted) = &conversion.converted else { return Ok(()) };
         let applied = async {
+            if conversion.is_online {
+                let why = "the standbys of an online upgrade have not stopped with the head".to_string();
+                return Err(UpgradeError::BadDelta { why }.into());
+            }
             self.fetch_delta(conversion.head, converted.delta_bytes).await.map_err(ExecuteError::Delta)?;
             Ok(self.instance.apply_delta(&new, &self.instance.delta_path(), &converted.delta_sha256).await?)
         };
         let why = match applied.await {
-            Ok(converted) => return self.note_conversion(|seen| seen.data = done(converted)),
+            Ok(converted) => return self.note_conversion(|seen| seen.data = done(converted, None)),
             // The delta is worth another attempt until there is a leader to copy from.
             Err(error @ ExecuteError::Delta(_)) if conversion.stage < UpgradeStage::Opening => return Err(error),
             Err(error) => chain(&error),
@@ -83,7 +96,9 @@ impl<'a> Executor<'a> {
     pub(super) async fn finish_upgrade(&mut self) -> Result<(), ExecuteError> {
         let Some(conversion) = self.cluster.conversion.as_deref() else { return Ok(()) };
         let finished = self.instance.finish_upgrade(&conversion.slots).await;
-        if let (Err(UpgradeError::Obstacles(obstacles)), true) = (&finished, conversion.is_rehearsal) {
+        if let (Err(UpgradeError::Obstacles(obstacles)), true) =
+            (&finished, conversion.is_rehearsal || conversion.is_online)
+        {
             self.note_conversion(|seen| seen.obstacles.clone_from(obstacles))?;
         }
         finished?;
@@ -91,11 +106,12 @@ impl<'a> Executor<'a> {
     }
 }
 
-fn done(converted: postgres::Converted) -> ConvertedData {
+fn done(converted: postgres::Converted, old_wal_end: Option<Lsn>) -> ConvertedData {
     ConvertedData::Done(Converted {
         system_identifier: converted.system_identifier,
         delta_sha256: converted.delta_sha256,
         delta_bytes: Bytes(converted.delta_bytes),
         start: Position { timeline: converted.start.timeline, lsn: converted.start.checkpoint },
+        old_wal_end,
     })
 }

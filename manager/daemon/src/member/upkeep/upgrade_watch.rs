@@ -62,6 +62,9 @@ impl UpgradeWatch {
         let (copy, stage) = (upgrade.copy?, upgrade.stage);
         if self.handover.as_ref().is_none_or(|known| (known.copy, known.stage) != (copy, stage)) {
             let read = match (stage, &seen.postgres) {
+                (_, PostgresSeen::Primary(_)) if upgrade.asked.online => {
+                    instance.online_obstacles().await.map(|obstacles| (Vec::new(), obstacles))
+                }
                 (UpgradeStage::Preparing, PostgresSeen::Primary(_)) => {
                     let major = upgrade.asked.to_major;
                     let new = NewVersion { bin_dir: context.postgres.get(&major)?.clone(), major };

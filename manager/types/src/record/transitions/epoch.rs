@@ -88,9 +88,11 @@ impl ClusterRecord {
             }
         }
         // Committing without a standby needs an operator's decision: a forced failover (until enough standbys return), or a spec of one
-        // member while the other members are leaving.
-        let may_commit_without_standby =
-            forced || self.spec.needed() == 0 || self.configs.last().is_some_and(|config| config.sync_set.needed == 0);
+        // member while the other members are leaving. The copy of an online upgrade begins alone, like a new cluster.
+        let may_commit_without_standby = forced
+            || self.spec.needed() == 0
+            || (self.awaits_cutover() && self.configs.is_empty())
+            || self.configs.last().is_some_and(|config| config.sync_set.needed == 0);
         let known: BTreeSet<Incarnation> = self.members.values().map(crate::record::MemberRecord::current).collect();
         if let Some(unknown) = config.sync_set.members.iter().find(|standby| !known.contains(standby)) {
             return Err(conflict(format!("{unknown} is not a present incarnation of a member")));

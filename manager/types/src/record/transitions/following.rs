@@ -90,7 +90,10 @@ impl ClusterRecord {
     pub fn refuses_readers(&self) -> bool {
         let has_stale_indexes =
             self.conversion.as_ref().is_some_and(|it| it.reindex && it.stage <= crate::upgrades::UpgradeStage::Opening);
-        has_stale_indexes || self.aside.is_some() || matches!(self.source(), Some(Source::Cluster(_)))
+        has_stale_indexes
+            || self.awaits_cutover()
+            || self.aside.is_some()
+            || matches!(self.source(), Some(Source::Cluster(_)))
     }
 
     /// Turns a cluster that the same command has just added into a standby cluster. Its first member is the head.

@@ -8,3 +8,4 @@ mod upgrade;
 mod upgrade_backups;
 mod upgrade_bed;
 mod upgrade_faults;
+mod upgrade_online;

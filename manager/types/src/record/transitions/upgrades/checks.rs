@@ -5,7 +5,7 @@ use crate::maintenance_window::Window;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::{ClusterChange, ClusterRecord, Record, StandbyStep, Successor};
 use crate::time::WallTime;
-use crate::upgrades::{Upgrade, UpgradeAsked, UpgradeKind};
+use crate::upgrades::{Upgrade, UpgradeAsked, UpgradeKind, UpgradeStage};
 
 impl ClusterRecord {
     /// Whether the leader is being stopped, or has stopped, for an upgrade.
@@ -151,7 +151,9 @@ impl Record {
             ),
             // Only the entry `TakePlace` may give the copy its first leader.
             BeginEpoch { .. } | ForceEpoch { .. } | Choose { .. } => {
-                running.of != cluster.id && !running.is_rehearsing()
+                running.of != cluster.id
+                    && !running.is_rehearsing()
+                    && !(running.is_online() && running.stage > UpgradeStage::Converted)
             }
             _ => false,
         };

@@ -3,6 +3,7 @@
 
 mod abandon;
 mod checks;
+mod online;
 mod stages;
 mod swap;
 mod way_back;
@@ -30,12 +31,16 @@ impl Record {
             (_, Change::RehearseAgain { fork }) => record.rehearse_again(at, upgrade, *fork),
             (Stage::Following | Stage::Preparing, Change::Prepare { head }) => record.prepare_upgrade(upgrade, *head),
             (Stage::Preparing, Change::Seal { survey }) => record.seal_for_upgrade(at, upgrade, survey),
+            (Stage::Sealing, Change::Convert { .. }) if upgrade.is_online() => Ok(Stage::Sealed),
             (Stage::Sealing, Change::Convert { slots }) => record.order_conversion(at, upgrade, slots),
             (Stage::Sealed, Change::NoteConverted { converted }) => record.note_converted(upgrade, converted),
             (Stage::Converted, Change::TakePlace { epoch, start, standbys }) => {
                 record.take_upgraded_place(at, upgrade, *epoch, *start, standbys)
             }
             (Stage::Stopping, Change::SwapBack { revision }) => record.swap_back(at, upgrade, *revision),
+            (Stage::CatchingUp, Change::Subscribe) => record.subscribe_copy(at, upgrade),
+            (Stage::CatchingUp, Change::CutOver) => record.begin_cutover(at, upgrade),
+            (Stage::Analyzing, Change::Unlink) => record.unlink_upgraded(at, upgrade),
             (Stage::Opening, Change::NoteOpen) if upgrade.asked.undoes_by_link() => {
                 record.release_way_back(at, upgrade).map(|()| record.note_upgrade_open(at, upgrade))
             }

@@ -55,6 +55,7 @@ impl Record {
             from_major: upgrade.from_major,
             to_major: upgrade.asked.to_major,
             is_rehearsal: upgrade.is_rehearsing(),
+            is_online: upgrade.is_online(),
             reindex: upgrade.asked.reindex,
             stage,
             head: forked.first,
@@ -80,6 +81,9 @@ impl Record {
         if upgrade.is_rehearsing() {
             upgrade.paused_at = Some(at);
             return Ok(UpgradeStage::Sealed);
+        }
+        if upgrade.is_online() {
+            return self.publish_old(at, upgrade);
         }
         let successor = Successor::Cluster(self.copy_mut(upgrade)?.id);
         self.step_old(at, upgrade, StandbyStep::BeginSeal { operation: upgrade.operation, successor })?;
@@ -153,10 +157,10 @@ impl Record {
             return self.abandon_upgrade(at, upgrade, "ANALYZE fails after the rehearsal", obstacles);
         }
         let (asked, pause_ms) = (upgrade.asked, upgrade.pause_ms.take().unwrap_or_default());
-        if asked.kind == UpgradeKind::Upgrade && pause_ms > asked.max_pause_ms {
+        if asked.kind == UpgradeKind::Upgrade && !asked.online && pause_ms > asked.max_pause_ms {
             let (expected, allowed) = (seconds(pause_ms), seconds(asked.max_pause_ms));
             let problem = format!("the expected pause is {expected}, and {allowed} are allowed");
-            let obstacle = Obstacle { problem, remedy: "allow more with --max-pause".to_string() };
+            let obstacle = Obstacle { problem, remedy: "allow more with --max-pause, or use --online".to_string() };
             return self.abandon_upgrade(at, upgrade, "the pause would be too long", &[obstacle]);
         }
         upgrade.paused_at = None;

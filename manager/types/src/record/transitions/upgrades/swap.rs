@@ -27,12 +27,18 @@ impl Record {
             leader: head.current(),
             timeline: copy.last_timeline.next(),
             start,
-            sync_set: SyncSet { members: standbys.clone(), needed: copy.spec.needed() },
+            sync_set: SyncSet {
+                members: standbys.clone(),
+                needed: if upgrade.is_online() { 0 } else { copy.spec.needed() },
+            },
             rebuild: Vec::new(),
             possible_loss: None,
         };
         let (id, revision) = (copy.id, copy.revision);
         self.change_cluster(at, id, revision, &choice)?;
+        if upgrade.is_online() {
+            return Ok(UpgradeStage::CatchingUp);
+        }
         if !upgrade.is_rehearsing() {
             if conversion.seal.is_none() || self.standing_seal(upgrade) != conversion.seal {
                 return Err(conflict("the old cluster's seal no longer stands"));

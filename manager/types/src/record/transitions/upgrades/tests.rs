@@ -46,8 +46,13 @@ fn converted() -> Record {
     let position = Position { timeline: Timeline(2), lsn: Lsn(1000) };
     change(&mut record, ClusterChange::Standby { step: StandbyStep::NoteSealed { position } }).unwrap();
     step(&mut record, UpgradeChange::Convert { slots: Vec::new() }).unwrap();
-    let converted =
-        Converted { system_identifier: "17".into(), delta_sha256: String::new(), delta_bytes: Bytes(1), start: START };
+    let converted = Converted {
+        system_identifier: "17".into(),
+        delta_sha256: String::new(),
+        delta_bytes: Bytes(1),
+        start: START,
+        old_wal_end: None,
+    };
     step(&mut record, UpgradeChange::NoteConverted { converted }).unwrap();
     record
 }

@@ -26,18 +26,19 @@ impl Record {
         if asked.kind != UpgradeKind::Rehearsal && !asked.undoes_by_link() {
             self.check_no_links(old.id)?;
         }
-        if !asked.way_back {
+        if !asked.way_back && !asked.online {
             return Ok(());
         }
+        let option = if asked.online { "--online" } else { "a way back" };
         if !old.spec.logical_replication {
             return Err(conflict(format!(
-                "a way back needs logical replication; run `pgstead cluster update {name} --logical-replication` first"
+                "{option} needs logical replication; run `pgstead cluster update {name} --logical-replication` first"
             )));
         }
         let mut preloaded = old.spec.setting("shared_preload_libraries").into_iter().flat_map(library_names);
         match preloaded.find(|library| !WITHOUT_JOBS.contains(&library.as_str())) {
             Some(library) => Err(conflict(format!(
-                "{library} could run jobs in both clusters; stop preloading it, or do without a way back"
+                "{library} could run jobs in both clusters; stop preloading it, or do without {option}"
             ))),
             None => Ok(()),
         }
@@ -47,9 +48,7 @@ impl Record {
     pub(super) fn begin_way_back(&mut self, at: WallTime, upgrade: &Upgrade) -> Result<(), Refusal> {
         self.conversion_mut(upgrade)?.awaits_way_back = true;
         let copy = self.copy_mut(upgrade)?;
-        // Every node must compute the same secret.
-        let hash = Sha256::digest(format!("way back {} {}", copy.id, copy.secrets.ca_key_pem.expose()));
-        let secret = Secret::new(hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
+        let secret = link_secret(copy);
         // No name of an operator's link has a dot.
         let (id, name) = (LinkId::from_uuid(copy.id.as_uuid()), format!("{}.way-back", copy.spec.name));
         let to = if upgrade.is_rehearsing() { copy.id } else { upgrade.of };
@@ -75,7 +74,7 @@ impl Record {
                     LinkState::Publishing => record.end_publishing(at, &link, from),
                     _ => record.advance_undo(at, &link, from),
                 },
-                _ => Ok(()),
+                (Some(link), _) => record.advance_cutover(at, &link),
             }
         })
     }
@@ -180,4 +179,10 @@ impl Record {
             _ => Ok(()),
         }
     }
+}
+
+/// The secret of the link that an upgrade creates for its copy. Every node must compute the same one.
+pub(super) fn link_secret(copy: &ClusterRecord) -> Secret {
+    let hash = Sha256::digest(format!("way back {} {}", copy.id, copy.secrets.ca_key_pem.expose()));
+    Secret::new(hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>())
 }

@@ -1,0 +1,81 @@
+//! Online upgrades: clients write during `pg_upgrade`, and a link carries their rows.
+
+use super::upgrade_bed::{
+    TO_17, answers, bed_with, contents, is_stopped, on_15, only_app_is_left, reaches, refused, runs_major, upgraded,
+};
+use crate::support::{Bed, LATER, session};
+use anyhow::ensure;
+use pgstead_cluster_tests::fixtures::Pinned;
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::upgrades::UpgradeStage;
+
+const LEFT_BY_LINK: &str = "(SELECT count(*) FROM pg_replication_slots WHERE slot_type = 'logical') + (SELECT count(*) FROM pg_subscription) \
+    + (SELECT count(*) FROM pg_publication) + (SELECT count(*) FROM pg_database WHERE datconnlimit = 0)";
+
+async fn logical_bed(members: u8) -> anyhow::Result<Bed> {
+    bed_with(ClusterSpec { logical_replication: true, ..on_15(members) }, Pinned::V17).await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow::Result<()> {
+    let bed = logical_bed(2).await?;
+    let (writers, target) = (bed.writers().await?, bed.read_write("app").await?);
+    let app = session(&target).await?;
+    upgraded(&bed, &format!("{TO_17} --online --no-wait")).await?;
+    reaches(&bed, UpgradeStage::Sealed).await?;
+    app.batch_execute(
+        "INSERT INTO depot.vehicles (plate) VALUES ('during'); UPDATE depot.fees SET cents = 7 WHERE id = 2",
+    )
+    .await?;
+    let before = contents(&bed, "app").await?;
+    let view = reaches(&bed, UpgradeStage::Ended).await?;
+    ensure!(view.failure.is_none() && view.kept.is_some(), "{view:?}\n{}", bed.describe().await);
+    upgraded(&bed, "").await?;
+    bed.nothing_is_lost(writers).await?;
+    runs_major(&bed, "app", 17).await?;
+    before.ensure_same(&contents(&bed, "app").await?)?;
+    answers(&bed, "app", LEFT_BY_LINK, "0").await?;
+    is_stopped(&bed, "app-15").await?;
+
+    upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
+    runs_major(&bed, "app", 15).await?;
+    before.ensure_kept(&contents(&bed, "app").await?)?;
+    answers(&bed, "app", LEFT_BY_LINK, "0").await?;
+    Ok(session(&target).await?.batch_execute("DELETE FROM depot.notes").await?)
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "runs several upgrades"]
+    async fn an_abandoned_online_upgrade_leaves_the_old_cluster_as_it_was() -> anyhow::Result<()> {
+        let bed = logical_bed(3).await?;
+        let (writers, before) = (bed.writers().await?, contents(&bed, "app").await?);
+        let online = format!("{TO_17} --online");
+        let is_clean = async || {
+            only_app_is_left(&bed).await?;
+            answers(&bed, "app", LEFT_BY_LINK, "0").await?;
+            bed.wait_healthy("app", LATER).await
+        };
+        let run = async |text| anyhow::Ok(session(&bed.read_write("app").await?).await?.batch_execute(text).await?);
+        run("CREATE TABLE no_key (n int)").await?;
+        refused(&bed, &online, &["no_key", "leave out --online"]).await?;
+        run("UPDATE no_key SET n = 1; DROP TABLE no_key").await?;
+        is_clean().await?;
+
+        // The limit passes while the old cluster is fenced.
+        refused(&bed, "--to 17 --yes --online --max-pause 1ms", &["--max-pause"]).await?;
+        is_clean().await?;
+
+        upgraded(&bed, &format!("{online} --no-wait")).await?;
+        reaches(&bed, UpgradeStage::Sealed).await?;
+        bed.kill_postmaster("app", bed.leader_node("app").await?).await?;
+        let view = reaches(&bed, UpgradeStage::Ended).await?;
+        ensure!(view.failure.as_ref().is_some_and(|why| why.contains("changed its leader")), "{view:?}");
+        is_clean().await?;
+        bed.nothing_is_lost(writers).await?;
+        runs_major(&bed, "app", 15).await?;
+        before.ensure_kept(&contents(&bed, "app").await?)
+    }
+}
