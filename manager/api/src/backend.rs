@@ -39,6 +39,10 @@ pub trait Backend: Send + Sync + 'static {
     fn controller(&self) -> Option<NodeId>;
     /// The Raft group's voters, and whether they have a quorum.
     fn raft(&self) -> RaftSeen;
+    /// The servers outside the deployment that stream WAL.
+    fn followers(&self) -> &dyn crate::followers::FollowerService;
+    /// Demotions, and the standby clusters of other deployments.
+    fn handovers(&self) -> &dyn crate::followers::HandoverService;
     /// Access tokens and their revocation.
     fn access(&self) -> &dyn AccessService;
     /// Links, logical imports and verifications.

@@ -32,6 +32,7 @@ mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
 mod fixed_fields;
+pub mod followers;
 mod for_generators;
 mod forms;
 mod forward;

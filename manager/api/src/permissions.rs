@@ -82,6 +82,13 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/nodes/{node}/drain/check", Viewer, Deployment),
     ("GET", "/v1/network", Viewer, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
+    // Followers.
+    ("GET", "/v1/clusters/{cluster}/followers", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/followers", Admin, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/followers/{follower}", Admin, Cluster),
+    ("POST", "/v1/standby-clusters", Admin, Deployment),
+    ("POST", "/v1/clusters/{cluster}/demote", Admin, Cluster),
+    ("POST", "/v1/clusters/{cluster}/follow", Admin, Cluster),
     // Replays.
     ("GET", "/v1/replays", Viewer, Deployment),
     ("PUT", "/v1/replays/{replay}", Admin, Deployment),

@@ -36,6 +36,8 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::queries::routes())
         .merge(routes::volumes::routes())
         .merge(routes::snapshots::routes())
+        .merge(routes::followers::routes())
+        .merge(routes::handover::routes())
         .merge(routes::replays::routes())
         .merge(routes::repositories::routes())
         .merge(routes::backups::routes())

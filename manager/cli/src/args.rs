@@ -12,6 +12,7 @@ mod connection;
 mod console;
 mod dns;
 mod findings;
+mod follower;
 mod gateway;
 mod history;
 mod home;
@@ -48,6 +49,7 @@ pub use common::{GlobalArgs, WaitArgs};
 pub use connection::ConnectionArgs;
 pub use dns::DnsCommands;
 pub use findings::FindingsArgs;
+pub use follower::{DemoteArgs, FollowArgs, FollowerCommands};
 pub use gateway::GatewayKeyArgs;
 pub use history::{LogsArgs, SeriesArgs};
 pub use import::{ImportArgs, PromoteArgs};
@@ -128,6 +130,9 @@ pub enum Commands {
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
+    /// Let servers outside this deployment stream a cluster's WAL
+    #[command(subcommand)]
+    Follower(FollowerCommands),
     /// Pass HTTP requests to an application, and replay writes in the leader's region
     #[command(subcommand)]
     Replay(ReplayCommands),

@@ -9,6 +9,7 @@ mod commands;
 mod connection;
 mod deployment_file;
 mod exit;
+mod follower_files;
 mod output;
 mod plain;
 mod plan;

@@ -38,6 +38,7 @@ pub use quorum::{Missing, electable};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
+pub use situations::handover;
 pub use situations::import_plan::{ImportObstacle, ImportPlan, obstacles_since_import, plan_import};
 pub use situations::links::{LinkOrder, decide_link, on_job_ended};
 pub use situations::lock_out::{Outlook, forecast_lock_out, members_behind_lock_out};

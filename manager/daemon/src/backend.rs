@@ -64,6 +64,14 @@ impl Backend for NodeBackend {
         self
     }
 
+    fn handovers(&self) -> &dyn pgstead_api::followers::HandoverService {
+        self
+    }
+
+    fn followers(&self) -> &dyn pgstead_api::followers::FollowerService {
+        self
+    }
+
     fn access(&self) -> &dyn AccessService {
         self
     }

@@ -76,6 +76,7 @@ pub fn router(internal: Internal) -> Router {
         .route(SOURCE_PATH, post(check_source))
         .route("/internal/members/{member}/minimums", post(standby_minimums))
         .route("/internal/greeting", post(greeting))
+        .route(crate::member::followers::PATH, post(followers))
         .route("/internal/members/{member}/sessions", post(sessions))
         .route("/internal/members/{member}/objects", post(objects))
         .route("/internal/members/{member}/link", post(link))
@@ -335,6 +336,12 @@ async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>
         Ok(seen) => Json(seen).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
+}
+
+/// Lists the followers' slots of a member on this node.
+async fn followers(State(internal): State<Internal>, Json(member): Json<MemberId>) -> Response {
+    let seen = async { internal.instances.get(member)?.observe_followers().await.map_err(|error| error.to_string()) };
+    seen.await.map(Json).map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why)).into_response()
 }
 
 /// Lists or cancels the queries of a member on this node.

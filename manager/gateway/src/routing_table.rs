@@ -249,6 +249,16 @@ impl Cluster {
         self.signer.as_deref().filter(|_| self.route.access.stage >= stage)
     }
 
+    /// The reason why waiting for a member would not help a client of this port.
+    pub fn closed(&self, access: Access) -> Option<&String> {
+        self.route.closed.as_ref().or(self
+            .route
+            .access
+            .takes_no_writes
+            .as_ref()
+            .filter(|_| access == Access::ReadWrite))
+    }
+
     pub fn address(&self, access: Access) -> &str {
         match access {
             Access::ReadWrite => &self.route.read_write,

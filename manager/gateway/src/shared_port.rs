@@ -19,7 +19,7 @@ pub static NAMELESS: LazyLock<Option<Arc<ServerTls>>> = LazyLock::new(|| {
     params.distinguished_name.push(rcgen::DnType::CommonName, "pgstead shared port: no cluster has this name");
     let key = rcgen::KeyPair::generate().ok()?;
     let leaf = Identity::new(&params.self_signed(&key).ok()?.pem(), &Secret::new(key.serialize_pem())).ok()?;
-    Some(Arc::new(ServerTls { leaf, own: None, client_ca: None }))
+    Some(Arc::new(ServerTls { leaf, own: None, client_ca: None, has_followers: false }))
 });
 
 /// The clusters that one client may choose from.

@@ -4,6 +4,8 @@
 pub mod access;
 pub mod backups;
 pub mod finding;
+pub mod followers;
+pub mod handover;
 pub mod hooks;
 pub mod ids;
 mod leader_changes;

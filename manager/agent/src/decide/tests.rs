@@ -109,6 +109,7 @@ pub(crate) fn record() -> ClusterRecord {
         takes_place: None,
         aside: None,
         conversion: None,
+        followers: Default::default(),
         unproven: None,
         following: None,
         seal: None,

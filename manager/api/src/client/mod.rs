@@ -16,6 +16,7 @@ mod dns;
 mod edges;
 mod error;
 mod events;
+mod followers;
 mod history;
 mod https;
 mod imports;

@@ -35,6 +35,7 @@ mod audit;
 mod backups;
 mod edges;
 mod fleet;
+mod followers;
 mod handle;
 mod history;
 mod imports;
@@ -86,6 +87,14 @@ impl Backend for Fake {
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService {
         self
     }
+    fn handovers(&self) -> &dyn crate::followers::HandoverService {
+        self
+    }
+
+    fn followers(&self) -> &dyn crate::followers::FollowerService {
+        self
+    }
+
     fn access(&self) -> &dyn crate::access::AccessService {
         self
     }

@@ -70,6 +70,12 @@ const TIED: &[&str] = &[
     "explainPlacement.placement_weights",
 ];
 
+fn follower_credentials() -> Value {
+    json!({ "follower": "dr", "cluster": "app", "hosts": ["db.example"], "port": 6001, "ca_pem": "ca", "certificate_pem": "certificate",
+        "key_pem": "key", "postgres": 15, "database": "app", "owner": "app", "owner_password": "secret", "settings": {},
+        "logical_replication": false })
+}
+
 /// A body that is right, for the fields that are added to it.
 pub(super) fn right_body(operation: &str) -> Value {
     match operation {
@@ -84,6 +90,10 @@ pub(super) fn right_body(operation: &str) -> Value {
         "addWebhook" => json!({ "name": "pager", "url": "https://hooks.example/in" }),
         "createRestorePoint" | "createProject" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
+        "addFollower" => json!({ "name": "dr" }),
+        "demoteCluster" => json!({ "to": "dr" }),
+        "followSource" => json!({ "credentials": follower_credentials() }),
+        "createStandbyCluster" => json!({ "spec": { "name": "dr" }, "credentials": follower_credentials() }),
         "enableDns" => json!({ "domain": "pg.internal" }),
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
         "putReplay" => json!({ "cluster": "app", "port": 8080, "backends": { "local": ["10.0.1.21:3000"] } }),
@@ -200,6 +210,7 @@ pub(super) fn filled(path: &str) -> String {
         .replace("{address}", "db")
         .replace("{import}", "app")
         .replace("{link}", "app-eu")
+        .replace("{follower}", "dr")
         .replace("{replay}", "web")
         .replace("{webhook}", "pager")
         .replace("{project}", "default");

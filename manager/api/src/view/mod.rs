@@ -16,6 +16,7 @@ mod edge;
 mod event_data;
 mod events;
 mod finding;
+mod followers;
 mod gateway_schema;
 mod history;
 mod io_limits;
@@ -68,6 +69,9 @@ pub use event_data::{EventDataView, PromiseView};
 pub(crate) use events::EventPage;
 pub use events::{BeatView, EventView, EventsView, MissedView, RequesterView};
 pub use finding::FindingView;
+pub use followers::{
+    AddFollower, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials, FollowerView,
+};
 pub use gateway_schema::GatewaySchema;
 pub use history::{
     ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,

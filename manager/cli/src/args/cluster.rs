@@ -31,7 +31,17 @@ pub enum ClusterCommands {
     /// Create a cluster and wait until it accepts connections
     #[command(after_help = "Examples:\n  pgstead cluster create app\n  pgstead cluster create app --members 5 \
         --sync-replicas 2 --set max_connections=200\n  pgstead cluster create app --file app.toml")]
-    Create(CreateArgs),
+    Create {
+        #[command(flatten)]
+        args: CreateArgs,
+        /// Create a standby cluster of a cluster in another deployment, with the directory from `pgstead follower add`
+        #[arg(long, value_name = "DIRECTORY", conflicts_with = "follow_repository")]
+        follow: Option<std::path::PathBuf>,
+    },
+    /// Stop a cluster's writes, so that a follower can be promoted with every commit
+    Demote(super::follower::DemoteArgs),
+    /// Make a demoted cluster follow its successor, or give a standby cluster new credentials
+    Follow(super::follower::FollowArgs),
     /// Create a cluster from another cluster's current data or from a snapshot, and wait until it accepts connections.
     /// The fork has its own passwords, certificates and timelines. It has no replication slots, and its subscriptions
     /// do not run

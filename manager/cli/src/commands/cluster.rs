@@ -11,10 +11,15 @@ use pgstead_api::client::Client;
 
 pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        ClusterCommands::Create(args) if args.follow_repository.is_some() => {
+        ClusterCommands::Create { args, .. } if args.follow_repository.is_some() => {
             super::follow_repository::create(args, client, screen).await
         }
-        ClusterCommands::Create(args) => {
+        ClusterCommands::Demote(args) => super::handover::demote(args, client, screen).await,
+        ClusterCommands::Follow(args) => super::handover::follow(args, client, screen).await,
+        ClusterCommands::Create { args, follow: Some(directory), .. } => {
+            super::handover::create(args, directory, client, screen).await
+        }
+        ClusterCommands::Create { args, .. } => {
             let spec = spec::read(args, screen.input)?;
             let accepted = client.create_cluster(&spec).await?;
             accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;

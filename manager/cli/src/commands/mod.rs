@@ -18,6 +18,8 @@ mod event_kinds;
 mod events;
 mod export;
 mod follow_repository;
+mod follower;
+mod handover;
 mod history;
 mod import;
 mod leaders;
@@ -85,6 +87,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Ca(command) => ca::run(command, client, screen).await,
         Commands::Console(args) => console::run(args, client, screen).await,
         Commands::Dns(command) => dns::run(command, client, screen).await,
+        Commands::Follower(command) => follower::run(command, client, screen).await,
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Mesh(command) => mesh::run(command, client, screen).await,

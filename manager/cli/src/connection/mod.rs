@@ -7,7 +7,7 @@ mod save;
 
 pub use formats::Format;
 pub use login::{Endpoint, Login, needs_system_cas};
-pub use save::{CA_NAME, absolute, save};
+pub use save::{CA_NAME, absolute, save, write as write_files};
 
 use pgstead_api::view::ConnectionView;
 

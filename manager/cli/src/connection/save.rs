@@ -38,7 +38,7 @@ pub fn save(folder: &Path, view: &ConnectionView, format: Format) -> Result<Vec<
 }
 
 /// All of them are complete before the first one gets its name.
-fn write(folder: &Path, files: &[(PathBuf, String)]) -> std::io::Result<()> {
+pub fn write(folder: &Path, files: &[(PathBuf, String)]) -> std::io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
     let mut complete = Vec::new();
     for (path, text) in files {

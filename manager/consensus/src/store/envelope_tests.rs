@@ -323,6 +323,7 @@ fn kind(command: &Command) -> &'static str {
         Command::Notices { .. } => "notices",
         Command::Project { .. } => "project",
         Command::KeepSessions { .. } => "keep_sessions",
+        Command::Follower { .. } => "follower",
         Command::Network { .. } => "network",
         Command::Webhook { .. } => "webhook",
         Command::Link { .. } => "link",

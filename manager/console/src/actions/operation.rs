@@ -76,6 +76,7 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::RestartCluster => "Restart",
         OperationKind::UpdateCluster => "Update",
         OperationKind::Switchover => "Switchover",
+        OperationKind::DemoteCluster => "Demotion",
         OperationKind::ForcedFailover => "Forced failover",
         OperationKind::PromoteCluster => "Promotion",
         OperationKind::MoveMember => "Move",

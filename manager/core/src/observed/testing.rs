@@ -96,6 +96,7 @@ pub(crate) fn world() -> World {
         takes_place: None,
         aside: None,
         conversion: None,
+        followers: Default::default(),
         unproven: None,
         following: None,
         seal: None,

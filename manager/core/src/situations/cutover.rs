@@ -9,6 +9,8 @@ use pgstead_types::{Bytes, Position, Timeline};
 
 /// With more WAL left to replay, the pause would last many seconds.
 const BACKLOG_MAX: Bytes = Bytes(256 << 20);
+/// A lost deployment may go on assigning timelines. Its cluster can follow this one later only from a lower timeline.
+const TIMELINES_SKIPPED: u32 = 32;
 const OR_ACCEPT: &str = "if the source is lost for good, promote with --accept-data-loss";
 
 /// The state of a source, from one round of questions.
@@ -126,7 +128,7 @@ impl<'a> Cutover<'a> {
         }
         let last_timeline = source.last_timeline().max(promotion.source_reached.timeline);
         let ready = self.head().zip(following_end(self.cluster, self.observed, self.policy, last_timeline));
-        let (head, end) = ready.ok_or("the head is not running")?;
+        let (head, mut end) = ready.ok_or("the head is not running")?;
         let seal = match find_seal(head, promotion, asked_at, source) {
             Ok(seal) => Some(seal),
             Err(why) if !promotion.accepts_data_loss => return Err(why),
@@ -141,6 +143,10 @@ impl<'a> Cutover<'a> {
             }
             Err(_) => None,
         };
+        if seal.is_none() && self.cluster.outside_source().is_some() {
+            end.last_timeline =
+                Timeline(end.last_timeline.max(end.position.timeline).0.saturating_add(TIMELINES_SKIPPED));
+        }
         Ok(SourceChange::Promote { revision: self.cluster.revision, end, seal })
     }
 
@@ -167,6 +173,9 @@ fn find_seal(
 ) -> Result<Position, String> {
     let hosts = match source {
         SourceSeen::Hosts(hosts) => hosts,
+        SourceSeen::Sealed { position, .. } if head.seen.wal.end.timeline > position.timeline => {
+            return Err("the source has taken writes again since its seal".to_string());
+        }
         SourceSeen::Sealed { position, .. } if head.seen.wal.has_record_at(*position) => return Ok(*position),
         SourceSeen::Sealed { position, .. } => return Err(format!("the head lacks the WAL up to {position}")),
         SourceSeen::Writable { why } | SourceSeen::Unknown { why } | SourceSeen::Unsealed { why, .. } => {

@@ -9,6 +9,7 @@ pub mod election;
 pub mod fetch_wal;
 pub mod following;
 pub mod forced_failover;
+pub mod handover;
 pub mod hanging_commits;
 pub mod import_plan;
 pub mod isolated_leader;

@@ -132,7 +132,7 @@ impl NodeBackend {
     }
 
     /// Refuses a feature if a connected node still runs a gateway of a build older than `form`. That gateway would ignore the feature.
-    fn check_gateways_know(&self, form: u32, what: &str) -> Result<(), Rejected> {
+    pub(crate) fn check_gateways_know(&self, form: u32, what: &str) -> Result<(), Rejected> {
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         let record = self.consensus.record();
         let older = view.observed.nodes.iter().filter(|(_, seen)| {

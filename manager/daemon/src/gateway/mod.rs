@@ -2,6 +2,7 @@
 
 mod addresses;
 mod findings;
+mod follower_routes;
 pub mod health;
 mod leaves;
 pub mod process;

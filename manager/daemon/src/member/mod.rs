@@ -18,6 +18,7 @@ pub use steps::fetch_wal::WalSegmentRequest;
 pub use steps::{fetch_delta, near_copy, timeline_start};
 pub use supervise::supervise;
 pub use task::MemberTask;
+pub use upkeep::followers;
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 

@@ -138,6 +138,7 @@ async fn task(
         certificates,
         settings: SettingsWatch::default(),
         objects: ObjectsWatch::default(),
+        followers: Default::default(),
         collations: Default::default(),
         replay: Default::default(),
         source: Default::default(),

@@ -58,6 +58,7 @@ pub struct MemberTask {
     pub(super) refused_sessions: Option<RefusedSessions>,
     pub(super) watch: health_watch::HealthWatch,
     pub(super) slots: replication_slots::SlotWatch,
+    pub(super) followers: super::upkeep::followers::FollowerWatch,
     pub(super) certificates: certificates::Certificates,
     pub(super) settings: start_postgres::SettingsWatch,
     pub(super) objects: roles_and_databases::ObjectsWatch,
@@ -311,6 +312,8 @@ impl MemberTask {
             self.objects.recreated.forget_recorded(&self.context.consensus.record(), self.cluster);
             seen.objects = self.objects.look(&self.instance, cluster, &seen, &done).await;
             self.collations.look(&self.instance, &seen).await;
+            let of_followers = self.followers.look(&self.context, &self.instance, cluster, &seen).await;
+            seen.findings.extend(of_followers);
             seen.settings = self.settings.look(&self.instance, cluster, &self.notes, &seen).await;
         }
         seen.trust_serial = self.certificates.look(&self.context, &self.instance, cluster, &seen).await;

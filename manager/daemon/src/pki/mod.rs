@@ -4,6 +4,7 @@
 pub mod authority;
 pub mod cluster;
 mod error;
+pub mod follower;
 pub mod node_key;
 pub mod node_leaf;
 mod parts;

@@ -53,13 +53,24 @@ impl Visitor {
         PoolKey { cluster: cluster.route.cluster, packet: self.startup.pool_key().into() }
     }
 
-    /// Returns the role's login method, or why the rules refuse the client.
-    pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
+    /// Whether the client asks to be treated as a follower. Its certificate is not checked yet.
+    pub fn is_follower(&self) -> bool {
+        self.startup.user == pgstead_types::followers::FOLLOWER_ROLE
+    }
+
+    /// Refuses a door that the cluster has not opened, and the address of a locked-out host.
+    pub fn judge_origin(&self, cluster: &Cluster) -> Result<(), String> {
         self.door.judge(cluster)?;
         let address = self.address.to_canonical();
         if cluster.route.access.denied.contains(&address) {
             return Err(format!("{address} belonged to a node that was locked out, so its connections are refused"));
         }
+        Ok(())
+    }
+
+    /// Returns the role's login method, or why the rules refuse the client.
+    pub fn judge(&self, cluster: &Cluster) -> Result<Method, String> {
+        self.judge_origin(cluster)?;
         let Startup { user, database, .. } = &self.startup;
         let client = Client { address: self.address, role: user, database, uses_tls: self.handshake.is_some() };
         match cluster.route.access.clients.judge(&client) {

@@ -64,6 +64,15 @@ impl Startup {
         self.edit(b"application_name", None)
     }
 
+    /// The same request, with a packet that has these parameters and none of the client's.
+    pub fn with_only(&self, parameters: &[(&str, &str)]) -> Self {
+        let mut packet = self.packet[..self.packet.len().min(8)].to_vec();
+        for (name, value) in parameters {
+            push_parameter(&mut packet, name.as_bytes(), value.as_bytes());
+        }
+        Self { packet: seal(packet), ..self.clone() }
+    }
+
     /// The packet with one parameter removed or set. A set one comes last, so it overrides `options`.
     pub fn edit(&self, name: &[u8], value: Option<&[u8]>) -> Vec<u8> {
         let (head, mut rest) = self.packet.split_at(self.packet.len().min(8));

@@ -138,7 +138,7 @@ impl<'a> Attach<'a> {
             return Err(Obstacle::CommitsMayBeLost.into());
         }
         let route = &cluster.route;
-        if let Some(why) = &route.closed {
+        if let Some(why) = cluster.closed(self.wish.access) {
             return Err(NoBackend {
                 obstacle: Obstacle::NoMember,
                 detail: Some(format!("cluster {} {why}", route.name)),

@@ -76,7 +76,7 @@ pub async fn search(
         let (cluster, moved) = {
             let table = routes.borrow_and_update();
             let Some(cluster) = table.clusters.get(&id).cloned() else { return Err(NoMember::Told(gone())) };
-            if let Some(why) = closed(&cluster) {
+            if let Some(why) = closed(&cluster, access) {
                 return Err(NoMember::Told(why));
             }
             let moved = if cluster.address(access) == address { None } else { table.served_at(address) };
@@ -216,16 +216,16 @@ fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<Con
 }
 
 /// The error for a cluster that an operator has closed. Waiting would not help the client.
-fn closed(cluster: &Cluster) -> Option<Fatal> {
-    let (name, why) = (&cluster.route.name, cluster.route.closed.as_ref()?);
+fn closed(cluster: &Cluster, access: Access) -> Option<Fatal> {
+    let (name, why) = (&cluster.route.name, cluster.closed(access)?);
     Some(Fatal::new("57P03", format!("cluster {name} {why}")))
 }
 
-/// The error for physical replication. It needs a member's certificate, and members never connect through a gateway.
+/// The error for physical replication by any role but the followers'.
 pub fn no_streaming(cluster: &str) -> Fatal {
-    let what = "pg_receivewal, pg_basebackup and other servers cannot stream from it";
-    Fatal::new("28000", format!("cluster {cluster} streams its WAL to its own members only; {what}"))
-        .hint("Copy the data with pg_dump, or follow its changes by logical replication.")
+    Fatal::new("28000", format!("cluster {cluster} streams its WAL only to its members and followers")).hint(
+        "For pg_basebackup, pg_receivewal or another server, run `pgstead follower add`. pg_dump needs no follower.",
+    )
 }
 
 pub fn gone() -> Fatal {

@@ -9,9 +9,11 @@ mod decision;
 mod dedicated;
 mod ending;
 mod entrance;
+mod follower;
 mod member_search;
 mod opening;
 mod pooled;
+mod published;
 
 use crate::shared::{Shared, Stopping};
 use crate::state::Tracker;
@@ -38,6 +40,7 @@ pub async fn serve(
     let mut opened = match open {
         Some(Open::Session(opened)) => opened,
         Some(Open::Passed(passage)) => return Box::pin(pass(shared, passage)).await,
+        Some(Open::Follower(entered)) => return Box::pin(follower::serve(shared, entered)).await,
         None => return,
     };
     let Opened { session, backend, parameters, .. } = &mut *opened;

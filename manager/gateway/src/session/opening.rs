@@ -42,6 +42,7 @@ pub struct Opened {
 pub enum Open {
     Session(Box<Opened>),
     Passed(Box<Passage>),
+    Follower(Box<Entered>),
 }
 
 /// Returns `None` for a cancel request, and for a connection that has ended.
@@ -62,6 +63,9 @@ pub async fn open(
     // A tunnel has replaced the address by its client's.
     let from = entrance.from;
     match outcome {
+        Ok(Outcome::Session(entered)) if entered.visitor.is_follower() => {
+            return Some(Open::Follower(Box::new(entered)));
+        }
         Ok(Outcome::Session(Entered { stream, visitor, address, cluster, access })) => {
             drop(starting);
             let arrival = Arrival { shared: shared.clone(), stream, from, visitor, address, access, early: Vec::new() };

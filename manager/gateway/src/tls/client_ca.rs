@@ -57,7 +57,7 @@ impl ClientCa {
 
     /// Each handshake needs a collector of its own.
     pub fn collector(&self) -> Arc<Collector> {
-        Arc::new(Collector { ca: self.verifier.clone(), has_key: AtomicBool::new(false) })
+        Arc::new(Collector { ca: Some(self.verifier.clone()), has_key: AtomicBool::new(false) })
     }
 
     /// Checks the chain, the dates, and that the only common name is `role`.
@@ -88,9 +88,9 @@ fn explain(why: Error) -> BadCertificate {
 }
 
 /// Asks one client for a certificate, accepts any, and notes whether the client proved that it has the key.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Collector {
-    ca: Arc<dyn ClientCertVerifier>,
+    ca: Option<Arc<dyn ClientCertVerifier>>,
     has_key: AtomicBool,
 }
 
@@ -116,7 +116,7 @@ impl ClientCertVerifier for Collector {
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        self.ca.root_hint_subjects()
+        self.ca.as_ref().map_or(&[], |ca| ca.root_hint_subjects())
     }
 
     fn verify_client_cert(

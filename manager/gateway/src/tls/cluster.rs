@@ -42,9 +42,10 @@ impl ClusterTls {
             .filter(|_| rules.methods.values().any(|method| *method == Method::Cert))
             .and_then(|pem| ClientCa::new(pem).map_err(|why| note("clients.client_ca", why)).ok());
 
+        let has_followers = !route.access.followers.is_empty();
         let tls = leaf
             .zip(client)
-            .map(|(leaf, client)| Self { server: Arc::new(ServerTls { leaf, own, client_ca }), client });
+            .map(|(leaf, client)| Self { server: Arc::new(ServerTls { leaf, own, client_ca, has_followers }), client });
         (tls, errors)
     }
 }

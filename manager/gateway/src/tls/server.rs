@@ -76,8 +76,10 @@ pub struct ServerTls {
     /// Signed by the cluster's CA.
     pub leaf: Arc<Identity>,
     pub own: Option<Own>,
-    /// Set only if a role has the method `cert`. Otherwise clients are not asked for a certificate.
+    /// Set only if a role has the method `cert`.
     pub client_ca: Option<ClientCa>,
+    /// Without followers and without `client_ca`, clients are not asked for a certificate.
+    pub has_followers: bool,
 }
 
 /// The certificates of a finished handshake.
@@ -106,7 +108,8 @@ impl ServerTls {
             None => None,
         };
         let shown = own.map_or(&self.leaf, |own| &own.identity).clone();
-        let collector = self.client_ca.as_ref().map(ClientCa::collector);
+        let collector =
+            self.client_ca.as_ref().map(ClientCa::collector).or_else(|| self.has_followers.then(Arc::default));
         let config = match &collector {
             Some(collector) => server_config(shown.config.cert_resolver.clone(), collector.clone())
                 .map_err(|why| HandshakeError::Failed(std::io::Error::other(why)))?,

@@ -25,6 +25,8 @@ pub enum Subject {
     Pool(Option<String>),
     /// `O=gateway, CN=pgstead_gateway`: the gateway itself, which reads a verifier.
     Gateway,
+    /// `O=gateway, CN=pgstead_follower`: a follower whose own certificate the gateway has checked.
+    Follower,
     /// `O=gateway, OU=tunnel`: the gateway towards another gateway.
     Tunnel,
 }
@@ -88,6 +90,7 @@ impl Signer {
                 }
             }
             Subject::Gateway => name.push(DnType::CommonName, GATEWAY_ROLE),
+            Subject::Follower => name.push(DnType::CommonName, pgstead_types::followers::FOLLOWER_ROLE),
             Subject::Tunnel => name.push(DnType::OrganizationalUnitName, "tunnel"),
         }
         let mut serial = [0; 16];

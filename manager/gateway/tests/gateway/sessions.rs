@@ -138,7 +138,7 @@ async fn who_asks_for_the_wal_is_refused_at_once() {
     let args = ["--no-loop", "-D", directory, "-d", &conninfo];
     let output = soon("pg_receivewal ends", programs::client("pg_receivewal", &args)).await;
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains("cluster app streams its WAL to its own members only"), "{said}");
+    assert!(said.contains("cluster app streams its WAL only to its members and followers"), "{said}");
 }
 
 /// asyncpg and pgx send words of a connection string that they do not know to the server, which would refuse them.

@@ -3,6 +3,7 @@
 
 use super::state::cluster::{ClusterPorts, Forked};
 use super::state::event_data::Evidence;
+use super::state::follower_change::{FollowerChange, HandoverStep};
 use super::state::following::{FollowingEnd, Source, StandbyStep};
 use super::state::leadership::{EpochReason, ForcedLoss, LogFetch, PossibleLoss, SyncSet};
 use super::state::member::is_false;
@@ -186,6 +187,12 @@ pub enum Command {
     KeepSessions {
         at: WallTime,
     },
+    /// Needs the format version [`super::MOVING`].
+    Follower {
+        at: WallTime,
+        cluster: ClusterId,
+        change: FollowerChange,
+    },
     /// Changes the network settings. It needs the format version [`super::REGIONS`].
     Network {
         at: WallTime,
@@ -310,6 +317,9 @@ pub enum ClusterChange {
     /// Records that `k` standbys of the sync set have flushed past the promotion, so the epoch contains every earlier acknowledged commit.
     Confirm {
         epoch: Epoch,
+    },
+    Handover {
+        step: HandoverStep,
     },
     Standby {
         step: StandbyStep,

@@ -41,6 +41,7 @@ pub enum ExposedKind {
     Unheard,
     Token,
     JoinToken,
+    Follower,
     Joins,
     ConnectionStrings,
     Ca,
@@ -64,6 +65,7 @@ impl ExposedKind {
             Self::Unheard => "unheard",
             Self::Token => "token",
             Self::JoinToken => "join_token",
+            Self::Follower => "follower",
             Self::Joins => "joins",
             Self::ConnectionStrings => "connection_strings",
             Self::Ca => "ca",
@@ -130,6 +132,8 @@ impl Record {
             values.extend(cas.rotation().map(|rotation| rotation.next_key_pem.expose()));
         }
         for cluster in self.clusters.values() {
+            // The host may have added a follower, or seen its key.
+            values.extend(cluster.followers.all.values().map(|follower| follower.certificate_pem.as_str()));
             values.extend(cluster.all_passwords().map(|(_, password)| password));
             values.extend(cluster.secrets.trust.certificate.as_ref().map(|own| own.key_pem.expose()));
         }
@@ -215,6 +219,12 @@ impl Record {
     fn exposed_in(&self, cluster: &ClusterRecord) -> Vec<Exposed> {
         let name = &cluster.spec.name;
         let mut all = Vec::from_iter(self.exposed_ca(Some(cluster.id), name));
+        for (follower, _) in cluster.followers.all.iter().filter(|(_, held)| self.was_exposed(&held.certificate_pem)) {
+            let what = format!("the key of follower {follower} of cluster {name}");
+            let remedy =
+                format!("run `pgstead follower remove {name} {follower}`, and add the follower again if you know it");
+            all.push(Exposed::new(ExposedKind::Follower, &format!("{name}/{follower}"), what, remedy));
+        }
         for (role, _) in cluster.all_passwords().filter(|(_, password)| self.was_exposed(password)) {
             let what = format!("the password of role {role} in cluster {name}");
             let remedy = format!("run `pgstead cluster password {name} --role {role} --rotate`");

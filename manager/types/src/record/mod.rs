@@ -16,6 +16,7 @@ pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::follower_change::{FollowerChange, HandoverStep};
 pub use state::following::{
     Following, FollowingEnd, RepositorySource, Seal, ServerSource, Source, StandbyStep, Successor,
 };

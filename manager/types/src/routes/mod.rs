@@ -63,6 +63,27 @@ pub struct RouteAccess {
     /// The server names for which the gateway presents `own_certificate`.
     pub names: Vec<String>,
     pub own_certificate: Option<OwnCertificate>,
+    #[serde(skip_serializing_if = "RouteFollowers::is_empty")]
+    pub followers: RouteFollowers,
+    /// If set, the read-write port refuses clients at once, so that drivers try their next host. The text follows the cluster's name.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub takes_no_writes: Option<String>,
+}
+
+/// The servers outside the deployment that may stream a cluster's WAL.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RouteFollowers {
+    pub certificates_pem: Vec<String>,
+    /// The members from which they may stream now, best first.
+    pub sources: Vec<Endpoint>,
+    pub published: Option<crate::handover::Published>,
+}
+
+impl RouteFollowers {
+    pub fn is_empty(&self) -> bool {
+        self.certificates_pem.is_empty()
+    }
 }
 
 /// One cluster as seen by clients of this node.

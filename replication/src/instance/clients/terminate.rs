@@ -142,12 +142,13 @@ pub(crate) async fn end_writers(sql: &Sql) -> Result<(), InstanceError> {
 }
 
 /// Terminates the selected WAL senders and waits for their exit. Consumers of logical slots that connect meanwhile have the new
-/// configuration and stay, unless they use a member's name.
+/// configuration and stay, unless they use a member's name. Followers count as consumers.
 pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), InstanceError> {
     let list = format!(
         "SELECT json_build_object('pid', pid, 'dn', client_dn, 'consumes', \
          usename IS DISTINCT FROM 'pgstead_replication' AND coalesce(application_name, '') !~* '{MEMBER_NAME}' \
-         AND EXISTS (SELECT FROM pg_stat_activity AS process WHERE process.pid = senders.pid AND datid IS NOT NULL)) \
+         AND EXISTS (SELECT FROM pg_stat_activity AS process WHERE process.pid = senders.pid \
+           AND (datid IS NOT NULL OR process.usename = 'pgstead_follower'))) \
          FROM pg_stat_replication AS senders LEFT JOIN pg_stat_ssl USING (pid)"
     );
     let keep = match which {

@@ -6,6 +6,7 @@ use crate::instance::connection::role_names::{
     CONSUMER_ROLE, GATEWAY_ROLE, OWN_SUPERUSER, REPLICATION_ROLE, REWIND_ROLE, SUPERUSER, common_name,
 };
 use crate::instance::handle::applied_config::{Admitted, Applied};
+use pgstead_types::followers::FOLLOWER_ROLE;
 use pgstead_types::report::ClientAccess;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -58,6 +59,11 @@ pub fn render_hba(rules: &Rules) -> String {
         true => format!("hostssl  postgres     {GATEWAY_ROLE}      all  cert map=pgstead_gateways clientname=DN\n"),
         false => String::new(),
     };
+    // Followers are held back with the clients, because a leader's clean shutdown would wait for them.
+    let followers = match rules.gateways && rules.access == ClientAccess::Open {
+        true => format!("hostssl  replication  {FOLLOWER_ROLE}     all  cert map=pgstead_gateways clientname=DN\n"),
+        false => String::new(),
+    };
     // The keyword `all` does not match physical replication.
     let deny = |address: &IpAddr| {
         let bits = if address.is_ipv4() { 32 } else { 128 };
@@ -71,9 +77,9 @@ pub fn render_hba(rules: &Rules) -> String {
          {denied}\
          hostssl  {reads}  {REPLICATION_ROLE}  all  cert map=pgstead_members clientname=DN\n\
          hostssl  postgres     {REWIND_ROLE}       all  cert map=pgstead_members clientname=DN\n\
-         {gateways}\
+         {gateways}{followers}\
          # Nobody is the superuser or one of pgstead's own roles over the network.\n\
-         host     all          {SUPERUSER},{OWN_SUPERUSER},{REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE}  all  reject\n\
+         host     all          {SUPERUSER},{OWN_SUPERUSER},{REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},{FOLLOWER_ROLE}  all  reject\n\
          # Users never replicate. Consumers of logical slots connect to a database, which this line does not mean.\n\
          host     replication  all                 all  reject\n"
     );
@@ -92,7 +98,7 @@ pub fn render_hba(rules: &Rules) -> String {
         let consumer = if rules.consumers { String::new() } else { format!(",{CONSUMER_ROLE}") };
         text.push_str(&format!(
             "# The pools of this host's gateway. Only root and Postgres' OS user can open the socket.\n\
-             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},+pgstead_links{consumer}  reject\n\
+             local    all          {REPLICATION_ROLE},{REWIND_ROLE},{GATEWAY_ROLE},{FOLLOWER_ROLE},+pgstead_links{consumer}  reject\n\
              local    all          all  scram-sha-256\n"
         ));
     }
@@ -113,6 +119,7 @@ pub fn render_ident(local_users: &[String], admitted: Option<&Admitted>) -> Stri
     }
     // Postgres writes a subject as in RFC 2253, with its last part first.
     text.push_str(&format!("pgstead_gateways \"CN={GATEWAY_ROLE},O=gateway\" {GATEWAY_ROLE}\n"));
+    text.push_str(&format!("pgstead_gateways \"CN={FOLLOWER_ROLE},O=gateway\" {FOLLOWER_ROLE}\n"));
     if let Some(admitted) = admitted {
         for incarnation in &admitted.incarnations {
             let name = common_name(*incarnation, admitted.epoch);

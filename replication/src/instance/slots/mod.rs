@@ -1,5 +1,6 @@
 //! Replication slots: the physical slots of members, placeholders, and copies of logical slots.
 
+pub mod follower_slots;
 pub mod logical;
 pub mod member_slots;
 pub mod placeholder_slots;

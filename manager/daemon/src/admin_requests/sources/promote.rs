@@ -26,6 +26,9 @@ impl NodeBackend {
         if let Some(electing) = earlier.filter(|_| cluster.following.is_none()) {
             return Ok((electing.operation, Vec::new()));
         }
+        if cluster.demoted_to().is_some() {
+            return Ok((self.take_demotion_back(&cluster, asked.accept_data_loss.into()).await?, Vec::new()));
+        }
         cluster.check_promotable()?;
         let source = self.observe_source(&cluster).await;
         let view = self.controller.view().ok_or(Rejected::NotController)?;

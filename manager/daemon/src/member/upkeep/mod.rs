@@ -1,6 +1,7 @@
 //! Routine work that keeps a running member in line with its cluster's spec: certificates, slots, roles, databases, settings and volume size.
 
 pub mod certificates;
+pub mod followers;
 pub mod recreated_objects;
 pub mod refused_sessions;
 pub mod replication_slots;

@@ -7,6 +7,7 @@ use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, Take
 use super::repository::{CatchUp, Restored};
 use super::secrets::ClusterSecrets;
 use super::sessions::KeptSessions;
+use crate::followers::Followers;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, SnapshotId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
 use crate::secret::Secret;
@@ -90,6 +91,8 @@ pub struct ClusterRecord {
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
+    #[serde(default, skip_serializing_if = "Followers::is_empty")]
+    pub followers: Followers,
     /// Set exactly while the leadership is [`Leadership::Following`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub following: Option<Following>,

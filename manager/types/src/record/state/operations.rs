@@ -26,6 +26,7 @@ pub enum OperationKind {
     UpdateCluster,
     Switchover,
     ForcedFailover,
+    DemoteCluster,
     MoveMember,
     PromoteCluster,
     RollBackCluster,

@@ -163,6 +163,7 @@ impl Record {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
             }
             Command::Project { at, change } => self.change_project(*at, change)?,
+            Command::Follower { at, cluster, change } => self.change_followers(*at, *cluster, change)?,
             Command::Network { at, change } => self.change_network(*at, change)?,
             Command::Link { at, change } => self.change_link_and_upgrade(*at, change)?,
             Command::ImportByLink { at, cluster, link } => self.import_by_link(*at, cluster, link)?,

@@ -44,8 +44,12 @@ impl ClusterRecord {
                 };
                 self.note_promotion(entry, system_identifier, outcome)
             }
-            ClusterChange::Confirm { epoch } => self.confirm(*epoch, outcome),
+            ClusterChange::Confirm { epoch } => {
+                outcome.also_end.extend(self.followers.taking_back.take().map(|operation| (operation, None)));
+                self.confirm(*epoch, outcome)
+            }
             ClusterChange::Standby { step } => self.take_standby_step(step, outcome),
+            ClusterChange::Handover { step } => self.take_handover_step(step, outcome),
             ClusterChange::FetchLog { fetch } => self.order_fetch(*fetch, outcome),
             ClusterChange::AddToSyncSet { epoch, incarnation } => {
                 let leader = self.in_epoch(*epoch)?;

@@ -129,6 +129,7 @@ impl Record {
             takes_place: None,
             aside: None,
             conversion: None,
+            followers: Default::default(),
             unproven: None,
             following: None,
             seal: None,

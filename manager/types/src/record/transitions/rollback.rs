@@ -102,6 +102,7 @@ impl Record {
             ));
         }
         self.check_can_be_replaced(of)?;
+        of.check_no_followers()?;
         self.check_no_links(of.id)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };
         let copied = ClusterSpec { settings: of.spec.settings.clone(), memory: of.spec.memory, ..copied };
@@ -128,6 +129,8 @@ impl Record {
     ) -> Result<(), Refusal> {
         let name = &cluster.spec.name;
         match change {
+            // A replacement would take writes in spite of the seal.
+            ClusterChange::Handover { .. } => self.check_can_be_replaced(cluster),
             ClusterChange::SetAside { to } => match self.pending_rollback_of(cluster.id) {
                 Some((replacement, _)) if replacement.id == *to => Ok(()),
                 _ => Err(conflict(format!("cluster {to} does not take the place of {name}"))),
@@ -139,6 +142,7 @@ impl Record {
                 let to = self.clusters.get(&aside.to).ok_or_else(|| not_found("cluster", aside.to))?;
                 to.check_active()?;
                 self.check_can_be_replaced(to)?;
+                to.check_no_followers()?;
                 self.check_no_links(to.id)?;
                 self.check_kept_as(kept_as)
             }

@@ -47,6 +47,9 @@ impl ClusterRecord {
             return Err(conflict("no leader is being stopped for a seal"));
         };
         seal.position = Some(position);
+        if matches!(seal.successor, Successor::Follower(_)) {
+            outcome.end = Some((seal.operation, None));
+        }
         // The new epoch lets a node tell this record from an older one in which the cluster has a leader.
         self.epoch = self.epoch.next();
         self.leadership = Leadership::Sealed { head: stop.from };

@@ -8,8 +8,8 @@ use std::net::IpAddr;
 const NAME_BYTES_MAX: usize = 63;
 
 /// The roles that every member's `pg_hba.conf` rejects before it reaches the rules for clients.
-const OWN_ROLES: [&str; 5] =
-    ["postgres", "pgstead_superuser", "pgstead_replication", "pgstead_rewind", "pgstead_gateway"];
+const OWN_ROLES: [&str; 6] =
+    ["postgres", "pgstead_superuser", "pgstead_replication", "pgstead_rewind", "pgstead_gateway", "pgstead_follower"];
 
 /// Whether the role is one that only pgstead itself logs in as.
 pub fn is_own_role(role: &str) -> bool {

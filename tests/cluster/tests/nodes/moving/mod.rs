@@ -1,5 +1,7 @@
 //! Tests moving data: upgrades, imports, standby clusters and links.
 
+mod followers;
+mod handovers;
 mod import;
 mod links;
 mod minor_upgrades;

@@ -116,8 +116,7 @@ impl Record {
 
     /// Refuses to replace a cluster on which other clusters or servers depend. WAL cannot be followed across an upgrade.
     pub fn check_nothing_is_cut(&self, old: &ClusterRecord) -> Result<(), Refusal> {
-        let _ = old;
-        Ok(())
+        old.check_no_followers()
     }
 
     /// Checks a change of one cluster against its upgrade. The copy was made from the old cluster's spec, so both specs are frozen.

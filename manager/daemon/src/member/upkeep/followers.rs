@@ -1,0 +1,126 @@
+//! Keeps the followers' slots on a member. A follower streams from one member, and the others advance their slots to its position.
+
+use crate::member::context::NodeContext;
+use crate::network::peers::{Lane, PeerAddress, Peers};
+use pgstead_replication::{Instance, InstanceError};
+use pgstead_types::followers::{FollowersSeen, slot_of, streams_of};
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::report::{ClientAccess, MemberReport};
+use pgstead_types::{Finding, Lsn, MemberId, Tick};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::{JoinHandle, JoinSet};
+
+pub const PATH: &str = "/internal/followers";
+/// Members keep up to this much more WAL than a follower needs.
+const ADVANCE_EVERY: Duration = Duration::from_secs(5);
+const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
+/// A follower reconnects well within this time after a failover or its own restart.
+const DISCONNECTED_AFTER: Duration = Duration::from_secs(60);
+
+/// Asks all members at once. A member that does not answer is left out.
+pub async fn observe(peers: &Peers, record: &Record, cluster: &ClusterRecord) -> BTreeMap<MemberId, FollowersSeen> {
+    let mut asked = JoinSet::new();
+    for member in cluster.members.values() {
+        let Some(node) = record.nodes.get(&member.node) else { continue };
+        let (peers, to, id) = (peers.clone(), PeerAddress::from(node), member.id);
+        asked.spawn(async move {
+            let answer = peers.post_json(&to, Lane::Api, PATH, serde_json::to_vec(&id).ok()?, ANSWER_TIME_MAX).await;
+            Some((id, serde_json::from_slice::<FollowersSeen>(answer.ok()?.body()).ok()?))
+        });
+    }
+    asked.join_all().await.into_iter().flatten().collect()
+}
+
+#[derive(Default)]
+pub struct FollowerWatch {
+    /// The start of the last round, and the followers that it was for.
+    began: Option<(Tick, Vec<String>)>,
+    /// A round waits for other nodes, so it runs beside the member's steps. It returns the followers that do not stream.
+    round: Option<JoinHandle<Result<BTreeSet<String>, InstanceError>>>,
+    has_failed: bool,
+    idle_since: BTreeMap<String, Tick>,
+}
+
+impl FollowerWatch {
+    /// Begins a round if one is due. A cluster without followers has only one, which drops leftover slots.
+    pub async fn look(
+        &mut self,
+        context: &Arc<NodeContext>,
+        instance: &Arc<Instance>,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+    ) -> Vec<Finding> {
+        let now = Tick::now();
+        self.collect_round(cluster, now).await;
+        let names: Vec<String> = cluster.followers.all.keys().cloned().collect();
+        let is_due = self.began.as_ref().is_none_or(|(at, before)| {
+            *before != names || (now.since(*at) >= ADVANCE_EVERY && (self.has_failed || !names.is_empty()))
+        });
+        let access =
+            seen.as_primary().map(|primary| primary.access).or(seen.as_standby().map(|standby| standby.access));
+        if is_due && self.round.is_none() && access == Some(ClientAccess::Open) {
+            self.began = Some((now, names));
+            // The usual follower of a standby cluster is its own source, which connects only after the promotion.
+            let released = cluster.source().and(seen.as_standby()).map(|standby| standby.replayed).unwrap_or_default();
+            self.round = Some(tokio::spawn(tend(context.clone(), instance.clone(), cluster.clone(), released)));
+        }
+        if seen.as_primary().is_none() {
+            self.idle_since.clear();
+        }
+        let long_idle = self.idle_since.iter().filter(|(_, since)| now.since(**since) >= DISCONNECTED_AFTER);
+        long_idle.map(|(follower, _)| disconnected(cluster, follower)).collect()
+    }
+
+    async fn collect_round(&mut self, cluster: &ClusterRecord, now: Tick) {
+        let Some(round) = self.round.take_if(|round| round.is_finished()) else { return };
+        let Ok(result) = round.await else { return };
+        let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
+        match result {
+            Ok(idle) => {
+                let since = |name: &String| (name.clone(), self.idle_since.get(name).copied().unwrap_or(now));
+                self.idle_since = idle.iter().map(since).collect();
+            }
+            // One failure is normal when Postgres stops, or when a follower takes its slot at that moment.
+            Err(error) if had_failed => {
+                tracing::warn!(cluster = %cluster.spec.name, %error, "cannot maintain the followers' slots");
+            }
+            Err(_) => {}
+        }
+    }
+}
+
+/// The slot of a disconnected follower gives up the WAL before `released`.
+async fn tend(
+    context: Arc<NodeContext>,
+    instance: Arc<Instance>,
+    cluster: ClusterRecord,
+    released: Lsn,
+) -> Result<BTreeSet<String>, InstanceError> {
+    let (followers, mut idle) = (&cluster.followers.all, BTreeSet::new());
+    instance.drop_follower_slots(&followers.keys().map(|name| slot_of(name)).collect()).await?;
+    if followers.is_empty() {
+        return Ok(idle);
+    }
+    instance.ensure_follower_role().await?;
+    let members = observe(&context.peers, &context.consensus.record(), &cluster).await;
+    for name in followers.keys() {
+        let received = streams_of(name, members.values()).iter().filter_map(|slot| slot.restart_lsn).min();
+        if received.is_none() {
+            idle.insert(name.clone());
+        }
+        instance.ensure_follower_slot(&slot_of(name), received.unwrap_or(released)).await?;
+    }
+    Ok(idle)
+}
+
+fn disconnected(cluster: &ClusterRecord, follower: &str) -> Finding {
+    let text = format!(
+        "the follower {follower} does not stream from its slot {}. Members keep its WAL up to slot_wal_budget. Start \
+         the follower, or run `pgstead follower remove {} {follower}`",
+        slot_of(follower),
+        cluster.spec.name
+    );
+    Finding::warning("follower_disconnected", text).on_cluster(cluster.id)
+}
