@@ -27,7 +27,8 @@ pub fn save(directory: &Path, credentials: &FollowerCredentials) -> Result<(), F
         ("follower.crt", credentials.certificate_pem.clone()),
         ("follower.key", credentials.key_pem.expose().to_string()),
         ("settings.conf", render_settings(credentials)),
-        (SCRIPT, render_script(credentials)),
+        (SCRIPT, render_script(include_str!("follow.sh"), credentials)),
+        ("rejoin.sh", render_script(include_str!("rejoin.sh"), credentials)),
     ];
     write_files(directory, &files.map(|(name, text)| (directory.join(name), text))).map_err(|why| {
         Failure::failed(format!(
@@ -65,8 +66,8 @@ fn render_settings(credentials: &FollowerCredentials) -> String {
     format!("# The settings in the cluster's spec.\n{}", credentials.settings.iter().map(line).collect::<String>())
 }
 
-fn render_script(credentials: &FollowerCredentials) -> String {
-    include_str!("follow.sh")
+fn render_script(template: &str, credentials: &FollowerCredentials) -> String {
+    template
         .replace("@MAJOR@", &credentials.postgres.to_string())
         .replace("@SLOT@", &shell_word(&credentials.slot()))
         .replace("@CONNINFO@", &shell_word(&conninfo(credentials)))

@@ -122,3 +122,37 @@ async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::R
     run(&bed, "cluster delete app --now --yes").await?;
     source_says(&bed, &source, TRACES, "").await
 }
+
+#[tokio::test]
+async fn the_former_source_follows_and_takes_the_writes_back() -> anyhow::Result<()> {
+    let (bed, source) = (bed(1).await?, ForeignPostgres::start().await?);
+    fill(&source).await?;
+    let before = contents(&source.session("app").await?).await?;
+    import(&bed, &source, &source.uri("app"), "--members 1").await?;
+    let writers = writers(&bed).await?;
+    run(&bed, "cluster verify app").await?;
+    let saved = source.folder().join("old");
+    run(&bed, &format!("follower add app old --save {}", saved.display())).await?;
+    let (uid, gid) = pgstead_cluster_tests::postgres_user().await?;
+    for path in std::fs::read_dir(&saved)?.flatten().map(|entry| entry.path()).chain([saved.clone()]) {
+        std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
+    }
+    source.run("/bin/bash", &[&saved.join("rejoin.sh").to_string_lossy(), &source.data()]).await?;
+
+    steps::request_promotion(&bed).await?;
+    source.stop("fast").await?;
+    source.start_again().await?;
+    bed.leader_node("app").await?;
+    writers.all_write_again(Tick::now(), SOON).await?;
+    let follows = "SELECT status FROM pg_stat_wal_receiver WHERE received_tli > 1";
+    source_says(&bed, &source, follows, "streaming").await.with_context(|| source.log())?;
+    source_says(&bed, &source, "SELECT count(*) FROM pg_replication_slots", "0").await?;
+
+    run(&bed, "cluster demote app --to old").await?;
+    source.sql("app", "SELECT pg_promote()").await?;
+    writers.all_write_again(Tick::now(), SOON).await?;
+    let checked =
+        pgstead_cluster_tests::check(&source.target("app", "app"), &writers.stop().await.acknowledged).await?;
+    ensure!(checked.lost.is_empty(), "{checked:?}");
+    before.ensure_kept(&contents(&source.session("app").await?).await?)
+}
