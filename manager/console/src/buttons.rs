@@ -37,6 +37,9 @@ impl Button {
             _ if !cluster.observed => Some("The controller does not answer, so nothing can be changed."),
             Health::Deleted | Health::Deleting if self != Self::Restore => Some("The cluster is deleted."),
             Health::Creating => Some("The cluster is still being created."),
+            _ if needs_leader && cluster.standby.is_some() => {
+                Some("This needs a leader, and the cluster serves only reads.")
+            }
             _ if needs_leader && cluster.phase != Phase::Confirmed => Some("A change of leader is under way."),
             _ if self == Self::Switchover && cluster.members.len() < 2 => Some("The cluster has no standby."),
             _ if matches!(self, Self::Backup | Self::Drill) && cluster.spec.repositories.is_empty() => {

@@ -280,3 +280,25 @@ async fn a_cluster_that_is_gone_still_has_its_events_and_logs() {
     assert_says(&read(&browser, "/events").await, &["orders-2 leads in epoch 2"]);
     assert_says(&read(&browser, "/logs").await, &["from db2", "checkpoint starting"]);
 }
+
+#[tokio::test]
+async fn a_standby_cluster_shows_its_source_and_its_followers_and_no_outage() {
+    use pgstead_types::record::{Following, Leadership, RepositorySource, Source};
+    let fake = invent(5, 6, FleetState::Healthy);
+    assert!(!read(&Browser::admin(&fake).await, "").await.contains("Moving data"));
+    let mut record = Record::clone(&fake.record());
+    let id = record.cluster_named("orders").unwrap().id;
+    let cluster = record.clusters.get_mut(&id).unwrap();
+    let source = RepositorySource { repository: "far".into(), cluster: id, name: "shop".into(), delay_ms: 0 };
+    cluster.following = Some(Following::of(Source::Repository(source)));
+    cluster.leadership = Leadership::Following { head: cluster.leadership.leader().unwrap() };
+    let follower = pgstead_types::followers::Follower { certificate_pem: String::new(), added_at: WallTime(0) };
+    cluster.followers.all.insert("dr".into(), follower);
+    fake.reset_to(&Arc::new(record));
+    let page = read(&Browser::admin(&fake).await, "").await;
+    assert_says(
+        &page,
+        &["orders is a standby cluster.", "Head orders-1", "Standby of shop", "Follower dr Disconnected"],
+    );
+    assert!(!page.contains("has no leader") && !page.contains("change of leader is under way"), "{page}");
+}

@@ -215,6 +215,15 @@ mod tests {
     }
 
     #[test]
+    fn a_follower_is_admitted_only_from_a_gateway_and_not_while_clients_are_held() {
+        let admits = |line: &&str| line.contains(FOLLOWER_ROLE) && !line.ends_with("reject");
+        let text = render_hba(&open());
+        let lines: Vec<&str> = text.lines().filter(admits).collect();
+        assert_eq!(lines, ["hostssl  replication  pgstead_follower     all  cert map=pgstead_gateways clientname=DN"]);
+        assert_eq!(render_hba(&Rules { access: ClientAccess::Holding, ..open() }).lines().find(admits), None);
+    }
+
+    #[test]
     fn a_denied_address_is_rejected_before_any_line_admits() {
         let denied = ["10.0.0.2".parse().unwrap(), "fd00::2".parse().unwrap()].into();
         let text = render_hba(&Rules { denied, ..open() });

@@ -68,7 +68,7 @@ impl Loss {
     }
 }
 
-/// The changes whose start is among the events, oldest first. The creation of a cluster is none.
+/// The changes whose start is among the events, oldest first. The creation of a cluster is none, and neither is a promotion.
 pub(super) fn changes(events: &[EventView]) -> Vec<LeaderChange> {
     let mut all: Vec<LeaderChange> = Vec::new();
     for event in events {
@@ -95,7 +95,7 @@ pub(super) fn changes(events: &[EventView]) -> Vec<LeaderChange> {
             _ => {}
         }
     }
-    all.retain(|change| !matches!(change.reason(), "created" | "undeleted"));
+    all.retain(|change| !matches!(change.reason(), "created" | "undeleted" | "following_ended" | "unsealed"));
     all
 }
 

@@ -18,11 +18,9 @@ const BEHIND_BYTES: u64 = 16 << 20;
 pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: Option<&LeaderChange>) -> Markup {
     let host = |member: &MemberView| status?.nodes.iter().find(|node| node.id == member.node.id);
     let region = |member: &MemberView| host(member).map_or("", |node| node.region.as_str());
-    let home = cluster.members.iter().find(|member| member.role == Role::Leader).map(region);
+    let home = cluster.members.iter().find(|member| sends(cluster, member)).map(region);
     let mut members = Vec::from_iter(&cluster.members);
-    members.sort_by_key(|member| {
-        (Some(region(member)) != home, region(member), member.role != Role::Leader, &member.name)
-    });
+    members.sort_by_key(|member| (Some(region(member)) != home, region(member), !sends(cluster, member), &member.name));
     let drawing = html! {
         div.topology.wired[home.is_some() && members.len() > 1].unobserved[!cluster.observed] {
             @for group in members.chunk_by(|one, other| region(one) == region(other)) {
@@ -41,6 +39,15 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
             (durability(cluster))
         }
     })
+}
+
+/// The leader, or the head of a cluster that takes no writes.
+fn sender(cluster: &ClusterView) -> Option<&String> {
+    cluster.leader.as_ref().or(cluster.standby.as_ref().map(|standby| &standby.head)).map(|member| &member.name)
+}
+
+fn sends(cluster: &ClusterView, member: &MemberView) -> bool {
+    sender(cluster) == Some(&member.name)
 }
 
 fn region_label(region: &str, home: Option<&str>, status: Option<&StatusView>) -> Markup {
@@ -84,7 +91,7 @@ fn slot(
                 dl {
                     dt { @if is_stale { "Last seen at" } @else { "WAL" } }
                     dd { (known(wal_position(cluster, member).map(|lsn| lsn.to_string()))) }
-                    @if member.role == Role::Leader || is_stale {
+                    @if sends(cluster, member) || is_stale {
                         dt { "Timeline" } dd { (known(seen.and_then(|seen| seen.timeline).map(|timeline| timeline.to_string()))) }
                     } @else {
                         dt { "Behind by" } dd { (known(seen.and_then(|seen| seen.lag_bytes).map(units::bytes))) }
@@ -107,13 +114,14 @@ fn wal_position(cluster: &ClusterView, member: &MemberView) -> Option<Lsn> {
 fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, String) {
     let role = match (member.role, member.standing) {
         (Role::Leader, _) => "Leader",
+        _ if sends(cluster, member) => "Head",
         _ if is_former && !member.is_well() => "Old leader",
         (_, Standing::Joining) => "Joining",
         (_, Standing::Leaving) => "Leaving",
         (_, Standing::Settled) => "Standby",
     };
     let Some(seen) = &member.observed else { return (Tone::Unknown, format!("{role}, not observed")) };
-    let is_changing = cluster.phase != Phase::Confirmed;
+    let is_changing = cluster.phase != Phase::Confirmed && cluster.standby.is_none();
     let is_behind = seen.lag_bytes.max(seen.replay_lag_bytes).is_some_and(|lag| lag > BEHIND_BYTES);
     let (tone, doing) = match (seen.state, &seen.working) {
         _ if seen.stale => (Tone::Bad, format!("silent for {}", units::age(seen.age_ms))),
@@ -125,10 +133,12 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
         (MemberState::Streaming, _) if is_behind => {
             (Tone::Warn, format!("{} to replay", seen.replay_lag_bytes.map_or("much".to_string(), units::bytes)))
         }
+        (MemberState::Streaming, _) if sends(cluster, member) => return (Tone::Info, role.to_string()),
         (MemberState::Streaming, _) => (Tone::Plain, "streaming".into()),
         (_, Some(working)) => {
             let percent = working.percent.map(|percent| format!(" {percent} %")).unwrap_or_default();
-            (Tone::Warn, format!("{}{percent}", working.step.replace('_', " ")))
+            let left = working.left_ms().map(|ms| format!(", {} left", units::age(ms))).unwrap_or_default();
+            (Tone::Warn, format!("{}{percent}{left}", working.step.replace('_', " ")))
         }
         (MemberState::Waiting, _) if is_changing && seen.promised_epoch >= cluster.epoch => {
             (Tone::Plain, "has promised".into())
@@ -144,10 +154,10 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
 
 /// The class and the label of the line to a member.
 fn wire(cluster: &ClusterView, member: &MemberView, tone: Tone, is_former: bool) -> (&'static str, String) {
-    let leader = cluster.leader.as_ref().map(|leader| &leader.name);
+    let leader = sender(cluster);
     match &member.upstream {
         _ if leader.is_none() || cluster.members.len() < 2 => ("idle", String::new()),
-        _ if member.role == Role::Leader => {
+        _ if sends(cluster, member) => {
             ("source", cluster.timeline.map(|timeline| format!("timeline {timeline}")).unwrap_or_default())
         }
         _ if tone == Tone::Unknown => ("idle", "unknown".into()),
@@ -165,7 +175,9 @@ fn durability(cluster: &ClusterView) -> Markup {
         div {
             h3 { "Commits" }
             p {
-                @if set.needed > 0 {
+                @if cluster.standby.is_some() {
+                    "No member takes commits. The head passes its WAL on to the others."
+                } @else if set.needed > 0 {
                     "A commit waits for "
                     @if usize::from(set.needed) < set.members.len() { (set.needed) " of " }
                     (set.members.join(", ")) ". "

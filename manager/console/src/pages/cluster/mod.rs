@@ -7,6 +7,7 @@ mod events;
 mod leader_change;
 mod logs;
 mod members;
+mod moving;
 mod queries;
 mod settings;
 mod shell;

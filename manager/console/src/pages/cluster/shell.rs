@@ -93,6 +93,9 @@ impl Shell {
         match &self.cluster {
             Err(_) if self.is_gone() => (Tone::Plain, "Not found"),
             Err(_) => (Tone::Unknown, "Unknown"),
+            Ok(cluster) if cluster.health == Health::NoLeader && cluster.phase == Phase::Sealed => {
+                (Tone::Info, "Upgrading")
+            }
             Ok(cluster) if cluster.health == Health::NoLeader && cluster.phase != Phase::Confirmed => {
                 (Tone::Warn, "Changing leader")
             }
@@ -128,6 +131,7 @@ impl Shell {
 
 fn describe(cluster: &ClusterView) -> String {
     let commits = match cluster.sync_set.needed {
+        _ if cluster.standby.is_some() => "takes no writes".to_string(),
         0 => "commits wait for no standby".to_string(),
         needed => format!("a commit waits for {}", units::plural(needed.into(), "standby")),
     };

@@ -2,10 +2,10 @@
 
 use super::leader_change::{self, KINDS, LeaderChange};
 use super::shell::{Shell, api_path, read_as_operator};
-use super::{backups, charts, logs, members, queries, verdict};
+use super::{backups, charts, logs, members, moving, queries, verdict};
 use crate::frame::Page;
 use crate::visit::{Part, Visit};
-use crate::widgets::{Card, Tone, command, empty, finding, more, paths, units};
+use crate::widgets::{Card, Tone, command, empty, finding, more, paths, prose, sentence, units};
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
@@ -23,10 +23,11 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
     if shell.is_gone() {
         return visit.show(gone(&visit, &shell));
     }
-    let changes = recent_changes(&visit, &shell, events, &path).await;
+    let (changes, progress) =
+        tokio::join!(recent_changes(&visit, &shell, events, &path), moving::read_progress(&visit, &shell.cluster));
     let content = html! {
         (verdict::card(&shell.name, &shell.cluster, &changes, visit.now))
-        @if let Ok(cluster) = &shell.cluster { (notes(cluster, visit.now)) }
+        @if let Ok(cluster) = &shell.cluster { (notes(cluster, progress.as_deref(), visit.now)) }
     };
     let rest = match &shell.cluster {
         Ok(cluster) => details(&visit, &shell, cluster, changes.last()).await,
@@ -38,6 +39,9 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
 
 async fn recent_changes(visit: &Visit, shell: &Shell, events: Part<EventsView>, path: &str) -> Vec<LeaderChange> {
     let cluster = shell.cluster.as_ref().ok();
+    if cluster.is_some_and(|cluster| cluster.standby.is_some()) {
+        return Vec::new();
+    }
     let read = |events: Part<EventsView>| {
         let mut events = events.map(|view| view.events).unwrap_or_default();
         // A name also matches the cluster that a rollback has replaced.
@@ -60,7 +64,8 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
     let (name, failover) = (&shell.name, change.filter(|change| !change.is_planned()));
     let former = failover.and_then(LeaderChange::old_leader);
     let status_path = paths::with_query("/v1/status", &[("name", name), ("limit", "1")]);
-    let (status, series, sessions, logs, archives) = tokio::join!(
+    let (moving, status, series, sessions, logs, archives) = tokio::join!(
+        moving::card(visit, cluster),
         visit.get::<StatusView>(&status_path),
         charts::read_main(visit, name, failover),
         sessions_card(visit, shell, failover),
@@ -70,6 +75,7 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
     // The forecast goes into the shorter column.
     let (forecast, has_many) = (members::forecast_card(cluster), cluster.findings.len() > 1);
     html! {
+        (moving)
         div #state class=(if cluster.members.len() > NARROW_MEMBERS_MAX { "stack" } else { "split" }) {
             div.pile { (members::card(cluster, status.as_ref().ok(), change)) @if has_many { (forecast) } }
             div.pile.first[!cluster.findings.is_empty()] { (findings_card(cluster, visit.now)) @if !has_many { (forecast) } }
@@ -108,11 +114,15 @@ fn findings_card(cluster: &ClusterView, now: WallTime) -> Markup {
 }
 
 /// Facts that are rare, and that change the meaning of the page.
-fn notes(cluster: &ClusterView, now: WallTime) -> Markup {
+fn notes(cluster: &ClusterView, progress: Option<&str>, now: WallTime) -> Markup {
     let link = |name: &str| html! { a href=(paths::cluster(name)) { (name) } };
     html! {
         @if let Some(operation) = cluster.operation {
-            p.note.info #operation { "An operation is under way. " a href={ "/ui/operations/" (operation) } { "Follow it" } "." }
+            p.note.info #operation {
+                "An operation is under way. "
+                @if let Some(progress) = progress { (prose(&sentence(progress))) " " }
+                a href={ "/ui/operations/" (operation) } { "Follow it" } "."
+            }
         }
         @if let Some(scheduled) = &cluster.scheduled {
             p.note.info #scheduled {

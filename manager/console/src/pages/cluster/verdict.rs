@@ -59,6 +59,11 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
     let Some(cluster) = cluster else { return format!("{name} cannot be read.") };
     match (cluster.health, leader) {
         (Health::Healthy | Health::Degraded, _) if cluster.kept_aside_by.is_some() => format!("{name} is kept aside."),
+        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Following => {
+            format!("{name} is a standby cluster.")
+        }
+        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Sealed => format!("{name} is demoted."),
+        (Health::NoLeader, _) if cluster.phase == Phase::Sealed => format!("{name} pauses for its upgrade."),
         (Health::Healthy | Health::Degraded, Some(leader))
             if change.and_then(LeaderChange::old_leader) == Some(leader) =>
         {
@@ -94,6 +99,9 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
             say(Tone::Bad, "Commits may be lost.")
         }
         _ if open.is_some() => say(Tone::Good, "No action is needed yet."),
+        Health::NoLeader if cluster.phase == Phase::Sealed && errors == 0 => {
+            say(Tone::Info, "No action is needed yet.")
+        }
         Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
         _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
         _ if warnings > 0 => (Tone::Warn, format!("Check {}.", units::plural(warnings, "warning"))),
@@ -150,6 +158,13 @@ fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: Wa
                 Loss::Unknown => (Tone::Unknown, "Unknown"),
             };
             (figure("Acknowledged commits lost", tone, lost, ""))
+        } @else if let Some(standby) = serving.and_then(|cluster| cluster.standby.as_ref()) {
+            (figure("Head", Tone::Plain, &standby.head.name, ""))
+            @match (&standby.successor, standby.lag_bytes) {
+                (Some(successor), _) => (figure("Successor", Tone::Plain, successor, "")),
+                (None, Some(lag)) => (figure("Behind its source", Tone::Plain, units::bytes(lag), "")),
+                (None, None) => (figure("Behind its source", Tone::Unknown, units::UNKNOWN, "")),
+            }
         } @else if let Some(cluster) = serving {
             (figure("Leader", Tone::Plain, cluster.leader.as_ref().map_or(units::UNKNOWN, |leader| leader.name.as_str()), ""))
             @let (tone, at_risk) = at_risk(cluster);
