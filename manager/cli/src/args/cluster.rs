@@ -37,6 +37,12 @@ pub enum ClusterCommands {
         /// Create a standby cluster of a cluster in another deployment, with the directory from `pgstead follower add`
         #[arg(long, value_name = "DIRECTORY", conflicts_with = "follow_repository")]
         follow: Option<std::path::PathBuf>,
+        /// Create a standby cluster that fetches its source's WAL from a repository, such as far/app. It takes over the source's spec
+        #[arg(long, value_name = "REPOSITORY/CLUSTER")]
+        follow_repository: Option<String>,
+        /// Stay this far behind the source, such as 4h. The cluster has one member, unless you give --members
+        #[arg(long, value_name = "TIME", value_parser = pgstead_api::parse_duration, requires = "follow_repository")]
+        delay: Option<std::time::Duration>,
     },
     /// Stop a cluster's writes, so that a follower can be promoted with every commit
     Demote(super::follower::DemoteArgs),
@@ -275,12 +281,6 @@ pub struct CreateArgs {
     /// The major version of Postgres, such as 17 [default: the newest that enough nodes have]
     #[arg(long, value_name = "MAJOR")]
     pub postgres: Option<u16>,
-    /// Create a standby cluster that fetches its source's WAL from a repository, such as far/app. It takes over the source's spec
-    #[arg(long, value_name = "REPOSITORY/CLUSTER")]
-    pub follow_repository: Option<String>,
-    /// Stay this far behind the source, such as 4h. The cluster has one member, unless you give --members
-    #[arg(long, value_name = "TIME", value_parser = pgstead_api::parse_duration, requires = "follow_repository")]
-    pub delay: Option<std::time::Duration>,
     /// The default locale of the databases, such as en_US.UTF-8; every member's host must have it [default: C.UTF-8]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,

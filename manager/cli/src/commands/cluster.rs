@@ -11,8 +11,8 @@ use pgstead_api::client::Client;
 
 pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
-        ClusterCommands::Create { args, .. } if args.follow_repository.is_some() => {
-            super::follow_repository::create(args, client, screen).await
+        ClusterCommands::Create { args, follow_repository: Some(source), delay, .. } => {
+            super::follow_repository::create(args, source, *delay, client, screen).await
         }
         ClusterCommands::Demote(args) => super::handover::demote(args, client, screen).await,
         ClusterCommands::Follow(args) => super::handover::follow(args, client, screen).await,

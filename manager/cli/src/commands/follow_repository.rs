@@ -8,30 +8,36 @@ use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::client::Client;
 use pgstead_types::spec::ClusterSpec;
 use serde_json::Value;
+use std::time::Duration;
 
 /// The keys of a spec that the source's data decides.
 const OF_SOURCE: [&str; 5] = ["database", "owner", "postgres", "locale", "encoding"];
 
-pub async fn create(args: &CreateArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let named = args.follow_repository.as_deref().and_then(|text| text.split_once('/'));
-    let (repository, source) = named
+pub async fn create(
+    args: &CreateArgs,
+    source: &str,
+    delay: Option<Duration>,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let (repository, source) = source
+        .split_once('/')
         .filter(|(repository, source)| !repository.is_empty() && !source.is_empty())
         .ok_or_else(|| Failure::usage("--follow-repository needs a repository and a cluster in it, such as far/app"))?;
     let (spec, name) = (crate::spec::read(args, screen.input)?, &args.name);
     let mut change = changes_of(&spec)?;
     change.durability = args.durability.or(change.durability);
-    let members =
-        args.members.or(change.members_asked()).unwrap_or(if args.delay.is_some() { 1 } else { spec.members });
+    let members = args.members.or(change.members_asked()).unwrap_or(if delay.is_some() { 1 } else { spec.members });
     let body = RestoreBody {
         purpose: RestorePurpose::Standby,
         name: Some(name.clone()),
         members: Some(members),
         repository: Some(repository.to_string()),
-        delay_s: args.delay.map(|delay| delay.as_secs()),
+        delay_s: delay.map(|delay| delay.as_secs()),
         spec: Some(change),
         ..RestoreBody::default()
     };
-    let next = match args.delay {
+    let next = match delay {
         Some(_) => format!("`pgstead cluster fork {name} NAME --at TIME` makes a copy of a later moment"),
         None => format!("`pgstead cluster promote {name}` makes it take writes"),
     };

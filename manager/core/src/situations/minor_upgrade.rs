@@ -63,7 +63,8 @@ fn failure_of(report: &MemberReport, counts: impl Fn(Step) -> bool) -> Option<St
     let failed = report.working.as_ref().filter(|working| counts(working.step) && working.attempt >= ATTEMPTS_MAX);
     let is_fatal = |trouble: &&Trouble| matches!(trouble, Trouble::CrashLoop { .. } | Trouble::RecoveryStuck { .. });
     // While a step is being repeated, wait for its error, which says more than the count of crashes.
-    let trouble = report.troubles.iter().find(is_fatal).filter(|_| report.working.is_none());
+    let trouble =
+        report.troubles.iter().find(is_fatal).filter(|_| report.working.is_none() && version_of(report).is_none());
     failed.and_then(|working| working.error.clone()).or(trouble.map(Trouble::to_string))
 }
 

@@ -7,7 +7,7 @@ use crate::admin_requests::rollback::free_name;
 use pgstead_api::backend::{Accepted, Rejected};
 use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade, MinorVersion, version_numbers};
-use pgstead_types::record::{ClusterChange, ClusterRecord};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Source};
 use pgstead_types::{ClusterId, OperationId};
 use uuid::Uuid;
 
@@ -74,6 +74,11 @@ impl NodeBackend {
                 false => Ok(MinorChange::Pin { operation, version: asked.undo.then_some(to) }),
             };
         };
+        if cluster.head().is_some() && !matches!(cluster.source(), Some(Source::Repository(_))) {
+            return Err(conflict(format!(
+                "{name} takes no writes, and cannot be forked for a rehearsal; run `pgstead cluster restart {name}` instead"
+            )));
+        }
         let lacking = hosts
             .lacking(&from)
             .map(|names| format!("there is no copy of Postgres {from} on {names}, so --undo will not work"));

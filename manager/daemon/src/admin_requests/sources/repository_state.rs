@@ -18,6 +18,14 @@ impl NodeBackend {
         if self.cluster(source.cluster).is_ok_and(serves) {
             return SourceSeen::Writable { why: format!("{} takes writes; {}", source.name, advice(cluster, source)) };
         }
+        let is_successor = |live: &ClusterRecord| live.demoted_to() == Some(cluster.id.to_string().as_str());
+        // The record has a local source's seal before the repository does.
+        if let Some(live) = self.cluster(source.cluster).ok().filter(is_successor)
+            && let Some(position) = live.sealed_at()
+            && !self.consensus.record().promotions.contains_key(&cluster.id)
+        {
+            return SourceSeen::Sealed { position, last_timeline: live.last_timeline };
+        }
         let unknown = |why| SourceSeen::Unknown { why: format!("repository {}: {why:#}", source.repository) };
         self.read_repository(cluster, source).await.unwrap_or_else(unknown)
     }
@@ -56,7 +64,7 @@ impl NodeBackend {
             },
             (None, Some(at)) => SourceSeen::Writable {
                 why: format!(
-                    "{name} took writes at {at}. If it is lost since, try again in a minute; otherwise {}",
+                    "{name} took writes at {at}. If it was lost or demoted since, try again in a minute; otherwise {}",
                     advice(cluster, source)
                 ),
             },

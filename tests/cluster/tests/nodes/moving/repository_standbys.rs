@@ -82,8 +82,20 @@ async fn a_standby_cluster_follows_a_switchover_and_is_promoted_at_the_seal_in_t
     bed.insert(2).await?;
     all_have(&bed, "dr", "1 2").await?;
 
-    writers.stop().await;
-    Ok(())
+    let (before, id) = (contents(&bed, "app").await?, bed.client()?.cluster("dr").await?.id);
+    bed.run_command("cluster create other --follow-repository near/app --members 1").await?;
+    bed.expect_refusal("cluster promote dr", &format!("demote app --to {id}")).await?;
+    bed.run_command(&format!("cluster demote app --to {id} --yes")).await?;
+    bed.run_command("cluster promote dr").await?;
+    bed.expect_refusal("cluster promote other --accept-data-loss --yes", "only that successor").await?;
+    let ids: Vec<i64> = writers.stop().await.acknowledged.iter().map(|row| row.id).collect();
+    let leader = bed.superuser("dr", "app").await?;
+    let found: i64 =
+        leader.query_one("select count(*) from written where id = any($1::bigint[])", &[&ids]).await?.get(0);
+    ensure!(found > 0 && found == ids.len() as i64, "dr has {found} of {} acknowledged rows", ids.len());
+    before.ensure_kept(&contents(&bed, "dr").await?)?;
+    leader.batch_execute("insert into t values (3)").await?;
+    all_have(&bed, "dr", "1 2 3").await
 }
 
 mod long {
@@ -91,7 +103,7 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "a rebuild takes long"]
-    async fn missing_wal_is_reported_and_the_next_backup_rebuilds_the_head() -> anyhow::Result<()> {
+    async fn missing_wal_and_a_rollback_are_reported_and_the_next_backup_rebuilds_the_head() -> anyhow::Result<()> {
         let bed = Bed::with_backups(1, "", "").await?;
         bed.run_command("cluster create dr --follow-repository near/app --members 1").await?;
         bed.insert(1).await?;
@@ -107,6 +119,9 @@ mod long {
         ensure!(bed.finding("dr", "source_unavailable").await?.contains("has expired or is missing"));
         all_have(&bed, "dr", "1").await?;
         bed.run_command("backup create app").await?;
-        all_have(&bed, "dr", "1 2 3").await
+        all_have(&bed, "dr", "1 2 3").await?;
+        bed.run_command(&format!("cluster rollback app --at {} --yes", bed.insert(4).await?)).await?;
+        ensure!(bed.finding("dr", "source_replaced").await?.contains("rollback"));
+        Ok(())
     }
 }

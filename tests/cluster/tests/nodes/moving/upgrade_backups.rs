@@ -64,3 +64,27 @@ mod slow {
         bed.run_command(&format!("backup drill app --repository near --at {after_upgrade}")).await.map(drop)
     }
 }
+
+mod long {
+    use crate::support::Bed;
+    use anyhow::ensure;
+    use pgstead_cluster_tests::fixtures::Pinned;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "upgrades a cluster"]
+    async fn after_an_undo_the_old_backups_go_on_and_a_replica_of_the_new_version_says_so() -> anyhow::Result<()> {
+        let bed = Bed::with_backups(1, &Pinned::node_config(&[Pinned::V15, Pinned::V17])?, "--postgres 15").await?;
+        bed.insert(1).await?;
+        bed.run_command("cluster upgrade app --to 17 --max-pause 10m --yes").await?;
+        bed.insert(2).await?;
+        bed.run_command("backup create app").await?;
+        bed.run_command("cluster create dr --follow-repository near/app --delay 1m").await?;
+        bed.run_command("cluster upgrade app --undo --accept-data-loss --yes").await?;
+        ensure!(bed.finding("dr", "source_replaced").await?.contains("undo of its upgrade"));
+        bed.insert(3).await?;
+        bed.wait_protected("app").await?;
+        bed.restores("", "1 3").await?;
+        bed.expect_output("backup fetch app --url @/near --recovery-key-file @/key --into @/plain", &["Postgres 15"])
+            .await
+    }
+}
