@@ -117,8 +117,8 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
 ("POST", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
     ("DELETE", "/v1/clusters/{cluster}/rollback", Owner, Cluster),
     ("GET", "/v1/clusters/{cluster}/upgrade", Viewer, Cluster),
-    ("POST", "/v1/clusters/{cluster}/upgrade", Owner, Cluster),
-    ("DELETE", "/v1/clusters/{cluster}/upgrade", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/upgrade", Admin, Cluster),
+    ("DELETE", "/v1/clusters/{cluster}/upgrade", Admin, Cluster),
     ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
     // Queries.

@@ -74,8 +74,12 @@ fn is_leader_changing(record: &Record, next: u64) -> bool {
     let unread = record.events.iter().rev().take_while(|event| event.sequence >= next);
     let mut steps =
         unread.filter(|event| matches!(event.kind.as_str(), "epoch_began" | "leader_chosen" | "leader_promoted"));
-    steps
-        .any(|event| event.cluster.and_then(|id| record.clusters.get(&id)).is_some_and(|held| !held.has_stable_roles()))
+    steps.any(|event| {
+        event
+            .cluster
+            .and_then(|id| record.clusters.get(&id))
+            .is_some_and(|held| held.check_active().is_ok() && !held.has_stable_roles())
+    })
 }
 
 impl Feed {

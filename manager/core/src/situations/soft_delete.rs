@@ -37,6 +37,14 @@ pub(crate) fn plan(
         }
         return plan;
     }
+    // The lost entries may have let this cluster serve, as the undo of an upgrade does. It would then have the only copy of some commits.
+    if cluster.recovering().is_some() {
+        let text = format!(
+            "{name} may have commits that the recovered record does not know, so it is kept without a time limit; \
+             `pgstead cluster delete {name} --now` removes it"
+        );
+        return plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+    }
     let text =
         format!("{name} is deleted and kept until {}; `pgstead cluster undelete {name}` gives it back", deleted.until);
     if !cluster.is_kept_by_upgrade() {

@@ -64,9 +64,12 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
 /// The nodes that lead a cluster. `None` during a failover or switchover: the current controller already has the members' reports, and
 /// finishes sooner than another would.
 fn leading_nodes(record: &Record) -> Option<BTreeSet<NodeId>> {
-    let settled = |cluster: &ClusterRecord| cluster.has_stable_roles() && cluster.switchover.is_none();
-    let led = record.clusters.values().filter_map(|cluster| cluster.leader()).map(|leader| leader.node);
-    record.clusters.values().all(settled).then(|| led.collect())
+    let settled = |cluster: &ClusterRecord| {
+        cluster.has_stable_roles() && cluster.switchover.is_none() && !cluster.is_held_by_upgrade()
+    };
+    let active = || record.clusters.values().filter(|cluster| cluster.check_active().is_ok());
+    let led = active().filter_map(|cluster| cluster.leader()).map(|leader| leader.node);
+    active().all(settled).then(|| led.collect())
 }
 
 pub async fn run(consensus: Consensus<TokioRuntime>, lines: LineWatch, mut stop: watch::Receiver<bool>) {

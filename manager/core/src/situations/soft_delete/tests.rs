@@ -65,3 +65,20 @@ fn a_clock_that_was_ahead_keeps_nothing_for_ever() {
     assert_eq!(world.decide().change, None);
     assert!(world.later(DAY).decide().change.is_some());
 }
+
+#[test]
+fn a_cluster_that_has_not_served_since_a_recovery_of_the_quorum_is_never_removed() {
+    let mut world = kept(None).recorded(|record| {
+        let recovery = pgstead_types::RecoveryId::from_u128(1);
+        record.recovered = Some(pgstead_types::record::Recovered {
+            recovery,
+            epoch: record.epoch,
+            lost: [].into(),
+            retired: [].into(),
+            ended: false,
+        });
+    });
+    world.observed.wall = WallTime(0).plus(DAY * 30);
+    assert_eq!(world.decide().change, None);
+    assert_eq!(world.later(DAY * 2).decide().change, None);
+}

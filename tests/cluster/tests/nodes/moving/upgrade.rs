@@ -20,6 +20,7 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     bed.crash_leader("app").await?;
     bed.wait_healthy("app", LATER).await?;
 
+    let idle = session(&app).await?;
     let options = format!("--to {major} --yes --max-pause 10m");
     upgraded(&bed, &format!("{options} --no-wait")).await?;
     let frozen = bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?;
@@ -41,6 +42,7 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
         ["expected pause", "writes paused", "app-15, stopped", "depot.scratch"].iter().all(|text| said.contains(text)),
         "{said}"
     );
+    ensure!(idle.batch_execute("SELECT").await.is_err(), "a session has moved to another cluster");
     let view = bed.client()?.last_upgrade("app").await?;
     let rebuilt = bed.member_on("app", held_back).await?.name;
     let as_expected = view.standbys.iter().filter(|one| one.delta_bytes.is_none() == (one.member == rebuilt));
@@ -120,6 +122,10 @@ mod slow {
         ] {
             refused(&bed, options, &[text]).await?;
         }
+        let saved = bed.folder().join("follower").display().to_string();
+        bed.pgstead(&["follower", "add", "app", "faraway", "--save", &saved]).await?.output()?;
+        refused(&bed, TO_17, &["faraway", "follower remove"]).await?;
+        bed.pgstead(&["follower", "remove", "app", "faraway"]).await?.output()?;
         // Any pause would end this session.
         let inside = bed.superuser("app", "app").await?;
         inside.batch_execute("ALTER ROLE couriers SET force_parallel_mode = on").await?;

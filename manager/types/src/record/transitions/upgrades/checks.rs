@@ -76,6 +76,9 @@ impl Record {
         }
         self.check_can_be_replaced(old)?;
         old.check_idle()?;
+        if old.planned.minor.running().is_some() {
+            return Err(conflict(format!("a minor upgrade of {name} is under way; wait for it to end")));
+        }
         self.check_links_for_upgrade(old, asked)?;
         if old.following.is_some() || old.seal.is_some() {
             return Err(conflict(format!("cluster {name} is a standby cluster, or is becoming one; promote it first")));
