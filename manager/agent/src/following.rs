@@ -4,17 +4,20 @@
 use crate::action::Action;
 use crate::context::{self, MemberContext, Next};
 use crate::standby;
+use pgstead_types::record::Source;
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, StandbySeen, Upstream};
 use pgstead_types::{MemberId, Position, Step};
 
 pub(crate) fn next(context: &MemberContext<'_>, head: MemberId) -> Next {
     let incarnation = context.member.current();
     let is_running = |step| context.seen.working.as_ref().is_some_and(|work| work.step == step && work.error.is_none());
+    let can_resume = context.member.id == head && matches!(context.cluster.source(), Some(Source::Repository(_)));
     match (&context.seen.data, &context.seen.postgres) {
         (DataSeen::Foreign { .. }, _) => Next::wait(),
         (DataSeen::Present(identity), _) if identity.incarnation == incarnation => run(context, head),
         (DataSeen::Lost { .. }, _) if !context::may_replace_lost_data(context) => context::data_lost(context),
         (DataSeen::Partial, _) if is_running(Step::Clone) => copy(context, head),
+        (DataSeen::Partial, PostgresSeen::Down { .. }) if can_resume => copy(context, head),
         (DataSeen::Partial, PostgresSeen::Down { .. }) if context.awaits_adoption() => {
             Next::act(Action::AdoptData { incarnation })
         }

@@ -51,7 +51,7 @@ pub async fn run(command: &BackupCommands, client: &Client, screen: &mut Screen<
             screen.show(&read, |all, width| render::archives(all, width)).and(outcome)?;
             let is_bad = |one: &&ArchiveView| {
                 one.has_gap
-                    || one.backups.is_empty()
+                    || one.restorable.is_empty()
                     || !one.damaged.is_empty()
                     || one.backups.iter().any(|backup| backup.flaw.is_some())
             };

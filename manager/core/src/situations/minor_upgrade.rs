@@ -180,3 +180,56 @@ pub fn minor_findings(record: &Record) -> impl Iterator<Item = Finding> {
         Some(finding.on_cluster(cluster.id))
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::observed::testing::{OPERATION, World, lag, world};
+    use pgstead_types::OperationId;
+    use pgstead_types::record::ClusterChange;
+    use pgstead_types::report::Working;
+
+    fn in_phase(phase: MinorPhase) -> World {
+        let upgrade = MinorUpgrade {
+            operation: OPERATION,
+            from: "15.1".into(),
+            to: "15.2".into(),
+            undo: false,
+            fork: ClusterId::from_u128(99),
+            fork_name: "app-rehearsal".into(),
+            restart: Some(OperationId::from_u128(8)),
+            fallback: Some("15.1".into()),
+            phase,
+            warnings: Vec::new(),
+        };
+        let mut world = world().leader("a").standby("b", lag(0));
+        world.apply(ClusterChange::MinorVersion { minor: MinorChange::Begin(Box::new(upgrade)) }).unwrap();
+        world
+    }
+
+    fn step(world: &mut World) -> MinorChange {
+        let step = decide_minor(&Record::default(), &world.record, &world.observed, &world.policy);
+        let Some(MinorStep::Change(_, minor)) = step else { panic!("{step:?}") };
+        world.apply(ClusterChange::MinorVersion { minor: minor.clone() }).unwrap();
+        minor
+    }
+
+    #[test]
+    fn deleting_the_fork_cancels_the_upgrade() {
+        let mut world = in_phase(MinorPhase::Rehearsing);
+        assert!(matches!(step(&mut world), MinorChange::End { failure: Some(why), .. } if why.contains("deleted")));
+        assert_eq!(world.record.restart, None);
+    }
+
+    #[test]
+    fn a_member_that_does_not_start_ends_the_restart_and_pins_the_previous_version() {
+        let mut world = in_phase(MinorPhase::Rehearsed);
+        step(&mut world);
+        assert!(world.record.restart.is_some() && world.record.planned.minor.pinned.is_none());
+        let error = Some("no such symbol".to_string());
+        let failed = Working { step: Step::StartStandby, elapsed_ms: 0, attempt: ATTEMPTS_MAX, percent: None, error };
+        let mut world = world.report("b", |report| report.working = Some(failed));
+        assert!(matches!(step(&mut world), MinorChange::End { failure: Some(why), .. } if why.contains("symbol")));
+        assert_eq!((world.record.restart, world.record.planned.minor.pinned), (None, Some("15.1".into())));
+    }
+}

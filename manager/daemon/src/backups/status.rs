@@ -171,7 +171,7 @@ pub fn archive_view(record: &Record, cluster: ClusterId, repository: &str, catal
         failure: None,
         restorable: catalog.restorable().into_iter().map(Into::into).collect(),
         backups: catalog.backups.iter().map(backup).collect(),
-        has_gap: (catalog.current().is_none() && catalog.good().next().is_some())
+        has_gap: (catalog.current_start().is_none() && catalog.good().next().or(catalog.upgrade_start()).is_some())
             || catalog.gap(window, WallTime::now().into()).is_some(),
         damaged: catalog.damaged(),
         verified_at: catalog.verified.as_ref().map(|verified| verified.at.to_string()),

@@ -6,7 +6,7 @@ use anyhow::Context;
 use pgstead_backups::{Ahead, Ending, Repository};
 use pgstead_core::SourceSeen;
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterRecord, Lifecycle, RepositorySource};
+use pgstead_types::record::{ClusterRecord, RepositorySource};
 use std::time::Duration;
 
 /// A leader stores a sign of life every minute.
@@ -14,17 +14,22 @@ const ALIVE_FOR: Duration = Duration::from_secs(70);
 
 impl NodeBackend {
     pub(super) async fn observe_repository(&self, cluster: &ClusterRecord, source: &RepositorySource) -> SourceSeen {
-        let serves = |live: ClusterRecord| live.lifecycle == Lifecycle::Active && live.is_confirmed();
-        if self.cluster(source.cluster).is_ok_and(serves) {
-            return SourceSeen::Writable { why: format!("{} takes writes; {}", source.name, advice(cluster, source)) };
-        }
-        let is_successor = |live: &ClusterRecord| live.demoted_to() == Some(cluster.id.to_string().as_str());
-        // The record has a local source's seal before the repository does.
-        if let Some(live) = self.cluster(source.cluster).ok().filter(is_successor)
-            && let Some(position) = live.sealed_at()
-            && !self.consensus.record().promotions.contains_key(&cluster.id)
-        {
-            return SourceSeen::Sealed { position, last_timeline: live.last_timeline };
+        let record = self.consensus.record();
+        if let Some(live) = record.local_source_of(cluster) {
+            let Some(position) = live.sealed_at().filter(|_| live.is_sealed_for(cluster.id)) else {
+                let why = match live.demoted_to().filter(|_| live.sealed_at().is_some()) {
+                    Some(successor) => for_another(&source.name, successor),
+                    None => format!(
+                        "{} takes writes, or will again. If it is lost, delete it; otherwise {}",
+                        live.spec.name,
+                        advice(cluster, source)
+                    ),
+                };
+                return SourceSeen::Writable { why };
+            };
+            if record.promotions.get(&cluster.id).is_none_or(|asked| !asked.accepts_data_loss) {
+                return SourceSeen::Sealed { position, last_timeline: live.last_timeline };
+            }
         }
         let unknown = |why| SourceSeen::Unknown { why: format!("repository {}: {why:#}", source.repository) };
         self.read_repository(cluster, source).await.unwrap_or_else(unknown)
@@ -57,11 +62,7 @@ impl NodeBackend {
                     false => SourceSeen::Sealed { position: seal, last_timeline },
                 }
             }
-            (Some(Ending::Demoted { successor, .. }), _) => SourceSeen::Writable {
-                why: format!(
-                    "{name} was demoted for {successor}, and only that successor may take writes; fork this cluster instead"
-                ),
-            },
+            (Some(Ending::Demoted { successor, .. }), _) => SourceSeen::Writable { why: for_another(name, &successor) },
             (None, Some(at)) => SourceSeen::Writable {
                 why: format!(
                     "{name} took writes at {at}. If it was lost or demoted since, try again in a minute; otherwise {}",
@@ -75,6 +76,10 @@ impl NodeBackend {
             },
         })
     }
+}
+
+fn for_another(name: &str, successor: &str) -> String {
+    format!("{name} was demoted for {successor}, and only that successor may take writes; fork this cluster instead")
 }
 
 fn advice(cluster: &ClusterRecord, source: &RepositorySource) -> String {

@@ -3,7 +3,7 @@
 use super::execute::Executor;
 use crate::backups::detached_threads::{blocking, stoppable};
 use crate::backups::feed_head::due_until;
-use pgstead_backups::{Catalog, Error, Progress, Repository, discard_unfinished, extend_wal, restore};
+use pgstead_backups::{Catalog, Error, Progress, Repository, Unfinished, discard_unfinished, extend_wal, restore};
 use pgstead_types::record::{CatchUp, RepositorySource};
 use pgstead_types::report::DataSeen;
 use std::sync::Arc;
@@ -15,20 +15,29 @@ impl Executor<'_> {
     pub(super) async fn copy_from_repository(&self, source: &RepositorySource) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&source.repository)?.clone();
         let (cluster, until) = (source.cluster, due_until(source));
+        let (data_dir, is_own) = (self.instance.config().data_dir.clone(), self.instance.take_over_restore().await?);
+        let begun = Unfinished::find(&data_dir).filter(|_| is_own).map(|begun| begun.backup);
         let (archive, mut backup, end) = blocking(move || {
             let archive = Repository::open(&repository)?.archive(cluster);
-            let (id, end) = Catalog::read(&archive)?.backup_to_follow(until).map(|backup| (backup.id, backup.end))?;
-            Ok((archive, id, end))
+            let catalog = Catalog::read(&archive)?;
+            let backup = match begun.and_then(|id| catalog.backup(id).ok()) {
+                Some(begun) => begun,
+                None => catalog.backup_to_follow(until)?,
+            };
+            Ok((archive, backup.id, backup.end))
         })
         .await?;
-        self.set_old_data_aside()?;
-        self.instance.begin_restore().await?;
-        let data_dir = self.instance.config().data_dir.clone();
+        if begun != Some(backup) {
+            self.instance.discard_partial().await?;
+            self.set_old_data_aside()?;
+            self.instance.begin_restore().await?;
+        }
         self.with_progress(move |progress| {
             // Each round takes an older backup, so the loop ends.
             loop {
                 match restore(&archive, backup, end, &data_dir, progress) {
                     Err(Error::NeedsOlderBackup { older, .. }) => backup = older.backup,
+                    Err(error) if !error.may_pass() => return discard_unfinished(&data_dir, progress).and(Err(error)),
                     restored => return restored,
                 }
                 discard_unfinished(&data_dir, progress)?;

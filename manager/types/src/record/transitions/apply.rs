@@ -238,6 +238,7 @@ impl Record {
         }
         self.check_against_upgrades(held, change)?;
         self.check_against_rollbacks(held, change)?;
+        self.check_one_side_writes(held, change)?;
         // Apply the change to a copy of the cluster, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
         let mut cluster = before.clone();

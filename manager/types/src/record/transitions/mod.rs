@@ -18,6 +18,7 @@ mod following;
 mod handover;
 mod home;
 mod links;
+mod local_source;
 mod lock_out;
 pub(super) mod members;
 mod minor_upgrade;

@@ -88,6 +88,7 @@ async fn a_standby_cluster_follows_a_switchover_and_is_promoted_at_the_seal_in_t
     bed.run_command(&format!("cluster demote app --to {id} --yes")).await?;
     bed.run_command("cluster promote dr").await?;
     bed.expect_refusal("cluster promote other --accept-data-loss --yes", "only that successor").await?;
+    bed.expect_refusal("cluster promote app --accept-data-loss --yes", "dr may take writes").await?;
     let ids: Vec<i64> = writers.stop().await.acknowledged.iter().map(|row| row.id).collect();
     let leader = bed.superuser("dr", "app").await?;
     let found: i64 =
@@ -100,6 +101,36 @@ async fn a_standby_cluster_follows_a_switchover_and_is_promoted_at_the_seal_in_t
 
 mod long {
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "waits until the source's last sign of life is old"]
+    async fn another_deployment_follows_through_a_crash_and_takes_over_once_the_source_is_silent() -> anyhow::Result<()>
+    {
+        use pgstead_cluster_tests::Testbed;
+        let mut bed = Bed::with_backups(1, "", "").await?;
+        bed.insert(1).await?;
+        let place = format!("--url {0}/near --recovery-key-file {0}/key", bed.folder().display());
+        let mut other = std::mem::replace(&mut *bed, Testbed::start(1).await?);
+        bed.run_command(&format!("repository add far {place}")).await?;
+        bed.run_command("cluster create dr --follow-repository far/app --members 1").await?;
+        all_have(&bed, "dr", "1").await?;
+        bed.expect_refusal("cluster promote dr --accept-data-loss --yes", "took writes at").await?;
+        bed.expect_refusal("repository remove far", "follows a source").await?;
+        bed.kill_node(1)?;
+
+        std::mem::swap(&mut *bed, &mut other);
+        bed.insert(2).await?;
+        bed.wait_protected("app").await?;
+        bed.kill_node(1)?;
+        std::mem::swap(&mut *bed, &mut other);
+        bed.start_daemon(1)?;
+        let promote = async || {
+            bed.run_command("cluster promote dr --accept-data-loss --yes").await.map_err(|why| format!("{why:#}"))
+        };
+        bed.wait_for("the promotion is accepted", 2 * LATER, promote).await?;
+        bed.superuser("dr", "app").await?.batch_execute("insert into t values (3)").await?;
+        all_have(&bed, "dr", "1 2 3").await
+    }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "a rebuild takes long"]
