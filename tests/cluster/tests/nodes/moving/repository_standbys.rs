@@ -127,7 +127,7 @@ mod long {
         let promote = async || {
             bed.run_command("cluster promote dr --accept-data-loss --yes").await.map_err(|why| format!("{why:#}"))
         };
-        bed.wait_for("the promotion is accepted", 2 * LATER, promote).await?;
+        bed.wait_for("the promotion is accepted", LATER, promote).await?;
         bed.superuser("dr", "app").await?.batch_execute("insert into t values (3)").await?;
         all_have(&bed, "dr", "1 2 3").await
     }
