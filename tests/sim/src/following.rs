@@ -146,7 +146,7 @@ fn follow(world: &mut World, rng: &mut Rng, sealed: Wal) -> Result<(), String> {
     // The model's head has no WAL receiver, like one that follows a repository.
     let source = Source::Repository(RepositorySource {
         repository: "far".into(),
-        cluster: CLUSTER,
+        cluster: pgstead_types::ClusterId::from_u128(u128::MAX),
         name: "dr".into(),
         delay_ms: 0,
     });
