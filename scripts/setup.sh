@@ -115,7 +115,7 @@ check_test() {
     /usr/bin/python3 -c 'import psycopg2' 2>/dev/null || packages+=(python3-psycopg2)
     has chromium || packages+=(chromium fonts-liberation)
     cmp -s tests/browser/package.json target/browser/installed.json || axe=yes
-    [ "$axe$patroni" = nono ] || has npm || packages+=(npm)
+    [ "$axe" = no ] || has npm || packages+=(npm)
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
@@ -173,7 +173,7 @@ for part in "${parts[@]}"; do
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe" = nonononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni" = nononononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi

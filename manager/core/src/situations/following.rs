@@ -7,7 +7,7 @@ mod rebuilds;
 
 use super::settings;
 use crate::assessments::following::Replaying;
-use crate::assessments::{health, missing_software};
+use crate::assessments::{health, missing_software, recovered_record};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -32,9 +32,25 @@ pub(crate) fn plan(
         return plan;
     }
     plan.findings.extend(findings(cluster, observed, policy, head));
-    plan.or_else(|| rebuilds::plan(cluster, observed, policy, memory, head))
+    plan.or_else(|| after_recovery(cluster, observed, policy))
+        .or_else(|| rebuilds::plan(cluster, observed, policy, memory, head))
         .or_else(|| settings::plan(cluster, observed, policy))
         .or_else(|| members::plan(cluster, observed, policy, head))
+}
+
+/// A recovered record may lack a promotion. No member has taken writes if all survivors can still follow the source.
+fn after_recovery(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Plan {
+    let Some(recovered) = cluster.recovering().filter(|_| cluster.following.is_some()) else { return Plan::default() };
+    if let Some(change) = recovered_record::adoption(cluster, observed, policy) {
+        return Plan::change(change);
+    }
+    let following = |id| Replaying::of(cluster, observed, policy, id).filter(|one| one.is_following());
+    let Some(head) = cluster.leadership.head().and_then(following) else { return Plan::default() };
+    let mut survivors = cluster.members.values().filter(|member| !recovered.lost.contains(&member.node));
+    match survivors.all(|member| following(member.id).is_some_and(|one| head.seen.wal.contains(&one.replayed()))) {
+        true => Plan::standby(StandbyStep::EndRecovery),
+        false => Plan::default(),
+    }
 }
 
 fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head: MemberId) -> Vec<Finding> {
@@ -57,3 +73,6 @@ fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head:
     }
     findings
 }
+
+#[cfg(test)]
+mod tests;

@@ -116,6 +116,8 @@ fn next_removal(
             let lost = observed.fresh(cluster, member.id, policy).is_none();
             Some(ClusterChange::RemoveMember { member: member.id, lost })
         }
+        // The volume may hold commits of a promotion that the recovered record lacks.
+        None if cluster.recovering().is_some() => None,
         None => remove_members::release_next(cluster, observed, policy),
     }
 }

@@ -50,9 +50,8 @@ fn why_rebuild_head(
     if has_lost_data(cluster, observed, policy, head.id).is_some() {
         return Some("its data is gone".to_string());
     }
-    let Some(own) = Replaying::of(cluster, observed, policy, head.id) else {
-        return why_broken(cluster, observed, policy, head);
-    };
+    // A broken head is replaced by another member first. Without one, its data may be all that is left of the source.
+    let own = Replaying::of(cluster, observed, policy, head.id)?;
     // If copies from the source keep failing, one head after another would otherwise give up its data.
     let lacks_data = |other: &MemberRecord| {
         observed.fresh(cluster, other.id, policy).is_some_and(|report| report.incarnation() != Some(other.current()))

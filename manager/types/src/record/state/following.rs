@@ -84,6 +84,8 @@ pub enum StandbyStep {
     NoteCopied { system_identifier: String },
     /// Begins an epoch in which `head` relays WAL to the other members.
     ChangeHead { epoch: Epoch, head: MemberId, why: String },
+    /// Records that every surviving member follows the source, so the entries that a recovery has lost held no promotion.
+    EndRecovery,
     /// Opens the election that makes a standby cluster an ordinary one.
     EndFollowing(FollowingEnd),
     /// Stops the leader as a switchover would. Any new epoch before `NoteSealed` drops the seal.

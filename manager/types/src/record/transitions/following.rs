@@ -114,6 +114,13 @@ impl ClusterRecord {
         match step {
             StandbyStep::NoteCopied { system_identifier } => self.note_copied(system_identifier),
             StandbyStep::ChangeHead { epoch, head, why } => self.change_head(*epoch, *head, why, outcome),
+            StandbyStep::EndRecovery if self.following.is_none() => {
+                Err(conflict("only an election ends this recovery"))
+            }
+            StandbyStep::EndRecovery => {
+                self.end_recovery();
+                Ok(())
+            }
             StandbyStep::EndFollowing(end) => self.end_following(end, outcome),
             StandbyStep::BeginSeal { operation, successor } => self.begin_seal(*operation, successor, outcome),
             StandbyStep::NoteSealed { position } => self.note_sealed(*position, outcome),

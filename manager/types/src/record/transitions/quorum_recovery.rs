@@ -92,7 +92,7 @@ impl ClusterRecord {
             );
         }
         // The lost entries may have completed a seal, so a cluster that was stopping for one must not elect a leader either.
-        if let (true, Some(stop)) = (self.is_sealing(), self.switchover.as_ref().filter(|stop| stop.draining)) {
+        if let (true, Some(stop)) = (self.is_sealing(), &self.switchover) {
             self.leadership = Leadership::Sealed { head: stop.from };
             self.switchover = None;
         }
@@ -101,7 +101,6 @@ impl ClusterRecord {
             self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);
             recovered.epoch = self.epoch;
         } else if !self.lifecycle.is_deleting() {
-            self.drop_unfinished_seal("the record was recovered", outcome);
             let preferred = self.leader().filter(|leader| !lost.contains(&leader.node)).map(|leader| leader.id);
             self.epoch = Epoch(self.epoch.0 + u64::from(NUMBERS_SKIPPED));
             self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);
@@ -149,7 +148,7 @@ impl ClusterRecord {
 
     /// After a recovery of the record, accepts the incarnation number that a member got from Raft entries that are now lost.
     pub(crate) fn adopt(&mut self, member: MemberId, incarnation: u32, outcome: &mut Outcome) -> Result<(), Refusal> {
-        let open = matches!(self.leadership, Leadership::Electing { .. });
+        let open = matches!(self.leadership, Leadership::Electing { .. } | Leadership::Following { .. });
         let Some(lost) = self.recovering().filter(|_| open).map(|recovered| recovered.lost.clone()) else {
             return Err(conflict(
                 "copies of the data are adopted only in the election that follows a recovery of the record",
