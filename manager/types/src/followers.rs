@@ -34,7 +34,16 @@ impl Followers {
 pub struct Follower {
     /// It is self-signed, and gateways accept exactly this certificate. The deployment does not keep its key.
     pub certificate_pem: String,
+    /// The cluster's CAs that the follower was given.
+    #[serde(default)]
+    pub ca_pem: String,
     pub added_at: WallTime,
+}
+
+impl Follower {
+    pub fn trusts(&self, ca_pem: &str) -> bool {
+        self.ca_pem.contains(ca_pem.trim())
+    }
 }
 
 /// A follower's name has no underscore, so two followers never share a slot.

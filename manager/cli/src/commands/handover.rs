@@ -30,7 +30,10 @@ pub async fn create(
 pub async fn demote(args: &DemoteArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let DemoteArgs { name, to, .. } = args;
     if !args.yes {
-        let text = format!("{name} stops taking writes. No side takes them until you promote {to}.");
+        let mut text = format!("{name} stops taking writes. No side takes them until you promote {to}.");
+        if to.parse::<pgstead_types::ClusterId>().is_ok() {
+            text += " pgstead cannot ask that cluster. Check its id, and that it gets WAL from the repository.";
+        }
         type_the_name(name, &text, "demoting", screen)?;
     }
     let accepted = client.demote_cluster(name, to).await?;

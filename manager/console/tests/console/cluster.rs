@@ -292,7 +292,11 @@ async fn a_standby_cluster_shows_its_source_and_its_followers_and_no_outage() {
     let source = RepositorySource { repository: "far".into(), cluster: id, name: "shop".into(), delay_ms: 0 };
     cluster.following = Some(Following::of(Source::Repository(source)));
     cluster.leadership = Leadership::Following { head: cluster.leadership.leader().unwrap() };
-    let follower = pgstead_types::followers::Follower { certificate_pem: String::new(), added_at: WallTime(0) };
+    let follower = pgstead_types::followers::Follower {
+        certificate_pem: String::new(),
+        ca_pem: String::new(),
+        added_at: WallTime(0),
+    };
     cluster.followers.all.insert("dr".into(), follower);
     fake.reset_to(&Arc::new(record));
     let page = read(&Browser::admin(&fake).await, "").await;

@@ -33,8 +33,14 @@ pub fn decide_demotion(
     {
         return Ok(HandoverStep::Demote { operation, to: id.to_string(), successor: Some(id) });
     }
-    if !cluster.followers.all.contains_key(to) {
+    let Some(follower) = cluster.followers.all.get(to) else {
         return Err(Refused(format!("cluster {name} has no follower {to}; `pgstead follower list {name}` names them")));
+    };
+    // An old stream may still run, but the successor needs a new connection to read the seal.
+    if !follower.trusts(cluster.secrets.authorities().signer().cert_pem) {
+        return Err(Refused(format!(
+            "the follower {to} lacks the new CA of {name}; add another follower, and give its files to that server"
+        )));
     }
     if cluster.leadership.head().is_some() {
         return Err(Refused(format!("cluster {name} takes no writes, so it cannot hand them to {to}")));

@@ -44,6 +44,12 @@ impl HandoverService for NodeBackend {
     }
 
     async fn demote(&self, id: ClusterId, to: &str) -> Result<OperationId, Rejected> {
+        let record = self.consensus.record();
+        if let Some(named) = to.parse::<ClusterId>().ok().and_then(|to| record.clusters.get(&to))
+            && !matches!(named.source(), Some(Source::Repository(from)) if from.cluster == id)
+        {
+            return Err(conflict(format!("cluster {} does not follow this cluster's repository", named.spec.name)));
+        }
         let (operation, began) = (new_operation(id), Tick::now());
         loop {
             let cluster = self.cluster(id)?;

@@ -11,6 +11,7 @@ mod ca_rotation;
 mod edges;
 mod events;
 mod exposure;
+mod followers;
 mod home;
 mod lock_out;
 mod node_keys;

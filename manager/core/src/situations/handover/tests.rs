@@ -34,7 +34,10 @@ impl Site {
         site.record = world().leader("a").record;
         let cluster = &mut site.record;
         cluster.id = ClusterId::from_u128(number as u128 + 1);
-        cluster.followers.all.insert("dr".into(), Follower { certificate_pem: String::new(), added_at: WallTime(0) });
+        cluster.followers.all.insert(
+            "dr".into(),
+            Follower { certificate_pem: String::new(), ca_pem: String::new(), added_at: WallTime(0) },
+        );
         if number > 0 {
             (cluster.configs, cluster.history) = (Vec::new(), Vec::new());
             cluster.leadership = Leadership::Following { head: member("a") };
@@ -262,4 +265,11 @@ fn an_old_side_that_failed_over_unseen_follows_only_with_consent() {
     dr.settle();
     let follows = |loss| check_follow(&app.world.record, &dr.world.record.published(), loss).is_ok();
     assert!(!follows(DataLoss::Refused) && follows(DataLoss::Accepted));
+}
+
+#[test]
+fn a_follower_that_lacks_the_signing_ca_is_no_successor() {
+    let [mut app, dr] = std::array::from_fn(Site::new);
+    app.world.record.secrets.ca_cert_pem = "rotated".into();
+    assert!(!app.try_demote(dr.stream()));
 }

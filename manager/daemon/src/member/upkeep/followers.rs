@@ -70,7 +70,10 @@ impl FollowerWatch {
             self.idle_since.clear();
         }
         let long_idle = self.idle_since.iter().filter(|(_, since)| now.since(**since) >= DISCONNECTED_AFTER);
-        long_idle.map(|(follower, _)| disconnected(cluster, follower)).collect()
+        long_idle
+            .map(|(follower, _)| disconnected(cluster, follower))
+            .chain(seen.as_primary().and_then(|_| lacking_ca(cluster)))
+            .collect()
     }
 
     async fn collect_round(&mut self, cluster: &ClusterRecord, now: Tick) {
@@ -123,4 +126,16 @@ fn disconnected(cluster: &ClusterRecord, follower: &str) -> Finding {
         cluster.spec.name
     );
     Finding::warning("follower_disconnected", text).on_cluster(cluster.id)
+}
+
+/// It appears when a new CA is announced, so that the operator can act before that CA signs.
+fn lacking_ca(cluster: &ClusterRecord) -> Option<Finding> {
+    let secrets = &cluster.secrets;
+    let newest = secrets.trust.rotation.as_ref().map_or(&secrets.ca_cert_pem, |rotation| &rotation.next_cert_pem);
+    let (name, _) = cluster.followers.all.iter().find(|(_, follower)| !follower.trusts(newest))?;
+    let text = format!(
+        "the follower {name} lacks the cluster's new CA, and cannot reconnect once that CA signs. Add another follower, give \
+         its files to that server, and remove {name}"
+    );
+    Some(Finding::warning("follower_lacks_ca", text).on_cluster(cluster.id))
 }

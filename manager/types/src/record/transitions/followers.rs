@@ -20,7 +20,11 @@ impl Record {
         let (kind, message) = match change {
             FollowerChange::Add { name, certificate_pem } => {
                 self.check_new_follower(&cluster, name)?;
-                let follower = Follower { certificate_pem: certificate_pem.clone(), added_at: at };
+                let follower = Follower {
+                    certificate_pem: certificate_pem.clone(),
+                    ca_pem: cluster.secrets.authorities().bundle(),
+                    added_at: at,
+                };
                 cluster.followers.all.insert(name.clone(), follower);
                 ("follower_added", format!("follower {name} added to cluster {}", cluster.spec.name))
             }
