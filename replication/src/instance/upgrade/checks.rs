@@ -6,6 +6,7 @@ use crate::instance::clients::objects::literal;
 use crate::instance::config::settings_check::{SettingsRefused, SettingsTrial};
 use crate::instance::{InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
+use pgstead_types::upgrades::CarriedSlot;
 use serde::Deserialize;
 use std::path::Path;
 
@@ -62,6 +63,18 @@ pub(super) async fn check_stored_settings(old: &Session, new: &Session) -> Resul
                 let problem = format!("{holder} sets {name}, which the new version does not have");
                 Obstacle::new(problem, format!("run ALTER {holder} RESET {name}"))
             }));
+        }
+    }
+    Ok(obstacles)
+}
+
+/// Loads the slots' output plugins. The slots themselves are created only when the upgrade can no longer be abandoned.
+pub(super) async fn check_plugins(new: &Session, slots: &[CarriedSlot]) -> Result<Vec<Obstacle>, InstanceError> {
+    let mut obstacles = Vec::new();
+    for slot in slots {
+        if let Err(why) = new.attempt("load an output plugin", &format!("LOAD {}", literal(&slot.plugin))).await? {
+            let problem = format!("the new version cannot load the plugin of the logical slot {}: {why}", slot.name);
+            obstacles.push(Obstacle::new(problem, "install it on every node of the cluster, or drop the slot"));
         }
     }
     Ok(obstacles)

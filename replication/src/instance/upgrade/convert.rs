@@ -23,6 +23,7 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
 use pgstead_types::report::CleanStop;
+use pgstead_types::upgrades::CarriedSlot;
 use std::io;
 
 /// The state of the old cluster that `pg_upgrade` does not carry.
@@ -44,7 +45,12 @@ impl Instance {
     /// Postgres is down. Without a seal, Postgres stops wherever it is, and subscriptions lose their slots.
     ///
     /// A failure destroys this copy of the data, so it must belong to a fork.
-    pub async fn convert(&self, new: &NewVersion, seal: Option<CleanStop>) -> Result<Converted, UpgradeError> {
+    pub async fn convert(
+        &self,
+        new: &NewVersion,
+        seal: Option<CleanStop>,
+        slots: &[CarriedSlot],
+    ) -> Result<Converted, UpgradeError> {
         if let Some(converted) = self.earlier_conversion(new).await? {
             return Ok(converted);
         }
@@ -70,6 +76,7 @@ impl Instance {
         pg_upgrade::run(&config, &staged, &prepared.origin.superuser).await?;
         let server = PrivateServer::start(&staged, &prepared.origin.superuser).await?;
         let shared = server.session("template1").await?;
+        refuse_if_any(checks::check_plugins(&shared, slots).await?)?;
         let mut left = carried.restore(&server, &shared, &config, &prepared).await?;
         if seal.is_none() {
             subscriptions::detach_all(&shared).await?;

@@ -39,8 +39,9 @@ pub(super) async fn export(old: &Session, config: &InstanceConfig, database: &Da
         "stakind#, staop#::regoperator::text, stacoll#::regcollation::text, stanumbers#::text, stavalues#::text",
     );
     // JSON escapes control characters, so this form of CSV changes nothing. SQL_ASCII keeps the database's encoding.
+    // `json_agg` would put line breaks between the columns.
     let copy = format!(
-        "{FORMATS}; COPY (SELECT to_json(r) FROM (SELECT oid, relpages, reltuples, relallvisible, (SELECT json_agg(s) FROM \
+        "{FORMATS}; COPY (SELECT to_json(r) FROM (SELECT oid, relpages, reltuples, relallvisible, (SELECT array_agg(s) FROM \
          (SELECT staattnum, stainherit, stanullfrac, stawidth, stadistinct, {slots} FROM pg_statistic WHERE starelid = c.oid) s) AS columns \
          {relations}) r) TO {} (FORMAT csv, DELIMITER E'\\x01', QUOTE E'\\x02', ENCODING 'SQL_ASCII')",
         file_of(config, database)

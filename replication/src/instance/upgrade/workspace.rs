@@ -83,6 +83,16 @@ impl Instance {
         Ok(on_disk("remove", &delta.clone(), move || atomic_files::remove(&delta).map(drop)).await?)
     }
 
+    /// Removes the old version's data directory if a killed daemon has left it. Its hard links would keep the space of dropped tables.
+    pub async fn remove_old_catalogs(&self) -> Result<(), InstanceError> {
+        let config = self.config();
+        if fs::exists(config.staging_dir()) && self.converted().is_some() {
+            clear_workspace(&config).await
+        } else {
+            Ok(())
+        }
+    }
+
     /// The result of an earlier call that has converted the data to `new`. Fails if such a call was interrupted.
     pub(super) async fn earlier_conversion(&self, new: &NewVersion) -> Result<Option<Converted>, UpgradeError> {
         let config = self.config();
@@ -108,7 +118,7 @@ impl Instance {
         write_note(&config, config.beside_data("converted"), note, Survives::PowerLoss).await?;
         mark_complete(&config).await?;
         self.set_config(config.clone());
-        // Clients are waiting, and need not wait for this. `remove_upgrade_files` repeats it.
+        // Clients are waiting, and need not wait for this. `remove_old_catalogs` repeats it.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = remove_directories(&config) {
                 tracing::warn!(member = %config.incarnation, %error, "the old version's catalog files were not removed");

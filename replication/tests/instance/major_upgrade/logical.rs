@@ -62,7 +62,7 @@ async fn upgrade_in_a_chain(old: &str, new: &str) {
 
     let position = "SELECT confirmed_flush_lsn FROM pg_replication_slots WHERE slot_name = 'inward' AND NOT active";
     let before = until("the publisher's slot is idle", async || rows(&last, position).await.pop()).await;
-    head.instance.convert(&new, Some(seal)).await.unwrap();
+    head.instance.convert(&new, Some(seal), &slots).await.unwrap();
     lead_upgraded(&head, &[]).await;
     head.instance.finish_upgrade(&slots).await.unwrap();
     assert_eq!(rows(&last, position).await, [before], "an upgrade that is abandoned now has taken no row");

@@ -40,16 +40,16 @@ async fn obstacles_to_a_newer_postgres_are_named_with_their_remedies() {
     admin.batch_execute("CREATE VIEW checkpoints AS SELECT checkpoints_timed FROM pg_stat_bgwriter").await.unwrap();
     fork.instance.prepare_upgrade(&new, Refuse).await.unwrap();
     assert_refused(
-        fork.instance.convert(&new, None).await,
+        fork.instance.convert(&new, None, &[]).await,
         &["VIEW checkpoints in database \"app\"", "checkpoints_timed"],
     );
-    assert!(matches!(fork.instance.convert(&new, None).await, Err(UpgradeError::Interrupted)));
+    assert!(matches!(fork.instance.convert(&new, None, &[]).await, Err(UpgradeError::Interrupted)));
 
     let other = on_version(cluster.member(2).await, "15.18");
     cluster.begin(&other, &[], 0).await;
     other.app().await.unwrap().batch_execute("CREATE TABLE handlers (handler regproc)").await.unwrap();
     other.instance.prepare_upgrade(&new, Refuse).await.unwrap();
-    assert_refused(other.instance.convert(&new, None).await, &["public.handlers.handler"]);
+    assert_refused(other.instance.convert(&new, None, &[]).await, &["public.handlers.handler"]);
 }
 
 #[tokio::test]
@@ -61,7 +61,7 @@ async fn a_cancelled_conversion_to_a_newer_postgres_leaves_nothing_behind() {
     let staging = fork.instance.config().data_dir.with_extension("staging");
     let runs = async || Some(proc::postgres_in(&staging).unwrap()).filter(|found| found.len() > 1);
     let processes = tokio::select! {
-        done = fork.instance.convert(&new, None) => panic!("no server of pg_upgrade was seen: {done:?}"),
+        done = fork.instance.convert(&new, None, &[]) => panic!("no server of pg_upgrade was seen: {done:?}"),
         processes = until("pg_upgrade has started the new version", runs) => processes,
     };
     assert!(fork.reopened().await.instance.discard_partial().await.unwrap());
@@ -99,7 +99,7 @@ async fn a_changed_collation_of_a_newer_postgres_is_refused_or_reindexed() {
 
     assert_refused(fork.instance.prepare_upgrade(&new, Refuse).await, &["und-x-icu", "--reindex"]);
     assert_eq!(fork.instance.prepare_upgrade(&new, Reindex).await.unwrap().reindex, ["app"]);
-    fork.instance.convert(&new, None).await.unwrap();
+    fork.instance.convert(&new, None, &[]).await.unwrap();
     lead_upgraded(&fork, &[]).await;
     let admin = fork.login_locally_as("pgstead_superuser", "app").await;
     assert_eq!(value(&admin, "SELECT rolcanlogin FROM pg_roles WHERE oid = 10").await, "f");

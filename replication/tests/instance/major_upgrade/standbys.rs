@@ -62,9 +62,9 @@ async fn upgrade_with_standbys(old: &str, new: &str) {
     standby.until_replayed(filled).await;
     let inode = table.metadata().unwrap().ino();
     let (seal, begun) = (seal(&leader).await, Tick::now());
-    let converted = head.instance.convert(&new, Some(seal)).await.unwrap();
+    let converted = head.instance.convert(&new, Some(seal), &[]).await.unwrap();
     println!("converted in {:?}, with a delta of {} bytes", Tick::now().since(begun), converted.delta_bytes);
-    assert_eq!(head.reopened().await.instance.convert(&new, Some(seal)).await.unwrap(), converted);
+    assert_eq!(head.reopened().await.instance.convert(&new, Some(seal), &[]).await.unwrap(), converted);
 
     let (delta, sha256) = (head.instance.delta_path(), &converted.delta_sha256);
     let refused = behind.instance.apply_delta(&new, &delta, sha256).await;

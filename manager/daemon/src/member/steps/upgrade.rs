@@ -48,7 +48,7 @@ impl<'a> Executor<'a> {
                 true => Some(self.instance.stop_following().await?),
                 false => None,
             };
-            Ok(done(self.instance.convert(&new, seal).await?, old_wal_end))
+            Ok(done(self.instance.convert(&new, seal, &conversion.slots).await?, old_wal_end))
         };
         let result = converting.await;
         self.note_conversion(|seen| match result {

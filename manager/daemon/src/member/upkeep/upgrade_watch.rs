@@ -25,6 +25,7 @@ pub struct UpgradeWatch {
     hindered: Option<(ClusterId, Tick)>,
     analyzing: JoinSet<Result<Vec<Obstacle>, UpgradeError>>,
     attempts: u32,
+    has_tidied: bool,
     /// The tables on which `ANALYZE` has failed, once it has ended.
     analyzed: Option<Vec<Obstacle>>,
 }
@@ -39,6 +40,13 @@ impl UpgradeWatch {
         seen: &MemberReport,
     ) -> Option<Box<ConversionSeen>> {
         let Some(conversion) = cluster.conversion.as_ref().filter(|it| it.stage != UpgradeStage::Ended) else {
+            if cluster.conversion.is_some()
+                && seen.identity().is_some()
+                && !std::mem::replace(&mut self.has_tidied, true)
+                && let Err(error) = instance.remove_old_catalogs().await
+            {
+                tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot remove the old version's files");
+            }
             let record = context.consensus.record();
             let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen).await;
             return Some(Box::new(ConversionSeen { handover, ..ConversionSeen::default() }));
