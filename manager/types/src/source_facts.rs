@@ -21,6 +21,7 @@ pub struct SourceFacts {
     pub size: Bytes,
     pub has_checksums: bool,
     pub has_patroni: bool,
+    pub is_patroni_paused: bool,
     /// The owner of each database that is no template.
     pub databases: BTreeMap<String, String>,
     pub tablespaces: BTreeSet<String>,

@@ -74,6 +74,7 @@ fn server_query() -> String {
          'size', (SELECT sum(pg_database_size(oid)) FROM pg_database), \
          'has_checksums', current_setting('data_checksums') = 'on', \
          'has_patroni', (pg_stat_file('patroni.dynamic.json', true)).size IS NOT NULL, \
+         'is_patroni_paused', coalesce(pg_read_file('patroni.dynamic.json', 0, 1048576, true) ~ '\"pause\": *true', false), \
          'databases', (SELECT coalesce(json_object_agg(datname, pg_get_userbyid(datdba)), '{{}}') FROM pg_database WHERE NOT datistemplate), \
          'tablespaces', ARRAY(SELECT spcname FROM pg_tablespace WHERE spcname !~ '^pg_'), \
          'roles', ARRAY(SELECT rolname FROM pg_authid), \

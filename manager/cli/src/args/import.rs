@@ -18,7 +18,8 @@ pub struct ImportArgs {
     /// With --logical, import this database besides the one in the connection string; may be repeated
     #[arg(long, value_name = "NAME", requires = "logical")]
     pub also_database: Vec<String>,
-    /// Let this superuser of the source log in to the cluster; may be repeated. It can run programs on the members' hosts
+    /// Let this superuser of the source log in to the cluster; may be repeated. It can run programs on the members' hosts,
+    /// and a token with the role owner can set its password
     #[arg(long, value_name = "ROLE")]
     pub allow_superuser: Vec<String>,
     /// After the promotion: stop watching the former source, and forget its password

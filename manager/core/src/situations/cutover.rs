@@ -93,9 +93,22 @@ impl<'a> Cutover<'a> {
             && primary.is_some_and(|seen| seen.access == pgstead_types::report::ClientAccess::Open)
     }
 
+    fn awaited_after_recovery(&self) -> Option<&'a str> {
+        self.cluster.recovering()?;
+        let mut members = self.cluster.members.values();
+        let absent =
+            members.find(|member| Replaying::of(self.cluster, self.observed, self.policy, member.id).is_none());
+        absent.map(|member| member.name.as_str())
+    }
+
     /// Why a promotion without loss should not begin. The operator learns this before the source is stopped.
     pub fn obstacle(&self, source: &SourceSeen) -> Option<String> {
         let Some(head) = self.head() else { return Some("the head is not running; wait until it follows".to_string()) };
+        if let Some(member) = self.awaited_after_recovery() {
+            return Some(format!(
+                "after the recovery of the quorum, the election needs {member}; start it, or move it to another node"
+            ));
+        }
         if let Some(why) = source.why_unknown() {
             return Some(format!("nothing would prove that the source has stopped: {why}; {OR_ACCEPT}"));
         }

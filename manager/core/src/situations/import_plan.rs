@@ -50,7 +50,7 @@ pub fn plan_import(
     plan
 }
 
-/// The obstacles that the source has gained since it was imported with this spec.
+/// The source's obstacles to the promotion of a cluster with this spec. Most of them can only have come since the import.
 pub fn obstacles_since_import(
     spec: &ClusterSpec,
     facts: &SourceFacts,
@@ -59,6 +59,11 @@ pub fn obstacles_since_import(
     let obstacles = superuser_obstacle(&facts.superusers, allowed).into_iter().collect();
     let mut plan = ImportPlan { spec: spec.clone(), obstacles, notes: Vec::new() };
     plan.check_storage(facts);
+    if facts.has_patroni && !facts.is_patroni_paused {
+        let remedy =
+            "run `patronictl pause --wait`; if Patroni is gone, remove patroni.dynamic.json from the data directory";
+        plan.refuse("Patroni would start the source again, or promote its standby", remedy);
+    }
     let locked_out = listed(facts.md5_roles.iter().filter(|role| !spec.clients.methods.contains_key(*role)));
     if !locked_out.is_empty() {
         let remedy = "give them the method md5 in [clients], or store their passwords as SCRAM on the source";
@@ -130,6 +135,13 @@ impl ImportPlan {
         if !facts.databases.contains_key("postgres") {
             self.refuse("the source has no database postgres", "run CREATE DATABASE postgres there");
         }
+        if facts.settings.get("full_page_writes").is_some_and(|value| !pgstead_types::settings::is_on(value)) {
+            let remedy = "turn it on, reload, and run CHECKPOINT";
+            self.refuse(
+                "the source has full_page_writes off, so members could neither be copied nor survive a crash",
+                remedy,
+            );
+        }
         if !facts.has_checksums {
             self.notes.push("the source has no data checksums; pgstead turns them on in its copy".to_string());
         }
@@ -193,12 +205,19 @@ impl ImportPlan {
             let remedy = "name the application's database with --database, or create it on the source";
             return self.refuse(format!("the source has no database {}", self.spec.database), remedy);
         };
-        if self.spec.owner == defaults.owner && check_object(Kind::Role, owner).is_ok() {
+        if self.spec.owner == defaults.owner
+            && check_object(Kind::Role, owner).is_ok()
+            && !facts.superusers.contains(owner)
+        {
             self.spec.owner.clone_from(owner);
         }
-        if !facts.roles.contains(&self.spec.owner) {
-            let remedy = "name the application's role with --owner, or create it on the source; it cannot be postgres";
-            self.refuse(format!("the source has no role {}", self.spec.owner), remedy);
+        // Every fork gives the owner a password, and prints it.
+        if !facts.roles.contains(&self.spec.owner) || facts.superusers.contains(&self.spec.owner) {
+            let remedy = "name a role with --owner, or create one on the source; no object changes its owner";
+            self.refuse(
+                format!("the cluster's owner {} must exist on the source, and be no superuser", self.spec.owner),
+                remedy,
+            );
         }
     }
 

@@ -13,13 +13,13 @@ use std::collections::BTreeSet;
 pub const REPLICATION_ROLES: &str = "SELECT rolname FROM pg_authid WHERE rolreplication AND NOT rolsuper \
     AND rolname NOT IN ('pgstead_replication', 'pgstead_consumer', 'pgstead_follower')";
 
-/// Lists the roles that can log in by password and act as Postgres' OS user. Before version 16, a role with `CREATEROLE` can grant
+/// Lists the roles that can log in and act as Postgres' OS user. Before version 16, a role with `CREATEROLE` can grant
 /// itself `pg_execute_server_program`. `pg_hba.conf` rejects `postgres` and pgstead's own superuser.
 pub fn superusers_query() -> String {
     format!(
         "WITH mighty AS MATERIALIZED (SELECT oid FROM pg_authid WHERE rolsuper OR rolname IN ('{}') \
            OR (rolcreaterole AND current_setting('server_version_num')::int < 160000)) \
-         SELECT rolname FROM pg_authid AS login WHERE rolcanlogin AND rolpassword IS NOT NULL \
+         SELECT rolname FROM pg_authid AS login WHERE rolcanlogin \
            AND rolname NOT IN ('{SUPERUSER}', '{OWN_SUPERUSER}') \
            AND EXISTS (SELECT FROM mighty WHERE pg_has_role(login.oid, mighty.oid, 'MEMBER'))",
         HOST_ACCESS_ROLES.join("', '"),

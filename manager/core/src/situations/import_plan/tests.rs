@@ -46,6 +46,8 @@ fn each_obstacle_has_its_remedy() {
         (SourceFacts { tablespaces: names(["fast"]), ..fit() }, "pg_default"),
         (SourceFacts { max_wal_senders: 4, ..fit() }, "max_wal_senders"),
         (SourceFacts { free_wal_senders: 1, ..fit() }, "max_wal_senders"),
+        (SourceFacts { settings: pairs([("full_page_writes", "off")]), ..fit() }, "CHECKPOINT"),
+        (SourceFacts { databases: pairs([("postgres", "admin"), ("shop", "admin")]), ..fit() }, "--owner"),
         (SourceFacts { free_slots: 0, ..fit() }, "max_replication_slots"),
         (SourceFacts { superusers: names(["admin", "a dba"]), ..fit() }, "--allow-superuser 'a dba'"),
         (SourceFacts { settings: pairs([("synchronous_standby_names", "ANY 1 (*)")]), ..fit() }, "standbys"),

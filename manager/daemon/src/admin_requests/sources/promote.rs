@@ -87,10 +87,18 @@ async fn check_running_source(
         return Err(refused(obstacles.join("; ")));
     }
     let warning = format!(
-        "{} would start again as a second primary; create standby.signal in its data directory, and pause Patroni or repmgr",
+        "{} would start again as a second primary; create standby.signal in its data directory",
         primary.host()
     );
-    Ok(if has_standby_signal(&primary).await.map_err(refused)? { Vec::new() } else { vec![warning] })
+    let mut warnings = if has_standby_signal(&primary).await.map_err(refused)? { Vec::new() } else { vec![warning] };
+    if facts.standbys >= import.address.hosts.len() {
+        warnings
+            .push("the source has standbys that its address does not list, so pgstead cannot watch them".to_string());
+    }
+    if facts.standbys > 0 && !facts.has_patroni {
+        warnings.push("pause every program that would promote a standby of the source, such as repmgr".to_string());
+    }
+    Ok(warnings)
 }
 
 fn refused(why: impl std::fmt::Display) -> Rejected {

@@ -102,6 +102,9 @@ impl Record {
             ));
         }
         self.check_can_be_replaced(of)?;
+        if of.following.is_some() {
+            return Err(conflict(format!("cluster {} is a standby cluster; promote it first", of.spec.name)));
+        }
         of.check_no_followers()?;
         self.check_no_links(of.id)?;
         let copied = ClusterSpec { name: of.spec.name.clone(), snapshots: of.spec.snapshots, ..new.spec.clone() };

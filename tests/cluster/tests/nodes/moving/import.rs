@@ -148,7 +148,7 @@ async fn the_former_source_follows_and_takes_the_writes_back() -> anyhow::Result
     source_says(&bed, &source, follows, "streaming").await.with_context(|| source.log())?;
     source_says(&bed, &source, "SELECT count(*) FROM pg_replication_slots", "0").await?;
 
-    run(&bed, "cluster demote app --to old").await?;
+    run(&bed, "cluster demote app --to old --yes").await?;
     source.sql("app", "SELECT pg_promote()").await?;
     writers.all_write_again(Tick::now(), SOON).await?;
     let checked =

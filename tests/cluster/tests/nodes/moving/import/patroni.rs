@@ -107,6 +107,7 @@ mod slow {
         writers.all_write_again(pgstead_types::Tick::now(), SOON).await?;
         caught_up(&bed, &second).await?;
 
+        refused(&bed, "cluster promote app", &["patronictl pause"]).await?;
         patronictl(&first, "pause --wait").await?;
         std::fs::write(format!("{}/standby.signal", second.data()), "")?;
         request_promotion(&bed).await?;
