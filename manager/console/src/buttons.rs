@@ -37,6 +37,9 @@ impl Button {
             _ if !cluster.observed => Some("The controller does not answer, so nothing can be changed."),
             Health::Deleted | Health::Deleting if self != Self::Restore => Some("The cluster is deleted."),
             Health::Creating => Some("The cluster is still being created."),
+            _ if self == Self::Restart && cluster.phase == Phase::Following => {
+                Some("Restart a standby cluster with pgstead cluster restart.")
+            }
             _ if needs_leader && cluster.standby.is_some() => {
                 Some("This needs a leader, and the cluster serves only reads.")
             }

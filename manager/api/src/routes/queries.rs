@@ -56,7 +56,7 @@ fn member_of(app: &App, cluster: &str, member: Option<&str>) -> Result<(MemberRe
     let no_leader = || Problem::new(Code::Conflict, format!("{} has no leader now; name a member", cluster.spec.name));
     let member = match member {
         Some(name) => find_member(cluster, name)?,
-        None => cluster.leadership.leader().and_then(|id| cluster.members.get(&id)).ok_or_else(no_leader)?,
+        None => cluster.leader().or(cluster.head()).ok_or_else(no_leader)?,
     };
     Ok((member.clone(), cluster.spec.clone()))
 }

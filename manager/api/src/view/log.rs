@@ -155,6 +155,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
         (OperationKind::UpdateCluster, None, None) => describe_update(cluster).unwrap_or_else(leading),
         (_, Some(switchover), _) => {
             let (from, to) = (member_name(cluster, switchover.from), member_name(cluster, switchover.to));
+            let to = cluster.demoted_to().unwrap_or(&to);
             match (&cluster.leadership, switchover.draining) {
                 (Leadership::Confirmed { leader }, false) if *leader == switchover.from => {
                     format!("{from} writes a checkpoint and waits for open transactions before it hands over to {to}")

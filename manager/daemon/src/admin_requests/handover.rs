@@ -45,6 +45,12 @@ impl HandoverService for NodeBackend {
 
     async fn demote(&self, id: ClusterId, to: &str) -> Result<OperationId, Rejected> {
         let record = self.consensus.record();
+        if let Some(link) = record.links_of(id).next() {
+            return Err(conflict(format!(
+                "the link {0} cannot move to another deployment; run `pgstead link remove {0}` first",
+                link.name
+            )));
+        }
         if let Some(named) = to.parse::<ClusterId>().ok().and_then(|to| record.clusters.get(&to))
             && !matches!(named.source(), Some(Source::Repository(from)) if from.cluster == id)
         {

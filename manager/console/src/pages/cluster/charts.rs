@@ -8,7 +8,7 @@ use crate::widgets::{Card, Chart, Tone, more};
 use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
-use pgstead_api::view::{FigureSeriesView, SeriesView};
+use pgstead_api::view::{ClusterView, FigureSeriesView, SeriesView};
 use pgstead_types::WallTime;
 
 const MAIN: &str = "commits_per_second,disk_busy_percent,sessions_waiting_lock,lag_bytes";
@@ -21,7 +21,11 @@ const AFTER_MS: u64 = 3 * MINUTE_MS;
 /// The newest steps may lack their samples without a fault.
 const MISSING_STEPS_MAX: u64 = 3;
 
-pub(super) async fn read_main(visit: &Visit, name: &str, failover: Option<&LeaderChange>) -> Part<SeriesView> {
+pub(super) async fn read_main(
+    visit: &Visit,
+    cluster: &ClusterView,
+    failover: Option<&LeaderChange>,
+) -> Part<SeriesView> {
     let (since, until) = match failover.map(LeaderChange::start) {
         None => ("15m".to_string(), String::new()),
         Some(start) => {
@@ -29,12 +33,22 @@ pub(super) async fn read_main(visit: &Visit, name: &str, failover: Option<&Leade
             (WallTime(until.0.saturating_sub_unsigned(BEFORE_MS + AFTER_MS)).to_string(), until.to_string())
         }
     };
-    visit.get(&api_path(name, "/series", &[("names", MAIN), ("since", &since), ("until", &until)])).await
+    let head = cluster.standby.as_ref().map_or("", |standby| standby.head.name.as_str());
+    visit
+        .get(&api_path(
+            &cluster.name,
+            "/series",
+            &[("names", MAIN), ("since", &since), ("until", &until), ("member", head)],
+        ))
+        .await
 }
 
 pub(super) fn main_card(shell: &Shell, series: &Part<SeriesView>, failover: Option<&LeaderChange>) -> Markup {
     let (title, hint) = match failover {
         Some(_) => ("Around the failover", "of the leader at each moment; the dotted line is the failure"),
+        None if shell.cluster.as_ref().is_ok_and(|cluster| cluster.standby.is_some()) => {
+            ("The last 15 minutes", "of the head, in UTC")
+        }
         None => ("The last 15 minutes", "of the leader, in UTC"),
     };
     let card = Card::new(title).hint(hint).id("charts").aside(more(&shell.link("charts", &[]), "All charts"));

@@ -155,7 +155,7 @@ fn link_row(link: &LinkView) -> Row {
     let (initial, rest) = link.state.split_at_checked(1).unwrap_or_default();
     let row = Row::new(title, tone, &(initial.to_uppercase() + rest)).with(troubles);
     if link.state != "copying" {
-        return row.with(behind(progress.lag_bytes));
+        return row.with(behind(progress.lag_bytes.filter(|_| progress.problem.is_none())));
     }
     let share = progress
         .copied_bytes

@@ -67,7 +67,7 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
     let (moving, status, series, sessions, logs, archives) = tokio::join!(
         moving::card(visit, cluster),
         visit.get::<StatusView>(&status_path),
-        charts::read_main(visit, name, failover),
+        charts::read_main(visit, cluster, failover),
         sessions_card(visit, shell, failover),
         logs::read_last(visit, name, former),
         backups::read(visit, shell)

@@ -105,6 +105,9 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
         Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
         _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
         _ if warnings > 0 => (Tone::Warn, format!("Check {}.", units::plural(warnings, "warning"))),
+        Health::Healthy if cluster.phase == Phase::Sealed && cluster.kept_aside_by.is_none() => {
+            say(Tone::Info, "Check that its successor is promoted.")
+        }
         Health::Healthy => say(Tone::Good, "No action is needed."),
         Health::Creating => say(Tone::Info, "No action is needed."),
         Health::Degraded => say(Tone::Warn, "It is degraded."),
