@@ -9,6 +9,9 @@ use pgstead_types::record::{Record, Source};
 pub(crate) fn refusal(record: &Record, asked: &str, method: &Method, route: &str) -> Option<Problem> {
     let route = route.strip_prefix("/v1/clusters/{cluster}/")?;
     let cluster = find_cluster(record, asked).ok().filter(|cluster| cluster.head().is_some())?;
+    if route == "verification" && cluster.begins() {
+        return Some(Problem::new(Code::Conflict, "the cluster is still being copied; verify it once it follows"));
+    }
     let needs_leader = match route {
         "switchover" | "failover" | "rollback" | "backups" | "restore-points" => method == Method::POST,
         // The record does not know a server's timelines, above which a fork would have to begin.

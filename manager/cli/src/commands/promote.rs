@@ -32,7 +32,12 @@ pub async fn run(args: &PromoteArgs, client: &Client, screen: &mut Screen<'_>) -
         // A failed command may have stopped the source all the same. After a cancellation, neither side would then take writes.
         run_shell(command).await.map_err(|why| Failure::failed(format!("--stop-source failed ({why}). {pending}")))?;
     }
-    let done = format!("cluster {name} is promoted and takes writes");
+    let mut done = format!("cluster {name} is promoted and takes writes");
+    if client.cluster(name).await.is_ok_and(|cluster| cluster.imported.is_some()) {
+        done += &format!(
+            ". Next: run ANALYZE, turn on backups, and run `pgstead cluster import {name} --finish` when the source is gone"
+        );
+    }
     finish(client, &accepted, args.wait, screen, &done).await.map_err(|mut failure| {
         if matches!(failure.exit, Exit::Interrupted | Exit::InVain) {
             failure.message = format!("{}. {pending}", failure.message);

@@ -9,10 +9,20 @@ const ENCODE: &str = "the URI cannot be read; in a password, write % as %25, / a
 
 pub fn parameters(text: &str) -> Result<Parameters, &'static str> {
     let text = text.trim_start_matches('\u{feff}').trim();
-    match text.strip_prefix("postgresql://").or_else(|| text.strip_prefix("postgres://")) {
+    let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')).collect();
+    match lines.first().and_then(|line| uri_in(line)) {
+        Some(_) if lines.len() > 1 => Err("expected one URI; list its hosts with commas, as in @db1:5432,db2:5432"),
         Some(rest) => of_uri(rest).ok_or(ENCODE),
-        None => of_pairs(text).filter(|found| !found.is_empty()).ok_or(EXPECTED),
+        None => of_pairs(lines.join("\n").trim()).filter(|found| !found.is_empty()).ok_or(EXPECTED),
     }
+}
+
+/// A URI without its scheme. It may stand in quotes, and after a variable's name as in an environment file.
+fn uri_in(line: &str) -> Option<&str> {
+    let is_variable = |name: &str| name.chars().all(|letter| letter.is_ascii_uppercase() || letter == '_');
+    let value = line.split_once('=').filter(|(name, _)| is_variable(name)).map_or(line, |(_, value)| value).trim();
+    let unquoted = ['"', '\''].into_iter().find_map(|quote| value.strip_prefix(quote)?.strip_suffix(quote));
+    ["postgresql://", "postgres://"].into_iter().find_map(|scheme| unquoted.unwrap_or(value).strip_prefix(scheme))
 }
 
 fn of_uri(text: &str) -> Option<Parameters> {

@@ -54,3 +54,10 @@ fn any_password_survives_quoting_and_no_text_panics() {
         let _ = (parse(&text), parse(&format!("postgres://{text}")));
     }
 }
+
+#[test]
+fn a_uri_may_come_from_an_environment_file() {
+    let plain = parse("postgres://u:p@h/db?sslmode=require").unwrap();
+    assert_eq!(parse("# prod\r\nDATABASE_URL=\"postgres://u:p@h/db?sslmode=require\"\r\n").unwrap(), plain);
+    assert!(parse("postgres://u@a\npostgres://u@b").unwrap_err().0.contains("commas"));
+}

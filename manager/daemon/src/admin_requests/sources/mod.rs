@@ -21,7 +21,13 @@ impl ImportService for NodeBackend {
         Ok(self.examine_import(asked).await?.view())
     }
     async fn import(&self, asked: &ImportBody) -> Result<ImportView, Rejected> {
-        self.begin_physical_import(asked).await
+        let exists = || self.consensus.record().has_name(&asked.spec.name);
+        let existed = exists();
+        match self.begin_physical_import(asked).await {
+            // An interrupted request goes on, and may have been recorded during the checks of its repetition.
+            Err(_) if !existed && exists() => self.begin_physical_import(asked).await,
+            answer => answer,
+        }
     }
     async fn promote(&self, cluster: ClusterId, asked: PromoteBody) -> Result<(OperationId, Vec<String>), Rejected> {
         self.request_promotion(cluster, asked).await
