@@ -106,6 +106,8 @@ impl Sides {
                 ..Login::Reader.at(&self.link, &address)
             };
             more.extend((major >= 13).then(|| "channel_binding=require".to_string()));
+            // libpq would otherwise use the files in the subscriber's home directory, which belong to other servers.
+            more.push("sslcert=/nonexistent/none sslrootcert=/nonexistent/none".to_string());
         }
         more.extend((major < 14).then(|| "target_session_attrs=read-write".to_string()));
         more.extend(address.password.take().map(|password| conninfo_word("password", password.expose())));

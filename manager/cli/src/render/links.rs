@@ -64,6 +64,7 @@ pub fn progress(link: &LinkView) -> String {
         ("publishing", ..) => "the slot waits for the transactions that are running".to_string(),
         ("subscribing", ..) => "copying the schema".to_string(),
         ("preparing", ..) => "checks, statistics and materialized views; writes continue".to_string(),
+        ("opening", ..) if link.failure.is_some() => "the cutover is abandoned".to_string(),
         ("fenced" | "opening", ..) => "writes may be paused".to_string(),
         ("promoted", ..) if link.streams => format!("{} is fenced, and receives the new writes", link.from),
         ("promoted", ..) => "there is no way back".to_string(),
