@@ -40,7 +40,7 @@ pub fn save(directory: &Path, credentials: &FollowerCredentials) -> Result<(), F
 
 /// An error never quotes the file, because it holds a key.
 pub fn read(directory: &Path) -> Result<FollowerCredentials, Failure> {
-    let path = directory.join(CREDENTIALS);
+    let path = if directory.is_file() { directory.to_path_buf() } else { directory.join(CREDENTIALS) };
     let bad = |why: &str| {
         Failure::usage(format!(
             "{} {why}; expected the directory that `pgstead follower add --save` wrote",

@@ -36,9 +36,14 @@ pub async fn demote(args: &DemoteArgs, client: &Client, screen: &mut Screen<'_>)
         }
         type_the_name(name, &text, "demoting", screen)?;
     }
+    let is_follower = client.followers(name).await?.iter().any(|follower| follower.name == *to);
     let accepted = client.demote_cluster(name, to).await?;
-    if args.wait.no_wait || to.parse::<pgstead_types::ClusterId>().is_ok() {
-        return finish(client, &accepted, args.wait, screen, &format!("{name} is demoted; promote {to} now")).await;
+    if args.wait.no_wait || !is_follower {
+        let done = format!(
+            "{name} is demoted; promote {to} now. pgstead has not asked that cluster. If it does not exist, `pgstead cluster promote \
+             {name} --accept-data-loss` takes the demotion back"
+        );
+        return finish(client, &accepted, args.wait, screen, &done).await;
     }
     wait::for_end(client, accepted.operation, args.wait.timeout, screen).await?;
     screen.note(&format!("{name} is sealed; waiting until {to} has its last WAL"))?;

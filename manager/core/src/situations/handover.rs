@@ -2,7 +2,7 @@
 //! A source's published facts may be of any age, so each decision must also be safe with old ones.
 
 use super::cutover::SourceSeen;
-use pgstead_types::followers::{FollowersSeen, cluster_in, streams_of};
+use pgstead_types::followers::{FOLLOWER_SLOT_PREFIX, FollowersSeen, cluster_in, streams_of};
 use pgstead_types::handover::{DataLoss, Published};
 use pgstead_types::record::{ClusterRecord, HandoverStep};
 use pgstead_types::{Bytes, ClusterId, OperationId};
@@ -27,6 +27,15 @@ pub fn decide_demotion(
     operation: OperationId,
 ) -> Result<HandoverStep, Obstacle> {
     let name = &cluster.spec.name;
+    if let Some(earlier) = cluster.demoted_to() {
+        return Err(Refused(format!(
+            "{name} is demoted for {earlier}. If that will never be promoted, `pgstead cluster promote {name} --accept-data-loss` \
+             takes the demotion back"
+        )));
+    }
+    if cluster.leadership.head().is_some() {
+        return Err(Refused(format!("cluster {name} takes no writes, so it cannot hand them to {to}")));
+    }
     // A standby cluster that reads only a repository is no follower, so the operator gives its id.
     if let Some(id) =
         to.parse::<ClusterId>().ok().filter(|id| *id != cluster.id && !cluster.spec.repositories.is_empty())
@@ -41,9 +50,6 @@ pub fn decide_demotion(
         return Err(Refused(format!(
             "the follower {to} lacks the new CA of {name}; add another follower, and give its files to that server"
         )));
-    }
-    if cluster.leadership.head().is_some() {
-        return Err(Refused(format!("cluster {name} takes no writes, so it cannot hand them to {to}")));
     }
     let stream = match streams_of(to, members)[..] {
         [stream] => stream,
@@ -70,6 +76,8 @@ pub fn judge_source(cluster: &ClusterRecord, source: &Published) -> SourceSeen {
         return SourceSeen::Unknown { why };
     }
     let from = &source.name;
+    let slot = cluster.outside_source().map_or("", |server| server.slot.as_str());
+    let follower = slot.trim_start_matches(FOLLOWER_SLOT_PREFIX).replace('_', "-");
     // A gateway with an old record may show a seal that this cluster has used already.
     let has_led_on = cluster.history.last().map(|promotion| promotion.timeline).unwrap_or_default();
     match source.seal.filter(|seal| has_led_on < seal.position.timeline) {
@@ -82,7 +90,7 @@ pub fn judge_source(cluster: &ClusterRecord, source: &Published) -> SourceSeen {
         }
         None if source.writes_on.is_some() => SourceSeen::Writable {
             why: format!(
-                "the source {from} is not demoted; run `pgstead cluster demote {from} --to FOLLOWER` in its deployment. If that \
+                "the source {from} is not demoted; run `pgstead cluster demote {from} --to {follower}` in its deployment. If that \
                  is beyond repair, stop its remaining hosts"
             ),
         },
@@ -112,6 +120,11 @@ pub fn check_follow(cluster: &ClusterRecord, source: &Published, loss: DataLoss)
         (Some(_), ..) => return Ok(()),
         (None, None, Some(_)) => {
             return Err(Refused(format!("{name} has another kind of source, or is being upgraded")));
+        }
+        (None, None, None) if source.writes_on.is_none() => {
+            return Err(Refused(format!(
+                "{name} was not demoted, and {from} takes no writes; to move them, begin with `pgstead cluster demote {name}`"
+            )));
         }
         (None, None, None) if loss == DataLoss::Refused => {
             return Err(Refused(format!(

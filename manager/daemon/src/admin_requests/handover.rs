@@ -51,11 +51,7 @@ impl HandoverService for NodeBackend {
                 link.name
             )));
         }
-        if let Some(named) = to.parse::<ClusterId>().ok().and_then(|to| record.clusters.get(&to))
-            && !matches!(named.source(), Some(Source::Repository(from)) if from.cluster == id)
-        {
-            return Err(conflict(format!("cluster {} does not follow this cluster's repository", named.spec.name)));
-        }
+        let to = &*resolve_successor(&record, &self.cluster(id)?, to)?;
         let (operation, began) = (new_operation(id), Tick::now());
         loop {
             let cluster = self.cluster(id)?;
@@ -127,6 +123,20 @@ impl NodeBackend {
         }
         tokio::time::sleep(AGAIN).await;
         Ok(false)
+    }
+}
+
+/// Returns a follower's name, or the id of a standby cluster that follows the repository. A cluster of this deployment may be given by name.
+fn resolve_successor(
+    record: &pgstead_types::record::Record,
+    cluster: &ClusterRecord,
+    to: &str,
+) -> Result<String, Rejected> {
+    let named = to.parse::<ClusterId>().ok().and_then(|id| record.clusters.get(&id)).or(record.cluster_named(to));
+    let Some(named) = named.filter(|_| !cluster.followers.all.contains_key(to)) else { return Ok(to.to_string()) };
+    match named.source() {
+        Some(Source::Repository(from)) if from.cluster == cluster.id => Ok(named.id.to_string()),
+        _ => Err(conflict(format!("{to} is no follower of {}, and does not follow its repository", cluster.spec.name))),
     }
 }
 

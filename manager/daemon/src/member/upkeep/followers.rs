@@ -40,6 +40,8 @@ pub struct FollowerWatch {
     /// A round waits for other nodes, so it runs beside the member's steps. It returns the followers that do not stream.
     round: Option<JoinHandle<Result<BTreeSet<String>, InstanceError>>>,
     has_failed: bool,
+    /// The last round saw the successor of a demoted cluster stream, so it is still a standby.
+    successor_streams: bool,
     idle_since: BTreeMap<String, Tick>,
 }
 
@@ -66,6 +68,14 @@ impl FollowerWatch {
             let released = cluster.source().and(seen.as_standby()).map(|standby| standby.replayed).unwrap_or_default();
             self.round = Some(tokio::spawn(tend(context.clone(), instance.clone(), cluster.clone(), released)));
         }
+        if let Some(to) =
+            cluster.demoted_to().filter(|_| self.successor_streams && cluster.leadership.head() == Some(seen.member))
+        {
+            let text = format!(
+                "no side takes writes: the cluster is demoted, and its successor {to} is still a standby; promote it"
+            );
+            return vec![Finding::warning("successor_not_promoted", text).on_cluster(cluster.id)];
+        }
         if seen.as_primary().is_none() {
             self.idle_since.clear();
         }
@@ -82,6 +92,8 @@ impl FollowerWatch {
         let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
         match result {
             Ok(idle) => {
+                self.successor_streams =
+                    cluster.demoted_to().is_some_and(|to| cluster.followers.all.contains_key(to) && !idle.contains(to));
                 let since = |name: &String| (name.clone(), self.idle_since.get(name).copied().unwrap_or(now));
                 self.idle_since = idle.iter().map(since).collect();
             }

@@ -61,6 +61,7 @@ async fn plain_postgres_follows_through_a_failover_and_takes_over() -> anyhow::R
     await_stream(&bed).await?;
     let said = bed.pgstead(&["cluster", "demote", "app", "--to", "plain", "--yes"]).await?.output()?;
     ensure!(said.contains("pg_promote"), "{said}");
+    bed.finding("app", "successor_not_promoted").await?;
     let is_released = async || match client.followers("app").await {
         Ok(all) if all[0].retained_bytes == Some(0) => Ok(()),
         other => Err(format!("{other:?}")),
