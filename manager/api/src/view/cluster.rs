@@ -394,6 +394,10 @@ impl SyncSetView {
 impl RpoView {
     pub(super) fn new(world: &World<'_>, cluster: &ClusterRecord) -> Self {
         let of = |state, text: String| Self { state, text };
+        if let Some(pgstead_types::record::Source::Repository(from)) = cluster.source() {
+            let text = format!("the commits that are not in repository {}, if the source is lost", from.repository);
+            return of(RpoState::Asynchronous, text);
+        }
         if cluster.following.is_some() {
             return of(
                 RpoState::Asynchronous,

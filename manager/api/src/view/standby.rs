@@ -55,6 +55,10 @@ impl StandbyView {
             source: cluster.source().map(|source| match source {
                 Source::Cluster(id) => named(*id),
                 Source::Server(server) => server.address.to_string(),
+                Source::Repository(from) if from.delay_ms > 0 => {
+                    let delay = jiff::SignedDuration::from_millis(i64::try_from(from.delay_ms).unwrap_or(i64::MAX));
+                    format!("{} in repository {}, delayed by {delay:#}", from.name, from.repository)
+                }
                 Source::Repository(from) => format!("{} in repository {}", from.name, from.repository),
             }),
             successor: cluster.seal.as_ref().map(|seal| match &seal.successor {

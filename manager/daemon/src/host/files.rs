@@ -96,7 +96,7 @@ impl Layout {
     }
     /// The copies of Postgres installations, by version.
     pub fn kept_postgres(&self) -> PathBuf {
-        self.root.join("postgres")
+        self.root.join("installations")
     }
 
     pub fn lock(&self) -> PathBuf {

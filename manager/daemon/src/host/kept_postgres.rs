@@ -1,6 +1,6 @@
 //! Keeps copies of this host's Postgres installations, because a package upgrade overwrites the previous minor version.
 //!
-//! A copy repeats the installation's absolute paths below `postgres/<version>/root`. Postgres finds its files relative to its programs.
+//! A copy repeats the installation's absolute paths below `installations/<version>/root`. Postgres finds its files relative to its programs.
 
 use super::command;
 use super::files::{Layout, ensure_dir, read_json, write_json};

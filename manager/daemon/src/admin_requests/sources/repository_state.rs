@@ -83,5 +83,11 @@ fn for_another(name: &str, successor: &str) -> String {
 }
 
 fn advice(cluster: &ClusterRecord, source: &RepositorySource) -> String {
+    if source.delay_ms > 0 {
+        return format!(
+            "run `pgstead cluster fork {} NAME --at TIME` for a copy from before a mistake",
+            cluster.spec.name
+        );
+    }
     format!("run `pgstead cluster demote {} --to {}` first, or fork this cluster", source.name, cluster.id)
 }

@@ -25,7 +25,7 @@ async fn start(bed: &mut Bed, bin: &Path, version: &str) -> anyhow::Result<Conte
     bed.run_command("cluster create app").await?;
     bed.sql("app", awkward::OBJECTS).await?;
     bed.superuser("app", "app").await?.batch_execute(awkward::ROLES).await?;
-    let is_kept = |node| bed.node(node).data_dir().join("postgres").join(version).exists();
+    let is_kept = |node| bed.node(node).data_dir().join("installations").join(version).exists();
     let copied = async || if NODES.into_iter().all(is_kept) { Ok(()) } else { Err("a copy is missing".to_string()) };
     bed.wait_for("each host keeps a copy of Postgres", LATER, copied).await?;
     contents(bed).await

@@ -51,6 +51,7 @@ async fn a_delayed_replica_keeps_a_dropped_table_through_a_restart_and_its_fork_
     bed.sql("app", "drop table if exists t").await?;
     bed.wait_protected("app").await?;
     bed.run_command("cluster restart dr").await?;
+    bed.expect_output("cluster show dr --output json", &["delayed by 4h"]).await?;
     all_have(&bed, "dr", "1").await?;
 
     bed.expect_refusal(&format!("cluster fork soon rescue --at {early}"), "soon is past").await?;
