@@ -74,7 +74,7 @@ impl Instance {
         let config = self.config();
         let staged = config.staged(new);
         let pg_upgrade = staged.programs().file_of(Program::PgUpgrade);
-        if !pg_upgrade.exists() {
+        if !fs::exists(&pg_upgrade) {
             let remedy = format!("install all programs of Postgres {}", new.major);
             return Err(Obstacle::new(format!("{} is missing", pg_upgrade.display()), remedy).into());
         }

@@ -53,7 +53,7 @@ impl Instance {
         for plugin in session.run(doing, &format!("SELECT DISTINCT plugin {LOGICAL} AND plugin <> 'pgoutput'")).await? {
             let asked = config.of_version(new).programs().command(Program::PgConfig, ["--pkglibdir".to_string()]);
             let libraries = asked.output().await.map_err(InstanceError::from)?.stdout;
-            if !Path::new(libraries.trim()).join(&plugin).with_extension("so").exists() {
+            if !pgstead_nofollow::exists(Path::new(libraries.trim()).join(&plugin).with_extension("so")) {
                 let problem = format!("a logical slot uses the plugin {plugin}, which Postgres {} lacks", new.major);
                 obstacles.push(Obstacle::new(problem, "install it on every node of the cluster, or drop the slot"));
             }

@@ -18,6 +18,7 @@ pub async fn physical(table: &mut Table, size: Size) -> anyhow::Result<()> {
     let what = format!("physical import until it follows, {size}");
     table.add_times((&what, Tick::now().since(begun)), ("`pg_basebackup` and `pg_checksums`", by_hand), 1.5);
     cluster(&bed, "update", &["--members", "3"]).await?;
+    bed.wait_healthy(CLUSTER, PATIENCE).await?;
     let (pause, switchover) = cut_over(&bed, &source, &["--stop-source", &source.stop_command()]).await?;
     table.add_times(("physical cutover, with the source's stop", pause), ("a switchover", switchover), 2.0);
     Ok(())
@@ -49,7 +50,6 @@ async fn import(bed: &Testbed, source: &ForeignPostgres, options: &[&str]) -> an
 
 /// Returns the time from the source's last commit to the cluster's first, and the pause of a switchover afterwards.
 async fn cut_over(bed: &Testbed, source: &ForeignPostgres, options: &[&str]) -> anyhow::Result<(Duration, Duration)> {
-    bed.wait_healthy(CLUSTER, PATIENCE).await?;
     let before = Contents::read(&source.session("app").await?).await?.without_writers();
     let target = bed.read_write(CLUSTER).await?.with_password(ForeignPostgres::PASSWORD);
     let writers = warm_up(&source.target("app", "app"), LOAD, 1).await?;

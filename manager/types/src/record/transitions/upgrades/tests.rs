@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::ids::{MemberId, RecoveryId};
+use crate::links::{LinkChange, LinkState, Publication};
 use crate::position::{Bytes, Lsn, Position, Timeline};
 use crate::record::tests::{APP, change, confirmed, fork_of, node};
 use crate::record::{Applied, ClusterChange, Command, Leadership, MOVING, MemberRecord, StandbyStep};
@@ -21,7 +22,7 @@ fn request(of: ClusterId, kind: UpgradeKind, to_major: u16) -> UpgradeChange {
     UpgradeChange::Request { of, asked: serde_json::from_value(asked).unwrap() }
 }
 
-fn converted() -> Record {
+fn preparing() -> Record {
     let mut record = Record { form: MOVING, ..confirmed() };
     record.nodes.values_mut().for_each(|node| node.postgres_majors = vec![15, 17]);
     record.clusters.get_mut(&APP).unwrap().creating = None;
@@ -40,6 +41,11 @@ fn converted() -> Record {
         .apply(&Command::ForkForUpgrade { at: WallTime(9), operation: OPERATION, cluster: Box::new(copy), forked })
         .unwrap();
     step(&mut record, UpgradeChange::Prepare { head }).unwrap();
+    record
+}
+
+fn converted() -> Record {
+    let mut record = preparing();
     step(&mut record, UpgradeChange::Seal { survey: Survey::default() }).unwrap();
     assert!(step(&mut record, UpgradeChange::Convert { slots: Vec::new() }).is_err(), "the old leader still runs");
     change(&mut record, ClusterChange::DrainLeader).unwrap();
@@ -121,6 +127,50 @@ fn an_undo_needs_the_old_version_on_the_kept_clusters_hosts() {
     record.nodes.get_mut(&node(2).id).unwrap().postgres_majors = vec![17];
     let refusal = step(&mut record, request(COPY, UpgradeKind::Undo, 15)).unwrap_err();
     assert!(refusal.to_string().contains("Postgres 15 is missing"), "{refusal}");
+}
+
+fn advance_link(record: &mut Record) {
+    let link = record.links.values().next().unwrap();
+    let published = Some(Publication { databases: Vec::new(), slot_position: Lsn(900) });
+    let change = LinkChange::Advance { id: link.id, revision: link.revision, published };
+    record.apply(&Command::Link { at: WallTime(9), change }).unwrap();
+}
+
+/// An online upgrade whose head has stopped at `old_wal_end`. The link's slots begin at 900.
+fn catching_up(old_wal_end: u64) -> Record {
+    let mut record = preparing();
+    record.upgrades.get_mut(&OPERATION).unwrap().asked.online = true;
+    record.clusters.get_mut(&COPY).unwrap().conversion.as_mut().unwrap().is_online = true;
+    step(&mut record, UpgradeChange::Seal { survey: Survey::default() }).unwrap();
+    advance_link(&mut record);
+    step(&mut record, UpgradeChange::Convert { slots: Vec::new() }).unwrap();
+    let of_sealed = converted().clusters[&COPY].conversion.clone().unwrap().converted.unwrap();
+    let converted = Converted { old_wal_end: Some(Lsn(old_wal_end)), ..of_sealed };
+    step(&mut record, UpgradeChange::NoteConverted { converted }).unwrap();
+    take_place(&mut record, 0).unwrap();
+    record
+}
+
+#[test]
+fn an_online_upgrade_swaps_only_behind_the_fence_of_the_same_leader() {
+    assert!(step(&mut catching_up(899), UpgradeChange::Subscribe).is_err(), "commits before the slots would be lost");
+    let mut record = catching_up(900);
+    step(&mut record, UpgradeChange::Subscribe).unwrap();
+    while record.links.values().all(|link| link.state != LinkState::Opening) {
+        if step(&mut record, UpgradeChange::CutOver).is_err() {
+            advance_link(&mut record);
+        }
+        assert!(record.clusters[&COPY].refuses_readers() && record.clusters[&APP].aside.is_none());
+    }
+    let (mut cancelled, mut failed_over) = (record.clone(), record.clone());
+    cancel(&mut cancelled).unwrap();
+    failed_over.clusters.get_mut(&APP).unwrap().epoch.0 += 1;
+    for mut abandoned in [cancelled, failed_over] {
+        advance_link(&mut abandoned);
+        assert!(abandoned.clusters[&COPY].lifecycle.is_deleting() && abandoned.clusters[&APP].aside.is_none());
+    }
+    advance_link(&mut record);
+    assert!(record.cluster_named("app").unwrap().id == COPY && cancel(&mut record).is_err());
 }
 
 /// Lines may be added to the file, and must never change.
