@@ -82,7 +82,7 @@ async fn a_version_that_does_not_start_is_taken_back_and_a_good_one_can_be_undon
     for node in NODES {
         let into = installed(&bed, node).display().to_string();
         fs::create_dir_all(&into)?;
-        let args: Vec<&str> = ["-a", "--parents", "-t", &into].into_iter().chain(directories.lines()).collect();
+        let args: Vec<&str> = ["-R", "--parents", "-t", &into].into_iter().chain(directories.lines()).collect();
         run(Path::new("cp"), &args, &[]).await?.output()?;
     }
     let before = start(&mut bed, bin, old).await?;
