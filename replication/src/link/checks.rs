@@ -12,7 +12,7 @@ const DOING: &str = "check the tables";
 pub async fn of_tables(session: &Session, names: &BTreeSet<String>) -> Result<Vec<String>> {
     let (tables, mut found) = (linked(names), Vec::new());
     let unknown = format!(
-        "SELECT format('%s is not a logged table of database %I', name, current_database()) FROM unnest({}) name
+        "SELECT format('database %I has no table %s; views and unlogged tables cannot be linked', current_database(), name) FROM unnest({}) name
          WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = {NAMED} AND relkind IN ('r', 'p') AND relpersistence = 'p')",
         text_array(names)
     );

@@ -19,6 +19,12 @@ const OTHER_DATABASES: [&str; 2] = ["postgres", "template1"];
 impl Sides {
     /// Names every obstacle, and does the slow work while the writer still takes clients.
     pub async fn prepare(&mut self, way_back: bool) -> Result<()> {
+        if let Some(verified) = self.link.verified.as_ref().filter(|verified| !verified.differing.is_empty()) {
+            let (tables, name) = (verified.differing.join(", "), &self.link.name);
+            return Err(obstacle(format!(
+                "the rows differed in {tables}; correct them, and run `pgstead link verify {name}` again"
+            )));
+        }
         self.check_same_databases().await?;
         for database in self.databases() {
             let (writer, reader) = self.pair(self.link.writer, database).await?;

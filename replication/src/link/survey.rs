@@ -23,6 +23,8 @@ pub struct Survey {
     /// The names that the address's role and the first database's owner get in the new cluster.
     pub user: String,
     pub owner: String,
+    /// All roles, by their names in the new cluster.
+    pub roles: BTreeSet<String>,
     pub tables: u64,
     pub size: Bytes,
     pub extensions: BTreeSet<String>,
@@ -113,6 +115,7 @@ impl Survey {
         let names = "SELECT current_user, pg_get_userbyid(datdba) FROM pg_database WHERE datname = current_database()";
         let renamed = |name: String| if has_heir && name == "postgres" { POSTGRES_HEIR.to_string() } else { name };
         [self.user, self.owner] = session.row(DOING, names).await?.map(renamed);
+        self.roles = session.values(DOING, "SELECT rolname FROM pg_roles").await?.into_iter().map(renamed).collect();
         let reads_passwords = roles::reads_passwords(session).await?;
         if reads_passwords {
             let md5 = "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword ~ '^md5' AND rolname !~ '^(postgres$|pgstead_)'";

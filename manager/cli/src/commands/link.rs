@@ -35,7 +35,18 @@ async fn create(args: &CreateLinkArgs, client: &Client, screen: &mut Screen<'_>)
         tables: args.tables.iter().cloned().collect(),
         two_way: args.two_way,
     };
-    let link = await_steady(client.create_link(&asked).await?, args.wait, client, screen).await?;
+    // A repeated command follows the link that it has created.
+    let is_same = |link: &LinkView| {
+        (&link.from, &link.to) == (&asked.from, &asked.to)
+            && link.kind == if asked.two_way { "two_way" } else { "one_way" }
+            && link.tables.iter().eq(&asked.tables)
+            && asked.database.iter().all(|database| link.databases.contains(database))
+    };
+    let begun = match client.link(&asked.name).await.ok().filter(is_same) {
+        Some(link) => link,
+        None => client.create_link(&asked).await?,
+    };
+    let link = await_steady(begun, args.wait, client, screen).await?;
     let Some(why) = &link.failure else { return screen.show(&link, render::one) };
     client.remove_link(&link.name, false).await?;
     await_removed(&link, args.wait, client, screen).await?;
@@ -154,6 +165,8 @@ pub async fn verify(resource: &str, name: &str, client: &Client, screen: &mut Sc
     match view.error {
         Some(why) => Err(Failure::failed(format!("the comparison is incomplete: {why}"))),
         None if view.differing.is_empty() => Ok(()),
-        None => Err(Failure::failed("the rows differ; compare those tables, and correct them")),
+        None => Err(Failure::failed(
+            "the rows differ, in their number or their values; export those tables on both sides to find the rows",
+        )),
     }
 }

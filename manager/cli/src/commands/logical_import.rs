@@ -76,6 +76,9 @@ pub async fn promote(
     if args.cancel {
         return screen.show(&client.cancel_cutover(&link.name).await?, |_, _| "the cutover is cancelled".to_string());
     }
+    if link.state == "promoted" {
+        return screen.show(link, |_, _| format!("{name} already takes the writes"));
+    }
     if args.accept_data_loss {
         let text = format!(
             "Commits and large objects that have not reached {name} are lost, and materialized views need a refresh. {source} is not fenced."

@@ -66,6 +66,11 @@ impl LinkStatus {
         let (name, mut all) = (&link.name, Vec::new());
         let [writer, reader] = [link.writer, link.writer.other()].map(|side| record.name_of_side(link, side));
         if let Some(why) = self.problem(now) {
+            let subscribes = |side: &Side| link.purpose == Purpose::TwoWay || *side != link.writer;
+            let clusters = Side::BOTH.into_iter().filter(subscribes).filter(|side| link.cluster_on(*side).is_some());
+            let logs: String =
+                clusters.map(|side| format!("; see `pgstead logs {}`", record.name_of_side(link, side))).collect();
+            let why = if self.last_error.is_some() { format!("{why}{logs}") } else { why.to_string() };
             all.push(match link.streams || link.state != LinkState::Promoted {
                 true => {
                     Finding::error("link_stopped", format!("link {name} is stuck while {}: {why}", link.state.as_str()))

@@ -28,6 +28,9 @@ impl NodeBackend {
         let mut new = self.checked_cluster(spec, |record, spec| record.check_project(None, spec)).await?;
         if let Some(password) = asked.source.password.clone().filter(|_| found.user == new.spec.owner) {
             new.secrets.owner_password = password;
+        } else if found.roles.contains(&new.spec.owner) {
+            // The owner keeps its password, which pgstead does not know. Postgres stores an empty password as none.
+            new.secrets.owner_password = Default::default();
         }
         let mut obstacles = self.obstacles_on_hosts(&new, &found);
         obstacles.append(&mut found.obstacles);

@@ -84,6 +84,9 @@ impl Verification {
     }
 
     async fn of_link(&mut self, link: &Link) -> Result<(), String> {
+        if let Some(why) = self.backend.links.status_of(link.id).problem(Tick::now()) {
+            return Err(format!("the link is stopped: {why}"));
+        }
         let text = |error: LinkError| error.to_string();
         let sides = Sides::new(link.clone(), Route::of(&self.backend.consensus.record(), link).addresses);
         let databases = sides.tables().await.map_err(text)?;

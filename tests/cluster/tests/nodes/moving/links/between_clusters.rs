@@ -26,8 +26,12 @@ async fn a_link_carries_its_tables_without_a_superusers_rights_and_leaves_nothin
           'BEGIN ASSERT NOT rolsuper FROM pg_roles WHERE rolname = current_user; RETURN true; END';
         CREATE INDEX ON shop.prices (cents) WHERE plain()";
     refused(&bed, "link create app eu --two-way", &["Postgres 16"]).await?;
-    refused(&bed, "link create app eu --tables keyless,nowhere", &["keyless REPLICA IDENTITY FULL", "nowhere is not"])
-        .await?;
+    refused(
+        &bed,
+        "link create app eu --tables keyless,nowhere",
+        &["keyless REPLICA IDENTITY FULL", "no table nowhere"],
+    )
+    .await?;
     app.batch_execute("UPDATE keyless SET n = 2").await?;
     let orders = Orders::on(bed.read_write("app").await?);
     run(&bed, "link create app eu --tables orders,shop.prices").await?;

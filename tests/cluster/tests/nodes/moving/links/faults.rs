@@ -16,6 +16,10 @@ async fn dies(bed: &mut Bed, state: &str) -> anyhow::Result<()> {
     let begun = Tick::now();
     while bed.daemon_runs(1) {
         ensure!(Tick::now().since(begun) < LATER, "the link never was {state}: {}", run(bed, "link show app").await?);
+        // A promotion is abandoned if it comes before the restarted cluster is open.
+        if state == "fenced" && bed.client()?.link("app").await.is_ok_and(|link| link.state == "following") {
+            begin(bed, "cluster promote app").await?;
+        }
         tokio::time::sleep(POLL).await;
     }
     ensure!(std::fs::read_to_string(bed.node(1).log())?.contains(&format!("at link:{state}")));
@@ -61,6 +65,7 @@ mod long {
         source.sql("app", "INSERT INTO depot.fees VALUES (3, 3)").await?;
         restart(&mut bed, "opening")?;
         link_is(&bed, |link| link.progress.lag_bytes.is_some()).await?;
+        bed.health("app", pgstead_api::view::Health::Degraded).await?;
         begin(&bed, "cluster promote app").await?;
         for states in ["opening", "promoted", "removing"].windows(2) {
             dies(&mut bed, states[0]).await?;

@@ -47,6 +47,8 @@ async fn an_import_without_a_superuser_names_each_obstacle_and_takes_over_with_e
     here.batch_execute("UPDATE depot.notes SET body = 'ring once'").await?;
     ensure!(refused(&bed, "cluster verify app", &["depot.notes"]).await?.matches("depot.").count() == 1);
     bed.finding("app", "link_rows_differ").await?;
+    refused(&bed, "cluster promote app", &["the rows differed in depot.notes"]).await?;
+    ensure!(bed.connection("app").await?.password.is_empty(), "pgstead cannot know the owner's password");
     owner.batch_execute("UPDATE depot.notes SET body = 'knock'; UPDATE depot.fees SET cents = 9 WHERE id = 2").await?;
     run(&bed, "cluster verify app").await?;
 
@@ -171,7 +173,7 @@ mod long {
         let (bed, source) = (bed(1, &[]).await?, source(&postgres_bin()?).await?);
         source.sql("app", "DROP ROLE postgres").await?;
         let orders = Orders::on(source.target("app", "app"));
-        run(&bed, &import_as("admin", &source, 1)?.replace("--logical", "")).await?;
+        run(&bed, &import_as("admin", &source, 1)?.replace("--logical", "--allow-superuser admin")).await?;
         run(&bed, "cluster verify app").await?;
         orders.go_only_to(0).await?;
         // The source has no checksums, so it serves a row that its disk has changed.
