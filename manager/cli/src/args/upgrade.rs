@@ -11,7 +11,7 @@ pub struct UpgradeArgs {
     #[arg(value_name = "CLUSTER")]
     pub name: String,
     /// Upgrade to this major version of Postgres. Repeat the command to watch an upgrade that is under way
-    #[arg(long, value_name = "VERSION", conflicts_with_all = ["undo", "cancel"])]
+    #[arg(long, value_name = "VERSION", value_parser = parse_major, conflicts_with_all = ["undo", "cancel"])]
     pub to: Option<u16>,
     /// Upgrade to the minor version that the hosts have installed, by a rolling restart. With --undo, return to the previous one
     #[arg(long, conflicts_with_all = ["to", "cancel", "in_window", "max_pause", "reindex", "accept_data_loss"])]
@@ -48,4 +48,8 @@ pub struct UpgradeArgs {
     pub yes: bool,
     #[command(flatten)]
     pub wait: WaitArgs,
+}
+
+fn parse_major(text: &str) -> Result<u16, &'static str> {
+    text.parse().map_err(|_| "expected a major version such as 17; for a minor version, install it and use --minor")
 }

@@ -22,6 +22,14 @@ pub async fn delete(
     let cluster = client.cluster(name).await?;
     let earlier = earlier_warnings(&cluster, client).await?;
     earlier.iter().try_for_each(|warning| screen.warn(warning))?;
+    if let Ok(upgrade) = client.last_upgrade(name).await
+        && let Some(kept) = upgrade.kept.filter(|kept| kept.id != cluster.id)
+    {
+        screen.warn(&format!(
+            "{0}, which an upgrade has kept, stays; `pgstead cluster delete {0} --now` removes it",
+            kept.name
+        ))?;
+    }
     if !yes {
         confirm(&cluster, keep, screen)?;
     }

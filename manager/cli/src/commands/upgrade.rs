@@ -10,7 +10,7 @@ use pgstead_api::UpgradeBody;
 use pgstead_api::client::Client;
 use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_api::view::ClusterView;
-use pgstead_types::upgrades::MAX_PAUSE_DEFAULT;
+use pgstead_types::upgrades::{MAX_PAUSE_DEFAULT, UpgradeKind};
 
 pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let name = &args.name;
@@ -38,13 +38,25 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     let id = cluster.id.to_string();
     let last = client.last_upgrade(&id).await.ok();
     let is_running = last.as_ref().is_some_and(|last| last.progress.is_some());
+    // Repeating the other forms only watches. Repeating an undo would hide writes again, so that needs a confirmation.
+    if let Some(undone) = last.as_ref().filter(|last| last.kind == UpgradeKind::Undo && last.failure.is_none())
+        && args.undo
+        && !args.yes
+        && !is_running
+    {
+        let plan = format!(
+            "The last undo has brought {} to Postgres {}. Another one returns it to {}, without the writes since.",
+            cluster.name, undone.to, undone.from
+        );
+        type_the_name(&cluster.name, &plan, "a second undo of", screen)?;
+    }
     // A repeated command may find its upgrade finished.
     if let Some(done) = last.filter(|last| !is_running && last.pause_ms.is_some() && Some(last.to) == args.to)
         && done.cluster.id == cluster.id
     {
         return screen.show(&done, |view, _| describe_upgrade(view));
     }
-    if let Some(to) = args.to.filter(|_| !args.yes && !args.rehearse && !is_running) {
+    if let Some(to) = args.to.filter(|to| *to > cluster.postgres_major && !args.yes && !args.rehearse && !is_running) {
         type_the_name(&cluster.name, &describe_plan(args, &cluster, to), "upgrading", screen)?;
     }
     let body = UpgradeBody {

@@ -12,7 +12,9 @@ use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::UpgradeStage;
 
 async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
-    let bed = bed_with(on_15(3), newer).await?;
+    let mut spec = on_15(3);
+    spec.gateway.switchover_patience.0 = std::time::Duration::from_secs(300);
+    let bed = bed_with(spec, newer).await?;
     let app = bed.read_write("app").await?;
     session(&app).await?.batch_execute(awkward::PHYSICAL_ONLY).await?;
     session(&app).await?.batch_execute("CREATE TABLE last_commit AS SELECT 'old' AS word").await?;
@@ -71,7 +73,8 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     ensure!(check(&app, &written).await?.lost.is_empty(), "the kept cluster lacks commits from before the pause");
     ensure!(!check(&app, &later).await?.lost.is_empty(), "clients still see the upgraded cluster");
 
-    upgraded(&bed, "--undo --accept-data-loss --max-pause 10m").await?;
+    refused(&bed, "--undo --accept-data-loss", &["second undo", "--yes"]).await?;
+    upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
     ensure!(check(&app, &later).await?.lost.is_empty(), "the undo has destroyed the upgraded cluster's commits");
     bed.wait_healthy("app", LATER).await.map(drop)
 }
@@ -114,7 +117,8 @@ mod slow {
             ("", "no upgrade"),
             ("--rehearse", "--to 17"),
             ("--to 17", "--yes"),
-            ("--to 15 --yes", "newer version"),
+            ("--to 15", "newer version"),
+            ("--to 17.10", "--minor"),
             ("--to 99 --yes", "Postgres 99 is missing"),
             ("--to 17 --yes --in-window", "no maintenance window"),
             ("--undo --accept-data-loss", "nothing to undo"),

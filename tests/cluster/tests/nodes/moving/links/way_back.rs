@@ -68,7 +68,7 @@ mod long {
         bed.kill_postmaster("app-15", bed.leader_node("app-15").await?).await?;
         bed.leader_after("app-15", epoch).await?;
         undo_keeps_everything(&bed, orders).await?;
-        upgraded(&bed, "--undo --accept-data-loss --max-pause 10m").await?;
+        upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
         as_owner(&bed, "INSERT INTO orders DEFAULT VALUES").await
     }
 
