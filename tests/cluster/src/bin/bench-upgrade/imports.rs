@@ -72,7 +72,8 @@ async fn cut_over(bed: &Testbed, source: &ForeignPostgres, options: &[&str]) -> 
     ensure!(lost.is_empty() && last < first, "both sides took writes, or these rows are lost: {lost:?}");
     let after = Contents::read(&target.connect_within(PATIENCE).await?).await?;
     before.ensure_kept(&after.without_writers().without(ForeignPostgres::SUPERUSER))?;
-    Ok((first.since(last), pause_of(bed, &target, "switchover", &[]).await?))
+    // The standbys have no copy yet of the slot for the way back, which is not used here.
+    Ok((first.since(last), pause_of(bed, &target, "switchover", &["--overrule"]).await?))
 }
 
 async fn write_row(target: &Target) -> anyhow::Result<()> {
