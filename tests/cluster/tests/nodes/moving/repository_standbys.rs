@@ -116,7 +116,7 @@ mod long {
         bed.run_command("cluster create dr --follow-repository far/app --members 1").await?;
         all_have(&bed, "dr", "1").await?;
         bed.expect_refusal("cluster promote dr --accept-data-loss --yes", "took writes at").await?;
-        bed.expect_refusal("repository remove far", "follows a source").await?;
+        bed.expect_refusal("repository remove far --yes", "follows a source").await?;
         bed.kill_node(1)?;
 
         std::mem::swap(&mut *bed, &mut other);
