@@ -44,10 +44,12 @@ struct Database {
     claim: (u64, usize),
 }
 
+type Statements = Vec<(Side, Statement)>;
+
 #[derive(Default)]
 struct Controller {
     /// The link as the job saw it, and the job's remaining statements.
-    job: Option<(Link, Job, Vec<(Side, Statement)>)>,
+    job: Option<(Link, Job, Statements)>,
     prepared: Option<u64>,
     frozen_until: u64,
 }
