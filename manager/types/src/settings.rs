@@ -145,6 +145,18 @@ pub fn changed<'a>(before: &'a Settings, after: &'a Settings) -> Vec<Changed<'a>
     each.filter(|changed| changed.before != changed.after).collect()
 }
 
+/// Normalises a library path, so that `$libdir/postgis-3` and `postgis-3.so` compare equal.
+pub fn library_key(path: &str) -> String {
+    let name = path.rsplit('/').next().unwrap_or(path);
+    name.strip_suffix(".so").unwrap_or(name).to_string()
+}
+
+/// The libraries in the value of a setting such as `shared_preload_libraries`.
+pub fn library_names(value: &str) -> impl Iterator<Item = String> + '_ {
+    let names = value.split(',').map(|name| name.trim().trim_matches(['"', '\'']));
+    names.filter(|name| !name.is_empty()).map(library_key)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+pub use crate::settings::{library_key, library_names};
 pub use crate::spec::locale::locale_key;
 
 /// The most names of each kind in a report. If a host has more, its list is incomplete, and nothing counts as missing.
@@ -154,18 +155,6 @@ fn is_newer(one: &str, than: &str) -> bool {
 
 fn is_built_in(locale: &str) -> bool {
     locale == "C" || locale == "POSIX"
-}
-
-/// Normalises a library path, so that `$libdir/postgis-3` and `postgis-3.so` compare equal.
-pub fn library_key(path: &str) -> String {
-    let name = path.rsplit('/').next().unwrap_or(path);
-    name.strip_suffix(".so").unwrap_or(name).to_string()
-}
-
-/// The libraries in the value of a setting such as `shared_preload_libraries`.
-pub fn library_names(value: &str) -> impl Iterator<Item = String> + '_ {
-    let names = value.split(',').map(|name| name.trim().trim_matches(['"', '\'']));
-    names.filter(|name| !name.is_empty()).map(library_key)
 }
 
 /// Lets serde read and write an `Arc<SoftwareSeen>` as the plain value.

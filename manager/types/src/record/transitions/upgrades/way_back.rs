@@ -6,7 +6,7 @@ use crate::links::{Link, LinkChange, LinkEnd, LinkState, Purpose, Side};
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::{Aside, ClusterRecord, Record};
 use crate::secret::Secret;
-use crate::software::library_names;
+use crate::settings::library_names;
 use crate::time::WallTime;
 use crate::upgrades::{Obstacle, Upgrade, UpgradeAsked, UpgradeChange, UpgradeKind, UpgradeStage};
 use sha2::{Digest, Sha256};
