@@ -8,6 +8,7 @@ mod long {
     use anyhow::ensure;
     use pgstead_cluster_tests::POLL;
     use pgstead_cluster_tests::fixtures::Pinned;
+    use pgstead_types::spec::ClusterSpec;
     use pgstead_types::upgrades::UpgradeStage;
     use pgstead_types::{Step, Tick};
 
@@ -60,10 +61,11 @@ mod long {
 
     /// Kills the host of the old leader and the head, or of a standby, as soon as the API shows `stage`. A short stage may have just ended.
     async fn host_dies(stage: UpgradeStage, choose: fn(usize) -> usize) -> anyhow::Result<()> {
-        let mut bed = bed_with(on_15(3), Pinned::V17).await?;
+        let is_online = matches!(stage, UpgradeStage::CatchingUp | UpgradeStage::CuttingOver);
+        let mut bed = bed_with(ClusterSpec { logical_replication: is_online, ..on_15(3) }, Pinned::V17).await?;
         let (writers, before) = (bed.writers().await?, contents(&bed, "app").await?);
         let victim = choose(bed.leader_node("app").await?);
-        upgraded(&bed, &format!("{TO_17} --no-wait")).await?;
+        upgraded(&bed, &format!("{TO_17} --no-wait {}", if is_online { "--online" } else { "" })).await?;
         let seen = reaches(&bed, stage).await?;
         ensure!(seen.failure.is_none(), "{seen:?}");
         bed.kill_node(victim)?;
@@ -99,6 +101,8 @@ mod long {
         the_heads_host_dies_while_sealing: Sealing, |leader| leader;
         the_heads_host_dies_when_sealed: Sealed, |leader| leader;
         the_heads_host_dies_when_converted: Converted, |leader| leader;
+        the_heads_host_dies_while_catching_up: CatchingUp, |leader| leader;
+        the_heads_host_dies_while_cutting_over: CuttingOver, |leader| leader;
         the_heads_host_dies_while_opening: Opening, |leader| leader;
         a_standbys_host_dies_when_sealed: Sealed, |leader| leader % 3 + 1;
     }
