@@ -2,6 +2,7 @@
 # Inside the machine: two nodes with thin pools upgrade a cluster with WAL volumes from 15 to 17, while a client writes. The standby must
 # begin with a snapshot and receive only the delta. It then leads, and at last the upgrade is undone.
 set -euo pipefail
+# shellcheck source=tests/vm/scripts/common.sh
 . /payload/common.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead-1/secrets/admin.json
 disks=([1]=/dev/vdc [2]=/dev/vdd)
@@ -43,7 +44,7 @@ within 120 pgstead status
 pgstead token create --output json | grep -oE '"token": *"[^"]*"' | cut -d'"' -f4 >/tmp/token
 within 120 bash -c "pgstead node join --config /etc/pgstead/n2.toml --token - </tmp/token"
 start_node 2
-within 120 bash -c '[ "$(pgstead node list | grep -c " reachable")" = 2 ]'
+within 120 bash -c 'pgstead node list | grep -c " reachable" | grep -qx 2'
 timeout 600 pgstead cluster create app --members 2 --postgres 15 --memory 512MB --wal-volume-size 600MB --set max_wal_size=128MB >/dev/null ||
     fail "there is no cluster"
 
