@@ -1,13 +1,17 @@
 //! Runs a logical import's real transitions and decisions against two modelled databases. Three controllers work at once, each from a
 //! late record, and any statement or proposal can be delayed or lost.
 
-use pgstead_core::{LinkOrder, decide_link, on_job_ended};
+#[path = "upgrades/link_jobs.rs"]
+mod link_jobs;
+
+use link_jobs::{Catalog, Claim, Statement, Worker};
 use pgstead_sim::rng::Rng;
-use pgstead_types::links::{Job, JobDone, Link, LinkChange, LinkEnd, LinkSeen, LinkState, Publication, Purpose, Side};
+use pgstead_types::links::{Link, LinkChange, LinkEnd, LinkState, Purpose, Side};
 use pgstead_types::record::{Command, MOVING, Record};
 use pgstead_types::{ClusterId, LinkId, Lsn, WallTime};
 use serde_json::{from_value, json};
 use std::collections::BTreeSet;
+use std::task::Poll;
 
 const ID: LinkId = LinkId::from_u128(1);
 const SEEDS: u64 = 200;
@@ -21,37 +25,11 @@ enum Without {
     Fence,
 }
 
-#[derive(Clone, Copy)]
-enum Statement {
-    Claim,
-    Limit {
-        is_open: bool,
-    },
-    Subscription {
-        runs: bool,
-    },
-    /// Succeeds when this side has the other's rows.
-    AwaitMarker,
-}
-
 #[derive(Default)]
 struct Database {
     /// It has the first so many acknowledged rows.
     rows: u64,
-    is_open: bool,
-    subscribes: bool,
-    /// The newest revision that has worked here, and the only controller whose session is alive.
-    claim: (u64, usize),
-}
-
-type Statements = Vec<(Side, Statement)>;
-
-#[derive(Default)]
-struct Controller {
-    /// The link as the job saw it, and the job's remaining statements.
-    job: Option<(Link, Job, Statements)>,
-    prepared: Option<u64>,
-    frozen_until: u64,
+    catalog: Catalog,
 }
 
 struct World {
@@ -59,33 +37,11 @@ struct World {
     without: Without,
     record: Record,
     databases: [Database; 2],
-    controllers: [Controller; 3],
+    controllers: [Worker; 3],
     proposed: Vec<LinkChange>,
     acknowledged: u64,
-}
-
-fn statements(link: &Link, job: Job, without: Without) -> Vec<(Side, Statement)> {
-    use Statement::{AwaitMarker, Claim, Limit, Subscription};
-    let (writer, reader) = (link.writer, link.writer.other());
-    match job {
-        Job::Publish | Job::Subscribe { .. } => vec![(writer, Claim)],
-        Job::Watch | Job::Prepare { .. } => {
-            vec![(reader, Claim), (reader, Subscription { runs: link.streams }), (writer, Claim)]
-        }
-        Job::CutOver { .. } => {
-            let fence = Limit { is_open: without == Without::Fence };
-            vec![
-                (writer, Claim),
-                (reader, Claim),
-                (writer, fence),
-                (reader, AwaitMarker),
-                (reader, Subscription { runs: false }),
-            ]
-        }
-        Job::Open | Job::Remove => {
-            vec![(writer, Claim), (writer, Subscription { runs: false }), (writer, Limit { is_open: true })]
-        }
-    }
+    /// The number of rows before the last marker.
+    marker: u64,
 }
 
 impl World {
@@ -107,7 +63,8 @@ impl World {
             WallTime(0),
         );
         record.apply(&Command::Link { at: WallTime(0), change: LinkChange::Create(link) }).expect("the first link");
-        let databases = [Database { is_open: true, ..Database::default() }, Database::default()];
+        let databases =
+            [false, true].map(|is_fenced| Database { rows: 0, catalog: Catalog { is_fenced, ..Catalog::default() } });
         Self {
             rng: Rng::new(seed),
             without,
@@ -116,47 +73,36 @@ impl World {
             controllers: Default::default(),
             proposed: Vec::new(),
             acknowledged: 0,
+            marker: 0,
         }
     }
 
-    fn execute(&mut self, by: (u64, usize), side: Side, statement: Statement) -> bool {
-        let sent = self.databases[side.other() as usize].rows;
-        let database = &mut self.databases[side as usize];
-        match statement {
-            Statement::Claim if database.claim.0 <= by.0 => database.claim = by,
-            _ if database.claim != by && self.without != Without::Claims => return false,
-            Statement::Claim => {}
-            Statement::Limit { is_open } => database.is_open = is_open,
-            Statement::Subscription { runs } => database.subscribes = runs,
-            Statement::AwaitMarker => {
-                return self.without == Without::Marker || (database.subscribes && database.rows == sent);
-            }
+    fn execute(&mut self, by: Claim, side: Side, statement: Statement) -> Option<Catalog> {
+        let Database { rows, catalog } = &mut self.databases[side as usize];
+        match (statement, self.without) {
+            (Statement::Fence, Without::Fence) | (Statement::AwaitMarker, Without::Marker) => return Some(*catalog),
+            (Statement::AwaitMarker, _) if !catalog.subscribes || *rows < self.marker => return None,
+            (_, Without::Claims) => catalog.claim = by,
+            _ => {}
         }
-        true
+        *catalog = catalog.after(statement, by, Lsn(*rows))?;
+        if statement == Statement::SendMarker {
+            self.marker = *rows;
+        }
+        Some(*catalog)
     }
 
     fn step_controller(&mut self, number: usize, fails: bool) {
-        let Some((link, job, mut left)) = self.controllers[number].job.take() else {
-            let (link, controller) = (&self.record.links[&ID], &mut self.controllers[number]);
-            match decide_link(&self.record, link, controller.prepared.take()) {
-                LinkOrder::Run(job) => controller.job = Some((link.clone(), job, statements(link, job, self.without))),
-                LinkOrder::Record(change) => self.proposed.push(change),
-                LinkOrder::Wait => {}
-            }
-            return;
+        let mut worker = std::mem::take(&mut self.controllers[number]);
+        let change = match worker.works_on() {
+            None => worker.decide(&self.record, &self.record.links[&ID]),
+            // A statement can take effect although its answer is lost.
+            Some(_) => worker.step(|link, side, statement| {
+                Poll::Ready(self.execute((link.revision, number), side, statement).filter(|_| !fails))
+            }),
         };
-        let (side, statement) = left.remove(0);
-        // A statement can take effect although its answer is lost.
-        let result = match (self.execute((link.revision, number), side, statement) && !fails, job) {
-            (false, _) => Err("no answer".to_string()),
-            _ if !left.is_empty() => return self.controllers[number].job = Some((link, job, left)),
-            (_, Job::Publish) => Ok(JobDone::Published(Publication { databases: Vec::new(), slot_position: Lsn(1) })),
-            (_, Job::Watch) => Ok(JobDone::Seen(LinkSeen::default())),
-            _ => Ok(JobDone::Done),
-        };
-        self.controllers[number].prepared =
-            (result.is_ok() && matches!(job, Job::Prepare { .. })).then_some(link.revision);
-        self.proposed.extend(on_job_ended(&link, &result));
+        self.proposed.extend(change);
+        self.controllers[number] = worker;
     }
 
     fn tick(&mut self, now: u64, has_faults: bool) -> Result<(), String> {
@@ -166,11 +112,11 @@ impl World {
                 controller.frozen_until = controller.frozen_until.max(now + self.rng.below(40));
             }
             if has_faults && self.rng.chance(1) {
-                *controller = Controller::default();
+                *controller = Worker::default();
             }
             // A deposed controller still finishes its job.
             let leads = if has_faults { now / 37 % 3 } else { 0 } == number as u64;
-            if controller.frozen_until <= now && (leads || controller.job.is_some()) {
+            if controller.frozen_until <= now && (leads || controller.works_on().is_some()) {
                 let fails = has_faults && self.rng.chance(3);
                 self.step_controller(number, fails);
             }
@@ -190,14 +136,14 @@ impl World {
     }
 
     fn write_and_check(&mut self) -> Result<(), String> {
-        if self.databases.iter().all(|database| database.is_open) {
+        if self.databases.iter().all(|database| !database.catalog.is_fenced) {
             return Err("both sides take writes".into());
         }
         for side in 0..2 {
-            if self.databases[side].subscribes && self.rng.chance(70) {
+            if self.databases[side].catalog.subscribes && self.rng.chance(70) {
                 self.databases[side].rows = self.databases[side].rows.max(self.databases[1 - side].rows);
             }
-            if self.databases[side].is_open {
+            if !self.databases[side].catalog.is_fenced {
                 self.databases[side].rows += 1;
                 self.acknowledged += 1;
             }
@@ -218,8 +164,8 @@ fn run(seed: u64, without: Without) -> Result<BTreeSet<(&'static str, bool)>, St
         states.insert((link.state.as_str(), link.writer == Side::To));
     }
     let link = &world.record.links[&ID];
-    let [writer, reader] = [link.writer, link.writer.other()].map(|side| &world.databases[side as usize]);
-    let is_healed = LinkState::is_steady(link.state) && writer.is_open && reader.subscribes == link.streams;
+    let [writer, reader] = [link.writer, link.writer.other()].map(|side| world.databases[side as usize].catalog);
+    let is_healed = LinkState::is_steady(link.state) && !writer.is_fenced && reader.subscribes == link.streams;
     if is_healed { Ok(states) } else { Err(format!("seed {seed} does not heal: {link:?}")) }
 }
 

@@ -1,5 +1,6 @@
 //! A model of one member: its data, its Postgres, and its node's notes. A position is the number of WAL records before it.
 
+use crate::link_jobs::Catalog;
 use pgstead_agent::Action;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::following::{FollowingSeen, WalHistory};
@@ -8,22 +9,43 @@ use pgstead_types::upgrades::{Converted, ConvertedData, Survey};
 use pgstead_types::{Bytes, ClusterId, Incarnation, Lsn, MemberId, NodeId, Position, Timeline};
 use std::collections::BTreeSet;
 
+#[derive(Clone, Copy, PartialEq)]
+pub enum Entry {
+    Checkpoint,
+    Row(u32),
+    /// A link's commit, with its result.
+    Catalog(Catalog),
+}
+
+impl Entry {
+    pub fn row(self) -> Option<u32> {
+        if let Self::Row(row) = self { Some(row) } else { None }
+    }
+}
+
 #[derive(Clone)]
 pub struct Data {
     pub identity: DataIdentity,
     /// The rows that were in the table files when this WAL began.
-    pub base: BTreeSet<u32>,
-    /// Each record's timeline, and the row that it commits.
-    pub wal: Vec<(Timeline, Option<u32>)>,
+    pub base: Vec<u32>,
+    pub wal: Vec<(Timeline, Entry)>,
 }
 
 impl Data {
-    fn new(incarnation: Incarnation, postgres_major: u16, base: BTreeSet<u32>) -> Self {
+    fn new(incarnation: Incarnation, postgres_major: u16, base: Vec<u32>) -> Self {
         let identity = DataIdentity { incarnation, system_identifier: postgres_major.to_string(), postgres_major };
-        Self { identity, base, wal: vec![(Timeline(1), None)] }
+        Self { identity, base, wal: vec![(Timeline(1), Entry::Checkpoint)] }
     }
-    pub fn rows(&self) -> BTreeSet<u32> {
-        self.base.iter().copied().chain(self.wal.iter().filter_map(|(_, row)| *row)).collect()
+    pub fn rows(&self) -> Vec<u32> {
+        self.base.iter().copied().chain(self.wal.iter().filter_map(|(_, entry)| entry.row())).collect()
+    }
+    pub fn catalog(&self) -> Catalog {
+        let newest =
+            self.wal.iter().rev().find_map(|it| if let Entry::Catalog(catalog) = it.1 { Some(catalog) } else { None });
+        newest.unwrap_or_default()
+    }
+    pub fn append(&mut self, entry: Entry) {
+        self.wal.push((self.end().timeline, entry));
     }
     pub fn end(&self) -> Position {
         Position { timeline: self.wal[self.wal.len() - 1].0, lsn: Lsn(self.wal.len() as u64) }
@@ -53,6 +75,17 @@ impl Member {
         self.data = Some(Data { identity: DataIdentity { incarnation, ..source.identity.clone() }, ..source.clone() });
     }
 
+    /// The end of the commits that this primary can acknowledge. No sync set here needs more than one standby.
+    pub fn acknowledged(&self) -> Option<Lsn> {
+        let primary = self.seen.as_primary()?;
+        let set = primary.sync_set.as_ref()?;
+        if set.needed == 0 {
+            return Some(self.data.as_ref()?.end().lsn);
+        }
+        let counted = primary.senders.iter().filter(|it| it.incarnation.is_some_and(|of| set.members.contains(&of)));
+        counted.filter_map(|sender| sender.flushed).max()
+    }
+
     pub fn crash(&mut self) {
         if !matches!(self.seen.postgres, PostgresSeen::Down { .. }) {
             self.seen.postgres = PostgresSeen::Down { clean: None };
@@ -62,6 +95,8 @@ impl Member {
     /// Brings the report up to date with the data.
     pub fn observe(&mut self, cluster: &ClusterRecord) {
         self.seen.revision = cluster.revision;
+        // Only the copy of an online upgrade needs a lease, until it has standbys. It has no clients yet, so no lease expires here.
+        self.seen.lease = cluster.awaits_cutover().then_some(LeaseSeen { remaining_ms: 1000 });
         let Some(data) = &self.data else { return };
         self.seen.data = DataSeen::Present(data.identity.clone());
         match &mut self.seen.postgres {
@@ -76,14 +111,15 @@ impl Member {
     /// Executes an action that needs no other member.
     pub fn execute(&mut self, cluster: &ClusterRecord, action: Action) {
         let seen = &mut self.seen;
+        if let Action::HoldClients { by } = action {
+            seen.set_by = seen.set_by.max(by);
+        }
         match (action, &mut seen.postgres, &mut self.data) {
             (Action::CreateVolume, ..) => seen.volume_present = true,
             (Action::RemoveVolume, _, data) => {
                 (seen.volume_present, seen.data, *data) = (false, DataSeen::Absent, None)
             }
-            (Action::InitDatabase { incarnation }, _, data) => {
-                *data = Some(Data::new(incarnation, 15, BTreeSet::new()))
-            }
+            (Action::InitDatabase { incarnation }, _, data) => *data = Some(Data::new(incarnation, 15, Vec::new())),
             (Action::StartStandby { access, .. }, postgres, _) => {
                 let standby = serde_json::json!({ "replayed": Lsn(0), "access": access });
                 *postgres =
@@ -98,7 +134,7 @@ impl Member {
             (Action::Checkpoint { operation }, ..) => seen.checkpointed = Some(operation),
             (Action::Promote { epoch, timeline, sync_set, admitted }, postgres, Some(data)) => {
                 let fork = data.end();
-                data.wal.push((timeline, None));
+                data.wal.push((timeline, Entry::Checkpoint));
                 *postgres = PostgresSeen::Primary(PrimarySeen {
                     epoch: Some(epoch),
                     timeline,
@@ -141,6 +177,9 @@ impl Member {
     fn convert(&mut self, cluster: &ClusterRecord) {
         self.crash();
         let conversion = cluster.conversion.as_ref().expect("only a copy is converted");
+        let old_wal_end = self.data.as_ref().filter(|_| conversion.is_online).map(|data| data.end().lsn);
+        // The standbys of an online upgrade have not stopped with the head.
+        self.data.take_if(|_| conversion.is_online && conversion.head != self.seen.member);
         let is_at_seal = |data: &Data| {
             conversion.seal.is_none_or(|seal| data.end() == Position { lsn: Lsn(seal.lsn.0 + 1), ..seal })
         };
@@ -151,7 +190,7 @@ impl Member {
         self.seen.conversion.get_or_insert_default().data = match &self.data {
             None => ConvertedData::Unusable { why: "it is not at the seal".to_string() },
             Some(data) => ConvertedData::Done(Converted {
-                old_wal_end: None,
+                old_wal_end,
                 system_identifier: data.identity.system_identifier.clone(),
                 delta_sha256: String::new(),
                 delta_bytes: Bytes(1),

@@ -1,6 +1,7 @@
 //! Three hosts with the real record, the real controller and the real agent. Each host sees the record late, and sends its reports late.
 
-use crate::member::Member;
+use crate::logical::Task;
+use crate::member::{Entry, Member};
 use pgstead_agent::Action;
 use pgstead_core::{Memory, Observed, Policy};
 use pgstead_sim::rng::Rng;
@@ -35,7 +36,8 @@ pub struct World {
     pub observed: Observed,
     memories: BTreeMap<ClusterId, Memory>,
     /// Decisions on their way through Raft. Other entries can overtake them.
-    proposed: Vec<Command>,
+    pub proposed: Vec<Command>,
+    pub tasks: Vec<Task>,
 }
 
 impl World {
@@ -56,8 +58,10 @@ impl World {
             observed: Observed::default(),
             memories: BTreeMap::new(),
             proposed: Vec::new(),
+            tasks: Vec::new(),
         };
-        let cluster = world.draft(ClusterSpec::named("app"), NodeId::from_u128(0));
+        let cluster =
+            world.draft(ClusterSpec { logical_replication: true, ..ClusterSpec::named("app") }, NodeId::from_u128(0));
         world.apply(&Command::CreateCluster { at: WallTime(0), cluster }).expect("the first cluster fits");
         world
     }
@@ -123,12 +127,14 @@ impl World {
             }
         }
         self.decide();
+        self.run_links();
     }
 
     pub fn replace_controller(&mut self) {
         let Observed { now, wall, .. } = self.observed;
         self.observed = Observed { now, wall, since: now, elected: now, ..Observed::default() };
         self.memories.clear();
+        self.tasks.iter_mut().for_each(|task| task.depose(self.tick + self.rng.below(100)));
     }
 
     fn decide(&mut self) {
@@ -203,7 +209,7 @@ impl World {
             Some(Action::StopCleanly { .. }) if report.as_primary().is_some() => {
                 let data = member.data.as_mut()?;
                 let clean = Some(CleanStop { timeline: data.end().timeline, checkpoint: data.end().lsn });
-                data.wal.push((data.end().timeline, None));
+                data.append(Entry::Checkpoint);
                 self.stream(90);
                 self.members.get_mut(&id)?.seen.postgres = PostgresSeen::Down { clean };
             }
