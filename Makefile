@@ -207,11 +207,14 @@ bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks a
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
 
+# With BUILD=debug, `bench-upgrade` uses the build of `make test`.
+BUILD ?= release
+
 .PHONY: bench-upgrade
 bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup and a switchover (PARTS=pause,bytes for some)
 	@scripts/setup.sh build postgres pinned
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests $(if $(PGSTEAD_BIN),,--bin pgstead) --bin bench-upgrade
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-upgrade
+	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-upgrade)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
 
 # The size of the database of `bench-backup`. It needs five times as much disk space.
 GIGABYTES ?= 2

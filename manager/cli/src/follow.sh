@@ -1,9 +1,9 @@
-#!/bin/sh
+#!/usr/bin/env bash
 # Copies a pgstead cluster into a plain Postgres standby.
 # Run it as the OS user of Postgres, with the programs of Postgres @MAJOR@ in PATH. That user must own this directory.
 # The standby reads the certificates in this directory at every connection, so keep it in place.
-set -eu
-data=${1:?usage: sh follow.sh NEW_DATA_DIRECTORY}
+set -euo pipefail
+data=${1:?usage: bash follow.sh NEW_DATA_DIRECTORY}
 here=$(cd "$(dirname "$0")" && pwd)
 
 PGSSLROOTCERT="$here/ca.pem" PGSSLCERT="$here/follower.crt" PGSSLKEY="$here/follower.key" \

@@ -57,6 +57,9 @@ const TIED: &[&str] = &[
     "importCluster.source",
     "checkImport.spec",
     "checkImport.source",
+    "importLogically.spec",
+    "checkLogicalImport.spec",
+    "restoreCluster.delay_s",
     "addRepository.virtual_hosted",
     "previewRepository.virtual_hosted",
     "restoreCluster.spec.placement_weights",
@@ -71,8 +74,9 @@ const TIED: &[&str] = &[
 ];
 
 fn follower_credentials() -> Value {
-    json!({ "follower": "dr", "cluster": "app", "hosts": ["db.example"], "port": 6001, "ca_pem": "ca", "certificate_pem": "certificate",
-        "key_pem": "key", "postgres": 15, "database": "app", "owner": "app", "owner_password": "secret", "settings": {},
+    let pem = "-----BEGIN SAMPLE-----";
+    json!({ "follower": "dr", "cluster": "app", "hosts": ["db.example"], "port": 6001, "ca_pem": pem, "certificate_pem": pem,
+        "key_pem": pem, "postgres": 15, "database": "app", "owner": "app", "owner_password": "secret", "settings": {},
         "logical_replication": false })
 }
 

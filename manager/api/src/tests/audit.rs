@@ -90,7 +90,7 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
                 let again = ask(&api, &token, &line, &body, &[("idempotency-key", "k")]).await;
                 assert!(fake.record() == recorded, "{name} ran again");
                 match name {
-                    "createToken" | "createAccessToken" | "rotateAccessToken" | "addWebhook" => {
+                    "createToken" | "createAccessToken" | "rotateAccessToken" | "addWebhook" | "addFollower" => {
                         assert_eq!(again.problem(), "already_done")
                     }
                     _ => assert_eq!((again.status, again.text), (first.status, first.text), "{name}"),

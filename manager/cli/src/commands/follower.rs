@@ -23,7 +23,7 @@ pub async fn run(command: &FollowerCommands, client: &Client, screen: &mut Scree
                 format!(
                     "follower {name} is added. The files in {directory} give access to all data of {cluster}; keep them secret.\n\
                      in another deployment  pgstead cluster create {name} --follow {directory}\n\
-                     on plain Postgres      sh {script} NEW_DATA_DIRECTORY"
+                     on plain Postgres      bash {script} NEW_DATA_DIRECTORY"
                 )
             })
         }

@@ -1,7 +1,7 @@
-//! The stored form of the entries for projects and notices, and of the snapshots of version 13 that they lead to.
+//! The stored form of the entries for projects, notices and standby clusters, and of the snapshots of versions 13 and 14 that they lead to.
 
 use super::envelope::{SnapshotEnvelope, StoredSnapshot};
-use pgstead_types::record::{Command, Record};
+use pgstead_types::record::{ClusterChange, Command, Record};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -48,8 +48,36 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
     assert_eq!(read, snapshot);
     let SnapshotEnvelope::Known(read) = read else { panic!("this build reads version 13") };
     assert!(read.tokens.find("ci").unwrap().scope.contains(cluster), "a project's token has lost its clusters");
+}
 
-    let mut newer = stored;
-    newer["version"] = 14.into();
-    assert!(matches!(serde_json::from_value(newer).unwrap(), SnapshotEnvelope::Unknown { version: 14, .. }));
+#[test]
+fn the_format_for_moving_data_migrates_version_13_to_14_and_changes_no_cluster() {
+    let (before, mut record) = (migrated(), migrated());
+    record.apply(&serde_json::from_value(json!({ "kind": "begin_moving", "body": { "at": 5 } })).unwrap()).unwrap();
+    assert_eq!(record.clusters, before.clusters);
+    let snapshot = SnapshotEnvelope::Known(Arc::new(record));
+    let mut stored = json!(snapshot);
+    assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(14), &json!(9)));
+    assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
+
+    stored["version"] = 15.into();
+    assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 15, .. }));
+}
+
+#[test]
+fn the_steps_of_standby_clusters_keep_their_stored_form() {
+    let (id, position) = ("00000000-0000-0000-0000-000000000001", json!({ "timeline": 2, "lsn": "0/3000028" }));
+    for step in [
+        json!({ "note_copied": { "system_identifier": "7" } }),
+        json!({ "change_head": { "epoch": 3, "head": id, "why": "app-1 is unreachable" } }),
+        json!("end_recovery"),
+        json!({ "end_following": { "position": position, "holders": [], "rebuild": [id], "last_timeline": 2 } }),
+        json!({ "begin_seal": { "operation": id, "successor": { "follower": "dr" } } }),
+        json!({ "note_sealed": { "position": position } }),
+        json!({ "unseal": { "why": "it was cancelled" } }),
+        json!({ "follow": { "source": { "cluster": id } } }),
+    ] {
+        let stored = json!({ "change": "standby", "step": step });
+        assert_eq!(json!(serde_json::from_value::<ClusterChange>(stored.clone()).unwrap()), stored);
+    }
 }

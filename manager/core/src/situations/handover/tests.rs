@@ -221,17 +221,28 @@ fn the_simulation_fails_without_each_rule_of_the_seal() {
         let id = source.seal.and_then(|seal| seal.successor).unwrap_or(cluster.id);
         judge_source(&ClusterRecord { id, ..cluster.clone() }, source)
     };
-    let used_seal: Judge =
-        |cluster, source| judge_source(&ClusterRecord { history: Vec::new(), ..cluster.clone() }, source);
     let any_position: Judge = |cluster, source| match judge_source(cluster, source) {
         SourceSeen::Sealed { position, last_timeline } => {
             SourceSeen::Sealed { position: Position { lsn: Lsn(0), ..position }, last_timeline }
         }
         other => other,
     };
-    for (number, judge) in [any_successor, used_seal, any_position].into_iter().enumerate() {
+    for (number, judge) in [any_successor, any_position].into_iter().enumerate() {
         assert!((0..200).any(|seed| simulate(seed, judge).is_err()), "rule {number}");
     }
+}
+
+/// The cutover also refuses a seal that the head has passed, so the simulation holds with either rule alone.
+#[test]
+fn a_seal_that_has_promoted_a_cluster_counts_no_more() {
+    let [mut app, mut dr] = std::array::from_fn(Site::new);
+    assert!(app.try_demote(dr.stream()));
+    app.settle();
+    let published = app.world.record.published();
+    dr.wal = app.wal;
+    assert!(dr.try_promote(&judge_source(&dr.world.record, &published), false));
+    dr.settle();
+    assert!(!matches!(judge_source(&dr.world.record, &published), SourceSeen::Sealed { .. }));
 }
 
 #[test]

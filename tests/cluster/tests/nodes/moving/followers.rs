@@ -17,7 +17,7 @@ async fn copy_to_plain_postgres(bed: &Testbed) -> anyhow::Result<ForeignPostgres
         std::os::unix::fs::chown(path, Some(uid), Some(gid))?;
     }
     let (path, script) = (format!("PATH={}:/usr/bin:/bin", bin.display()), saved.join("follow.sh"));
-    plain.run("/usr/bin/env", &[&path, "sh", &script.to_string_lossy(), &plain.data()]).await?;
+    plain.run("/usr/bin/env", &[&path, "bash", &script.to_string_lossy(), &plain.data()]).await?;
     std::fs::write(format!("{}/pg_hba.conf", plain.data()), "host all all 127.0.0.0/8 trust\n")?;
     plain.configure("shared_buffers = 16MB\nwal_retrieve_retry_interval = 200ms")?;
     Ok(plain)
