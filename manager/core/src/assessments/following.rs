@@ -76,7 +76,7 @@ pub(crate) fn best_head<'a>(
         .max_by_key(|one| (one.seen.wal.end, !cluster.is_leaving(one.member.id)))
 }
 
-/// The facts for promoting a standby cluster with all WAL that its head has now. `None` while the head is not ready.
+/// The facts for promoting a standby cluster with all WAL that its head has now. `None` if the promotion must wait for a member.
 /// The caller decides whether the source has stopped, and gives the highest timeline that it knows of there.
 pub fn following_end(
     cluster: &ClusterRecord,
@@ -97,8 +97,14 @@ pub fn following_end(
             Some(other) if other.seen.wal.contains(wal) => {
                 end.holders.insert(member.current());
             }
-            // The record knows none of the source's forks, so an election can compare only positions on one timeline.
-            Some(other) if wal.contains(&other.seen.wal) && other.seen.wal.end.timeline == position.timeline => {}
+            Some(other) if wal.contains(&other.seen.wal) => {
+                // The record knows none of the source's forks, so the election rebuilds a member that promises on an older timeline.
+                // One that streams and replays reaches the head's timeline sooner than a copy would.
+                let own = other.seen.wal.end;
+                if own.timeline < position.timeline && other.is_following() && other.standby.replayed >= own.lsn {
+                    return None;
+                }
+            }
             // An unreachable member may be a former head that still streams from the source, even a timeline that this cluster will assign.
             _ => {
                 end.rebuild.insert(member.id);

@@ -76,3 +76,12 @@ fn a_recovered_record_discards_no_wal_until_all_survivors_follow() {
     world.decide_and_apply().unwrap();
     assert_eq!(world.record.recovering(), None);
 }
+
+#[test]
+fn a_promotion_copies_no_member_whose_report_is_only_a_timeline_behind() {
+    let wal = WalHistory { end: at(3, 2 * END), forks: vec![at(1, FORK), at(2, END)] };
+    let world = following(None).report("b", |report| report.following.as_mut().unwrap().wal = wal);
+    let end = |world: &World| crate::following_end(&world.record, &world.observed, &world.policy, Timeline(3));
+    assert_eq!(end(&world), None, "c streams, and is waited for");
+    assert_eq!(end(&world.disconnected("c")).unwrap().rebuild, [member("a")].into());
+}
