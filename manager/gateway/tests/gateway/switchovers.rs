@@ -92,7 +92,7 @@ async fn a_session_that_cannot_move_ends_at_the_drain_without_a_request() {
     }
     doomed.push((pair.raw_at(&address, "-c pgstead.sessions=cut").await, Obstacle::CutByChoice));
     let replication = [("user", "postgres"), ("database", "postgres"), ("replication", "database")];
-    doomed.push((Raw::log_in(&pair.world, &address, &replication).await, Obstacle::Replication));
+    let mut consumer = Raw::log_in(&pair.world, &address, &replication).await;
     let (_by_md5, md5_task) = pair.try_connect(&address, "erp", "").await.unwrap();
     let mut emptied = pair.raw().await;
     emptied.value("create temporary table shadow (id int); drop table shadow").await;
@@ -108,7 +108,11 @@ async fn a_session_that_cannot_move_ends_at_the_drain_without_a_request() {
     }
     let error = soon("the md5 session ends", md5_task).await.unwrap().unwrap_err();
     assert!(error.as_db_error().unwrap().message().contains(Obstacle::NoLoginKey.explain()), "{error:?}");
+    // A consumer of a slot may still have to confirm the last commit, so it stays until the leader is gone.
+    assert_eq!(consumer.value("select 1").await, "1");
     pair.publish(ParkReport::default()).await;
+    let why = Obstacle::Replication.explain();
+    assert_eq!(consumer.hear_end().await, format!("57P01: the leader of cluster app changed; reconnect ({why})"));
     assert_eq!(emptied.value("select 1").await, "1");
 }
 
