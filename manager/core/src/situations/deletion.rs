@@ -33,7 +33,7 @@ pub(crate) fn departed(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         // A departed member counts as stopped only if its node has seen it leave. A node with an older record may start Postgres again.
         let rests = |report: &MemberReport| is_down(report) && report.revision >= departed.revision;
         if left.is_some_and(|report| rests(report) && !cluster.holds_abandoned_data(report))
-            && !cluster.lifecycle.is_deleting()
+            && cluster.check_active().is_ok()
         {
             return Plan::change(ClusterChange::LeaveVolume { member });
         }

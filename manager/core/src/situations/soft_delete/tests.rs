@@ -1,7 +1,7 @@
 //! Tests of when the members of a deleted cluster count as stopped, and when the cluster is removed for good.
 
 use crate::observed::testing::*;
-use pgstead_types::record::{ClusterChange, Deleted, Lifecycle};
+use pgstead_types::record::{ClusterChange, Deleted, Departed, Lifecycle};
 use pgstead_types::{OperationId, WallTime};
 use std::time::Duration;
 
@@ -26,6 +26,15 @@ fn the_stop_ends_when_every_member_is_seen_down() {
     let mut all = deleted().down("a", None).down("b", None).down("c", None);
     assert_eq!(all.decide().ended, Some((OPERATION, None)));
     assert!(all.gone("c").decide().settled(), "nobody knows of that one");
+}
+
+#[test]
+fn a_lost_member_that_returns_does_not_keep_the_deletion_from_ending() {
+    let mut world = deleted().down("a", None).down("b", None).down("c", None).recorded(|record| {
+        let lost = record.members.remove(&member("c")).unwrap();
+        record.departed.insert(lost.id, Departed { member: lost, revision: 1, released: None, lost: true });
+    });
+    assert_eq!(world.decide().ended, Some((OPERATION, None)));
 }
 
 #[test]
