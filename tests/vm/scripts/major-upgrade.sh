@@ -55,7 +55,8 @@ ask -1 -f /payload/awkward_objects.sql -c "CREATE TABLE rows (id bigserial PRIMA
 contents >/tmp/before
 is_intact() {
     [ "$(ask -c "SELECT current_setting('server_version_num')::int / 10000")" = "$1" ] || fail "$2: the version is not $1"
-    contents | diff /tmp/before - || fail "$2: the contents differ"
+    contents | comm -3 /tmp/before - >/tmp/differing
+    [ ! -s /tmp/differing ] || fail "$2: the contents differ: $(cat /tmp/differing)"
     grep -oE '^[0-9]+' "$3" | sort >/tmp/told
     ask -c "SELECT id FROM rows" | sort >/tmp/there
     [ -z "$(comm -23 /tmp/told /tmp/there)" ] || fail "$2: acknowledged rows are lost"
