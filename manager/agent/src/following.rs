@@ -30,7 +30,7 @@ pub(crate) fn next(context: &MemberContext<'_>, head: MemberId) -> Next {
     }
 }
 
-/// Copies the data anew. `pg_rewind` is no option, because it needs a checkpoint on a primary.
+/// Makes a full copy. `pg_rewind` is no option, because it needs a checkpoint on a primary.
 fn copy(context: &MemberContext<'_>, head: MemberId) -> Next {
     let has_origin = context.member.id == head || !context.cluster.begins();
     if !has_origin || !context.cluster.may_change_members() {

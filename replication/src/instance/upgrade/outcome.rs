@@ -4,7 +4,7 @@ use crate::instance::InstanceError;
 use pgstead_types::Lsn;
 pub use pgstead_types::upgrades::Obstacle;
 
-/// A longer list helps nobody, and reports carry it.
+/// The list is short, because reports carry it.
 pub(super) const LISTED_MAX: usize = 30;
 
 #[derive(Debug, thiserror::Error)]

@@ -72,7 +72,7 @@ pub(super) async fn configure(config: &InstanceConfig, old: &ControlData) -> Res
     .await
 }
 
-/// Replaces the configuration with one that is safe if somebody starts Postgres by hand.
+/// Replaces the configuration with one that is safe if an operator starts Postgres by hand.
 pub(super) fn unconfigure(config: &InstanceConfig) -> std::io::Result<()> {
     write_files(config, &[("postgresql.conf", "listen_addresses = ''\n"), ("pg_hba.conf", "local all all peer\n")])
 }

@@ -20,6 +20,6 @@ pub enum HandoverStep {
     Demote { operation: OperationId, to: String, successor: Option<ClusterId> },
     /// Lets a demoted cluster write again, on an operator's word that its successor does not.
     TakeBack { operation: OperationId },
-    /// With an accepted loss, members whose WAL has diverged are copied anew, even if that WAL has the cluster's own commits.
+    /// With an accepted loss, members whose WAL has diverged are rebuilt, even if that WAL has the cluster's own commits.
     Follow { source: Box<ServerSource>, loss: DataLoss },
 }

@@ -129,7 +129,7 @@ impl Record {
         change: &ClusterChange,
     ) -> Result<(), Refusal> {
         use ClusterChange::*;
-        // A stopped cluster would keep its link's fence, and an undo would then serve nobody.
+        // A stopped cluster would keep its link's fence, and an undo would then admit no client.
         if let (DeleteForNow { .. }, Some(_), Some(link)) = (change, cluster.aside, self.links_of(cluster.id).next()) {
             return Err(conflict(format!("`pgstead link remove {}` stops and keeps this cluster", link.name)));
         }
