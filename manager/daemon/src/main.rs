@@ -175,7 +175,31 @@ struct GatewayArgs {
 /// The exit code of a removed node: `EX_CONFIG` from `sysexits.h`. The systemd unit lists it in `RestartPreventExitStatus`.
 const EXIT_REMOVED: u8 = 78;
 
+/// The commands of a node's own processes. Building all other commands would leave its heap and stack in each of them.
+#[derive(Parser)]
+enum Resident {
+    Guard(GuardArgs),
+    Gateway(GatewayArgs),
+    #[command(subcommand)]
+    Node(ResidentNode),
+}
+
+#[derive(Subcommand)]
+enum ResidentNode {
+    Run(ConfigArgs),
+}
+
 fn main() -> ExitCode {
+    match Resident::try_parse() {
+        Ok(Resident::Guard(args)) => guard(args),
+        Ok(Resident::Gateway(args)) => gateway(args),
+        Ok(Resident::Node(ResidentNode::Run(args))) => report(run_node(&args), Output::Table),
+        // The full parser also prints all help and errors.
+        Err(_) => run_command(),
+    }
+}
+
+fn run_command() -> ExitCode {
     let cli = Cli::parse();
     let result = match cli.command {
         // The guard and the gateway are small processes that do not need the daemon's async runtime.
@@ -203,11 +227,15 @@ fn main() -> ExitCode {
         Top::Node(NodeCommand::RecoverQuorum(args)) => recover_quorum::run(&args),
         Top::Node(NodeCommand::Join { config, token }) => join(&config, token),
     };
+    report(result, cli.global.output)
+}
+
+fn report(result: anyhow::Result<()>, output: Output) -> ExitCode {
     match result {
         Ok(()) => printing::exit_code(),
         Err(error) => {
             let text = pgstead_types::text::shortened(&format!("{error:#}"));
-            match cli.global.output {
+            match output {
                 Output::Table => eprintln!("pgstead: {text}"),
                 Output::Json => _ = Failure::failed(text).report(Output::Json),
             }
@@ -311,8 +339,10 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
     pgstead_backups::confine_host_keys(directory);
     tls::install_provider();
     log_to_stderr();
+    host::allocator::use_one_arena();
     // Two threads: one may be busy with TLS or JSON while Raft's heartbeats go out on the other.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
+    runtime.spawn(host::allocator::trim_periodically());
     runtime.block_on(node::run(config))
 }
 

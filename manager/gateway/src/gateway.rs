@@ -55,6 +55,7 @@ impl Gateway {
             routes,
             registry: Registry::start(stopping.subscribe()),
             rate_limits: RateLimits::default(),
+            byte_rates: Default::default(),
             stopping,
             cancels,
             foreign_cancels: Default::default(),

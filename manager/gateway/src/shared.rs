@@ -12,6 +12,7 @@ use crate::login::wrong_passwords::WrongPasswords;
 use crate::options::GatewayOptions;
 use crate::pool::{Pools, RateLimits};
 use crate::registry::Registry;
+use crate::relay::ByteRates;
 use crate::replicas::Replicas;
 use crate::routing_table::{Cluster, RouteTable};
 use crate::state::Catalogs;
@@ -45,6 +46,7 @@ pub struct Shared {
     pub pools: Pools,
     pub http_backends: Arc<HttpBackends>,
     pub rate_limits: RateLimits,
+    pub byte_rates: ByteRates,
     pub verifiers: Verifiers,
     pub catalogs: Arc<Catalogs>,
     pub trusted_logins: TrustedLogins,
@@ -87,6 +89,7 @@ impl Shared {
         self.replicas.retain_clusters(table);
         self.http_backends.retain_servers(table);
         self.rate_limits.retain_clusters(|id| table.clusters.contains_key(&id));
+        self.byte_rates.retain_clusters(|id| table.clusters.contains_key(&id));
         self.verifiers.retain_clusters(|id| table.clusters.contains_key(&id));
         self.catalogs.retain_clusters(|id| table.clusters.contains_key(&id));
         self.trusted_logins.retain_clusters(|id| table.clusters.contains_key(&id));

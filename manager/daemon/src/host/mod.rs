@@ -1,5 +1,6 @@
 //! The local host: the node's configuration, its data directory, its identity, and the external programs that the daemon runs.
 
+pub mod allocator;
 pub mod command;
 pub mod config;
 pub mod dns_config;

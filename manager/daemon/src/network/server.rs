@@ -92,6 +92,8 @@ pub async fn serve(
     let places = Arc::new(Places { anonymous: Semaphore::new(ANONYMOUS_MAX), edges: Semaphore::new(FROM_EDGES_MAX) });
     // Raft's snapshots of the record are the largest request bodies between nodes. The public API has its own, smaller limit.
     let router = router.layer(DefaultBodyLimit::max(64 << 20));
+    // This builds each handler with its layers once. Otherwise axum builds them for every request.
+    let router: Router = router.with_state(());
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -154,20 +156,22 @@ async fn connection(
     let connection =
         Arc::new(Connection { id, peer, presented, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
     let address = tls.get_ref().0.peer_addr().ok().map(|at| at.ip().to_canonical());
-    // Check the node again for each request, because a removed node's connection stays open for a moment.
-    let caller = (keys.clone(), connection.clone());
-    let router = router.layer(axum::middleware::map_request(move |mut request: axum::extract::Request| {
-        let (keys, connection) = &caller;
-        let node = connection.peer.filter(|_| connection.refusal(keys).is_none());
-        request.extensions_mut().insert(pgstead_api::origin::Origin { address, node });
-        std::future::ready(request)
-    }));
     let link = ClientLink::new(stop.clone());
     if peer.is_none() {
         let _ = rustix::net::sockopt::set_tcp_user_timeout(tls.get_ref().0, UNACKNOWLEDGED_MS_MAX);
     }
-    let router = router.layer(axum::Extension(link.clone()));
-    let service = TowerToHyperService::new(router.layer(axum::Extension(connection.clone())));
+    // `Router::layer` would copy every route for this connection.
+    let (router, caller) = (TowerToHyperService::new(router), (keys.clone(), connection.clone(), link.clone()));
+    let service = hyper::service::service_fn(move |mut request: hyper::Request<hyper::body::Incoming>| {
+        let (keys, connection, link) = &caller;
+        // Check the node again for each request, because a removed node's connection stays open for a moment.
+        let node = connection.peer.filter(|_| connection.refusal(keys).is_none());
+        let extensions = request.extensions_mut();
+        extensions.insert(pgstead_api::origin::Origin { address, node });
+        extensions.insert(link.clone());
+        extensions.insert(connection.clone());
+        hyper::service::Service::call(&router, request)
+    });
     let mut builder = hyper_util::server::conn::auto::Builder::new(TokioExecutor::new());
     builder.http1().timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT);
     builder.http2().timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);

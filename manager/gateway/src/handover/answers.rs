@@ -4,6 +4,7 @@ use super::succession::Succession;
 use crate::connections::cancel::SESSION_DEADLINE;
 use crate::processes::{Request, SessionPage, read_message, write_message};
 use crate::protocol::startup::CancelKey;
+use pgstead_types::Tick;
 use std::convert::Infallible;
 use std::io;
 use std::sync::Arc;
@@ -66,9 +67,11 @@ async fn answer(mut stream: UnixStream, succession: Arc<Succession>) -> io::Resu
             let mut counters = shared.registry.counters();
             for (cluster, counted) in &mut counters {
                 counted.breakers_opened = shared.replicas.breakers_opened(*cluster);
+                counted.relayed_bytes = shared.byte_rates.relayed_bytes(*cluster);
             }
             reply(stream, counters).await
         }
+        Request::LimitBytes { per_second } => reply(stream, shared.byte_rates.limit(&per_second, Tick::now())).await,
         Request::HandOver => succession
             .hand_over(&mut stream)
             .await

@@ -6,6 +6,8 @@ mod slot;
 mod status;
 
 pub(crate) use requests::{Request, Siblings, connect, read_message, write_message};
-pub use requests::{SessionPage, cancel_backend, count_sessions, end_session, list_sessions, running_pids};
+pub use requests::{
+    SessionPage, cancel_backend, count_sessions, end_session, limit_bytes, list_sessions, running_pids,
+};
 pub use slot::Slot;
 pub use status::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};

@@ -3,7 +3,7 @@
 
 use super::slot::Slot;
 use pgstead_types::routes::session_list::{SessionCounters, SessionSeen};
-use pgstead_types::{ClusterId, MemberId};
+use pgstead_types::{Bytes, ClusterId, MemberId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -32,6 +32,8 @@ pub enum Request {
     CancelBackend { cluster: ClusterId, member: MemberId, pid: u32 },
     /// Answered by the counters of each cluster.
     CountSessions,
+    /// Replaces the byte rates of all clusters. Answered by the bytes that each cluster has moved.
+    LimitBytes { per_second: BTreeMap<ClusterId, Bytes> },
     /// Begins the exchange in `handover/sockets.rs`.
     HandOver,
 }
@@ -128,6 +130,16 @@ pub async fn cancel_backend(
 /// `None` if no process has the slot. The caller sets the deadline.
 pub async fn count_sessions(state_dir: &Path, slot: Slot) -> io::Result<Option<BTreeMap<ClusterId, SessionCounters>>> {
     ask(state_dir, slot, &Request::CountSessions).await
+}
+
+/// Sets the clusters' byte rates for some seconds, and returns their bytes so far. `None` if no process has the slot. A process of an
+/// earlier build closes the connection. The caller sets the deadline.
+pub async fn limit_bytes(
+    state_dir: &Path,
+    slot: Slot,
+    per_second: BTreeMap<ClusterId, Bytes>,
+) -> io::Result<Option<BTreeMap<ClusterId, Bytes>>> {
+    ask(state_dir, slot, &Request::LimitBytes { per_second }).await
 }
 
 /// A process's own slot, and the way to the node's other gateway processes.

@@ -1,6 +1,7 @@
 //! Moves a session's messages between its client and its backend, and knows when the backend can be replaced.
 //! `pump` does the reading and writing, `flow` walks the messages, and `ledger` counts the answers that are still to come.
 
+mod byte_rate;
 mod cancelling;
 mod exports;
 mod flow;
@@ -11,6 +12,7 @@ mod recording;
 mod tap;
 
 pub use crate::connections::signals::{Signal, Signals};
+pub use byte_rate::ByteRates;
 pub use halt::{Halt, Until, Waited};
 pub use pump::{CLOSE_DEADLINE, Relay, error};
 pub use tap::{Answer, Check, Edit, Outcome, Reply, Request, RequestId, Sent, Tap};

@@ -1,6 +1,7 @@
 //! The one poll function that moves a session's bytes. Both directions move independently, so a full one never blocks the other.
 //! It looks at the signals before each step, so no byte from a deposed leader is forwarded or even inspected.
 
+use super::byte_rate::Meter;
 use super::cancelling::Cancelling;
 use super::flow::Flow;
 use super::halt::{Halt, Until, Violation, Waited};
@@ -39,6 +40,7 @@ pub(super) struct MemberEnd<'a, M> {
 /// All its futures may be dropped at any time.
 pub struct Relay {
     flow: Flow,
+    meter: Meter,
     signals: Arc<Signals>,
     /// The waker that `signals` has.
     waker: Option<Waker>,
@@ -65,6 +67,7 @@ impl Relay {
         flow.from_client.extend_from_slice(early);
         Self {
             flow,
+            meter: Meter::default(),
             signals,
             waker: None,
             cancelling: None,
@@ -73,6 +76,11 @@ impl Relay {
             is_resuming: false,
             ended: None,
         }
+    }
+
+    /// Counts this session's bytes for its cluster, and holds it to the cluster's byte rate.
+    pub fn set_meter(&mut self, meter: Meter) {
+        self.meter = meter;
     }
 
     /// Every request is answered, no transaction is open, and no cancel request can hit the backend.
@@ -263,14 +271,19 @@ impl Relay {
             // A write may have made way for a message that waits.
             let may_pass_answer = flow.to_client.len() < for_client && !member.unread.is_empty();
             let mut has_moved = may_pass_answer || (flow.to_member.len() < for_member && !flow.from_client.is_empty());
-            if may_read_member && is_client_written && !may_pass_answer {
+            // A cancel request depends on the member's answers, so they are not delayed while one is under way.
+            let is_paused = self.cancelling.is_none() && self.meter.is_paused(context);
+            if !is_paused && may_read_member && is_client_written && !may_pass_answer {
                 match poll_read(context, member.stream, member.unread) {
                     Poll::Ready(0) => return Err(Halt::MemberLost { last_words: None }),
-                    Poll::Ready(_) => has_moved = true,
+                    Poll::Ready(length) => {
+                        self.meter.on_read(length);
+                        has_moved = true;
+                    }
                     Poll::Pending => may_read_member = false,
                 }
             }
-            if may_read_client && is_member_written && flow.wants_client_bytes() {
+            if !is_paused && may_read_client && is_member_written && flow.wants_client_bytes() {
                 may_read_client = self.read_client(context, client).is_ready();
                 has_moved |= may_read_client;
             }
@@ -385,7 +398,9 @@ impl Relay {
     }
 
     fn read_client(&mut self, context: &mut Context<'_>, client: &mut impl Stream) -> Poll<()> {
-        self.flow.has_client_closed = ready!(poll_read(context, client, &mut self.flow.from_client)) == 0;
+        let length = ready!(poll_read(context, client, &mut self.flow.from_client));
+        self.flow.has_client_closed = length == 0;
+        self.meter.on_read(length);
         Poll::Ready(())
     }
 }

@@ -172,6 +172,9 @@ impl Arrival {
         let signals = Arc::new(Signals::default());
         let key = shared.cancels.issue(cluster.network.here, secret_bytes, signals.clone());
         let mut relay = Relay::new(signals.clone(), &early);
+        if !visitor.startup.is_replication {
+            relay.set_meter(shared.byte_rates.meter(cluster.route.cluster));
+        }
         relay.say(&[&greeting[..], &key.message(), READY_IDLE].concat());
         let login =
             Login { shared, cluster: cluster.route.cluster, address, access, from, visitor, cleared, credential, oids };

@@ -135,4 +135,6 @@ pub struct SessionCounters {
     pub pool_timeouts: u64,
     pub forwarded_writes: u64,
     pub breakers_opened: u64,
+    /// Requests and answers together, without replication.
+    pub relayed_bytes: u64,
 }
