@@ -55,7 +55,7 @@ pub struct Usage {
 
 impl Usage {
     pub fn of(spec: &ClusterSpec) -> Self {
-        let all_members = |each: u64| Bytes(each.saturating_mul(spec.members.into()));
+        let all_members = |each: u64| Bytes(each.saturating_mul(spec.members.saturating_add(spec.warm).into()));
         let [data, wal] = [spec.volume_limit, spec.wal_volume_size].map(|size| size.map_or(0, |size| size.0.0));
         let memory = spec.memory.map_or(0, |memory| memory.0.0);
         Self { clusters: 1, memory: all_members(memory), storage: all_members(data.saturating_add(wal)) }

@@ -102,6 +102,7 @@ pub(crate) fn record() -> ClusterRecord {
         updating: None,
         moving: None,
         also_moving: Vec::new(),
+        extras: Default::default(),
         fetch: None,
         upstreams: Default::default(),
         forked: None,

@@ -89,6 +89,7 @@ pub(crate) fn world() -> World {
         updating: None,
         moving: None,
         also_moving: Vec::new(),
+        extras: Default::default(),
         fetch: None,
         upstreams: BTreeMap::new(),
         forked: None,

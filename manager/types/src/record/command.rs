@@ -432,6 +432,10 @@ pub enum ClusterChange {
     BeginPlannedRestart {
         operation: OperationId,
     },
+    /// Changes the readers or warm standbys. Needs the format version [`super::FLEET`].
+    Extra {
+        step: super::state::extras::ExtraStep,
+    },
     /// Marks a member for removal, because the cluster has more members than its spec asks for.
     MarkLeaving {
         member: MemberId,

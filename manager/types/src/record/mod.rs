@@ -16,6 +16,7 @@ pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
+pub use state::extras::{Duty, ExtraStep, Extras};
 pub use state::follower_change::{FollowerChange, HandoverStep};
 pub use state::following::{
     Following, FollowingEnd, RepositorySource, Seal, ServerSource, Source, StandbyStep, Successor,
@@ -37,6 +38,7 @@ pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
+pub use transitions::extras::EXTRAS_MAX;
 pub use transitions::members::DEPARTED_MAX;
 pub use transitions::operator_requests::ASKED_BY_MAX;
 pub use transitions::passwords::PasswordHeld;

@@ -1,7 +1,7 @@
 //! Checks the ranges of a new spec's sizes and schedules, whether they came from an option, a file or the API.
 //! Deserialising does not check them, because recorded values must stay readable.
 
-use crate::spec::{ClusterSpec, SpecError};
+use crate::spec::{ClusterSpec, SpecError, WARM_MAX};
 use crate::spec_values::size::VolumeSize;
 use std::fmt::Display;
 use std::str::FromStr;
@@ -17,6 +17,17 @@ where
 }
 
 impl ClusterSpec {
+    pub(crate) fn check_warm(&self) -> Result<(), SpecError> {
+        let why = match self.warm {
+            asked if asked > WARM_MAX => format!("{asked} warm standbys are too many; expected 0 to {WARM_MAX}"),
+            1.. if self.members < 2 => {
+                "a cluster of one member has no warm standby; ask for two or more members, or for warm = 0".to_string()
+            }
+            _ => return Ok(()),
+        };
+        Err(SpecError::OutOfBounds { key: "warm", why })
+    }
+
     pub(crate) fn check_bounds(&self) -> Result<(), SpecError> {
         let size = |key, size: &Option<VolumeSize>| size.iter().try_for_each(|size| check(key, size));
         size("volume_size", &self.volume_size)?;

@@ -7,3 +7,6 @@ pub const POSTGRES_MAJORS: std::ops::RangeInclusive<u16> = 15..=99;
 
 /// More members than this would slow elections down without adding safety.
 pub const MEMBERS_MAX: u8 = 7;
+/// Each reader and each warm standby takes a WAL sender and a replication slot of the leader.
+pub const READERS_MAX: u8 = 5;
+pub const WARM_MAX: u8 = 3;

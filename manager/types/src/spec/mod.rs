@@ -41,7 +41,7 @@ use tls::TlsSpec;
 pub use crate::spec_values::members_in::{MembersIn, members_in_as_text, members_of, parse_members_in};
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
-pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS};
+pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MAX};
 pub use names::check_name;
 pub use project::DEFAULT_PROJECT;
 
@@ -67,6 +67,9 @@ pub struct ClusterSpec {
     /// The number of members, including the leader: 1 to 7.
     #[serde(default = "three")]
     pub members: u8,
+    /// The number of warm standbys beyond `members`: 0 to 3. They stream, serve no clients and stay outside the sync set.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub warm: u8,
     /// `k`: standbys that must have a commit on disk before it is acknowledged. Default 1, and 0 for one member.
     #[serde(default)]
     pub sync_replicas: Option<u8>,
@@ -192,6 +195,9 @@ pub struct ClusterSpec {
 fn is_not(asked: &bool) -> bool {
     !asked
 }
+fn is_zero(count: &u8) -> bool {
+    *count == 0
+}
 fn three() -> u8 {
     3
 }
@@ -206,6 +212,7 @@ impl ClusterSpec {
             name: name.to_string(),
             project: None,
             members: three(),
+            warm: 0,
             tls: TlsSpec::default(),
             clients: ClientRules::default(),
             gateway: GatewaySpec::default(),
@@ -369,6 +376,7 @@ impl ClusterSpec {
             }
             (Durability::Strict | Durability::Available | Durability::Asynchronous, _) => {}
         }
+        self.check_warm()?;
         self.check_survive()?;
         self.check_creation()?;
         self.window()?;

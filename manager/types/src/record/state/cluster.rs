@@ -1,5 +1,6 @@
 //! The record of one cluster: its members, epoch, leader and timeline history, and the sync sets that an election must satisfy.
 
+use super::extras::{Duty, Extras};
 use super::following::{Following, Seal};
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
 use super::member::{Departed, MemberRecord, Moving, is_false};
@@ -63,6 +64,9 @@ pub struct ClusterRecord {
     /// Further running moves, oldest first. Empty if `moving` is `None`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also_moving: Vec<Moving>,
+    /// Which of `members` are readers or warm standbys. It needs the format version [`crate::record::FLEET`].
+    #[serde(default, skip_serializing_if = "Extras::is_default")]
+    pub extras: Extras,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetch: Option<LogFetch>,
     /// Maps each cascaded standby to the standby that it streams from. See [`ClusterRecord::relay_of`].
@@ -244,6 +248,24 @@ impl ClusterRecord {
         // The system identifier is the random half of the cluster's UUID. Clear the top bit, as Postgres sometimes shows it as signed.
         let own = (self.id.as_uuid().as_u64_pair().1 << 1) >> 1;
         self.forked.as_ref().filter(|forked| forked.renumbered).map(|_| own)
+    }
+    pub fn duty(&self, member: MemberId) -> Duty {
+        self.extras.duties.get(&member).copied().unwrap_or_default()
+    }
+    /// True for a reader or a warm standby.
+    pub fn is_extra(&self, member: MemberId) -> bool {
+        !self.duty(member).is_full()
+    }
+    /// The members that count towards the spec's `members`.
+    pub fn full_members(&self) -> impl Iterator<Item = &MemberRecord> + Clone {
+        self.members_with(Duty::Full)
+    }
+    pub fn members_with(&self, duty: Duty) -> impl Iterator<Item = &MemberRecord> + Clone {
+        self.members.values().filter(move |member| self.duty(member.id) == duty)
+    }
+    /// The number of readers and warm standbys that the cluster should have, without early copies.
+    pub fn extras_wanted(&self) -> usize {
+        usize::from(self.spec.warm) + usize::from(self.extras.readers)
     }
     pub fn member_on(&self, node: NodeId) -> Option<&MemberRecord> {
         self.members.values().find(|member| member.node == node)

@@ -2,6 +2,7 @@
 
 pub(super) mod cluster;
 pub mod event_data;
+pub(super) mod extras;
 pub mod follower_change;
 pub(super) mod following;
 pub(super) mod home;

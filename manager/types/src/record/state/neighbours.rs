@@ -1,4 +1,4 @@
-//! The standbys that would be lost together with a leader, and therefore do not count in its sync set.
+//! The standbys that do not count in a leader's sync set, because they would be lost together with it or are extra standbys.
 
 use super::cluster::ClusterRecord;
 use super::member::MemberRecord;
@@ -7,23 +7,30 @@ use crate::survival::Place;
 use std::collections::BTreeSet;
 
 impl ClusterRecord {
+    /// The standbys that stay outside the sync set of `leader` by design: those near it, and the readers and warm standbys of any place.
+    pub fn neighbours(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
+        let mut outside = self.lost_with(leader, place);
+        outside.extend(self.extras.duties.keys().filter(|extra| **extra != leader));
+        outside
+    }
+
     /// The standbys in the zone or region of `leader`, whichever the spec is to survive.
     ///
     /// The result is empty if the remaining members are too few for any commit. That happens only when a host's zone is changed.
     /// Unreachable members still count as members, so commits wait for them.
-    pub fn neighbours(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
+    fn lost_with(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
         let survive = self.spec.survive;
         let home = self.members.get(&leader).filter(|_| !survive.is_host()).and_then(|leader| place(leader.node));
         let Some(home) = home else { return BTreeSet::new() };
         let is_near = |member: &&MemberRecord| place(member.node).is_some_and(|place| survive.joins(&place, &home));
-        let (near, far): (Vec<_>, Vec<_>) = self.members.values().filter(|one| one.id != leader).partition(is_near);
+        let (near, far): (Vec<_>, Vec<_>) = self.full_members().filter(|one| one.id != leader).partition(is_near);
         let is_possible = far.len() >= usize::from(self.spec.needed());
         near.into_iter().filter(|_| is_possible).map(|member| member.id).collect()
     }
 
-    /// The members that are neither leaving nor being replaced.
+    /// The full members that are neither leaving nor being replaced.
     pub fn lasting_members(&self) -> impl Iterator<Item = &MemberRecord> {
         let is_replaced = |id| self.moves().any(|moving| moving.member == id && !self.is_leaving(moving.to));
-        self.members.values().filter(move |member| !self.is_leaving(member.id) && !is_replaced(member.id))
+        self.full_members().filter(move |member| !self.is_leaving(member.id) && !is_replaced(member.id))
     }
 }

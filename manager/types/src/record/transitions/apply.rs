@@ -223,6 +223,7 @@ impl Record {
             }
             ClusterChange::MoveMember { added, .. }
             | ClusterChange::AlsoMoveMember { added, .. }
+            | ClusterChange::Extra { step: crate::record::ExtraStep::Add { added, .. } }
             | ClusterChange::ReplaceMember { added, .. } => std::slice::from_ref(added),
             _ => &[],
         };
@@ -248,6 +249,7 @@ impl Record {
         self.check_change_in_project(&before, change)?;
         self.check_members_in(&cluster.spec, added)?;
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
+        cluster.settle_extras(&mut outcome);
         cluster.drop_invalid_upstreams();
         cluster.drop_ended_stops();
         cluster.revision += 1;

@@ -98,6 +98,7 @@ impl ClusterRecord {
                 self.replace_member(*operation, *member, added, outcome)
             }
             ClusterChange::CancelMove { operation, why } => self.cancel_move(*operation, why, outcome),
+            ClusterChange::Extra { step } => self.take_extra_step(step, outcome),
             ClusterChange::MarkLeaving { member, instead_of } => self.mark_leaving(*member, *instead_of, outcome),
             ClusterChange::RemoveMember { member, lost } => self.remove_member(*member, *lost, outcome),
             ClusterChange::LeaveVolume { member } => self.leave_volume(*member, outcome),
@@ -290,6 +291,10 @@ impl ClusterRecord {
         }
         if from == to && !for_restart {
             return Err(conflict(format!("{} leads already", self.member_name(to))));
+        }
+        if self.is_extra(to) {
+            let (name, duty) = (self.member_name(to), self.duty(to).in_words());
+            return Err(conflict(format!("{name} is a {duty}, and does not lead; choose a full member")));
         }
         if !for_restart && self.is_leaving(to) {
             return Err(conflict(format!("{} is leaving the cluster; choose another one", self.member_name(to))));

@@ -118,6 +118,7 @@ impl Record {
             updating: None,
             moving: None,
             also_moving: Vec::new(),
+            extras: Default::default(),
             fetch: None,
             upstreams: Default::default(),
             forked: forked.cloned().map(|forked| {

@@ -24,9 +24,9 @@ impl ClusterRecord {
         self.members.get(&member).is_some_and(|member| member.standing == Standing::Leaving)
     }
 
-    /// How many more members there are than the spec asks for.
+    /// How many more full members there are than the spec asks for.
     pub fn members_surplus(&self) -> usize {
-        self.members.len().saturating_sub(usize::from(self.spec.members))
+        self.full_members().count().saturating_sub(usize::from(self.spec.members))
     }
 
     /// True if the cluster is deleted and no node has a volume of it.
@@ -35,7 +35,8 @@ impl ClusterRecord {
     }
 
     pub(crate) fn settle_joining(&mut self) {
-        for member in self.members.values_mut().filter(|member| member.standing == Standing::Joining) {
+        let full = self.members.values_mut().filter(|member| !self.extras.duties.contains_key(&member.id));
+        for member in full.filter(|member| member.standing == Standing::Joining) {
             member.standing = Standing::Settled;
         }
     }
@@ -63,9 +64,9 @@ impl ClusterRecord {
                 "a member is being moved; wait for the move, or cancel it, before changing the number of members",
             ));
         }
-        let missing = usize::from(asked).saturating_sub(self.members.len());
+        let missing = usize::from(asked).saturating_sub(self.full_members().count());
         if added.len() != missing {
-            let (here, placed) = (self.members.len(), added.len());
+            let (here, placed) = (self.full_members().count(), added.len());
             return Err(conflict(format!(
                 "there are {here} members, and {placed} new ones were placed but {missing} are needed; check the \
                  cluster before you try again"
@@ -73,8 +74,9 @@ impl ClusterRecord {
         }
         self.check_added(added)?;
         // Members that were marked for removal stay in the cluster if the new spec needs them again.
-        let surplus = self.members.len().saturating_sub(usize::from(asked));
-        let marked: Vec<MemberId> = self.members.keys().copied().filter(|id| self.is_leaving(*id)).collect();
+        let surplus = self.full_members().count().saturating_sub(usize::from(asked));
+        let marked: Vec<MemberId> =
+            self.full_members().map(|member| member.id).filter(|id| self.is_leaving(*id)).collect();
         for id in marked.into_iter().skip(surplus) {
             if let Some(member) = self.members.get_mut(&id) {
                 member.standing = Standing::Settled;
@@ -127,8 +129,8 @@ impl ClusterRecord {
             held.standing = Standing::Settled;
             outcome.event_of(stays, "member_stays", format!("{} stays after all", held.name));
         }
-        let marked = self.members.keys().filter(|id| self.is_leaving(**id)).count();
-        if marked >= self.members_surplus() {
+        let marked = self.full_members().filter(|held| self.is_leaving(held.id)).count();
+        if marked >= self.members_surplus() && !self.is_extra(member) {
             return Err(conflict("no more members need to leave; enough are already marked as leaving"));
         }
         if !self.may_change_members() || self.leadership.leader() == Some(member) {

@@ -13,6 +13,7 @@ mod console;
 mod create;
 mod epoch;
 mod event_data;
+pub(super) mod extras;
 mod followers;
 mod following;
 mod handover;

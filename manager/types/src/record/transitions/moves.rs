@@ -8,7 +8,7 @@ use crate::ids::{MemberId, OperationId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::member::{MemberRecord, Moving, Standing};
-use crate::record::{ClusterChange, OperationKind, Refusal};
+use crate::record::{ClusterChange, Duty, OperationKind, Refusal};
 
 impl ClusterRecord {
     /// The running moves, oldest first.
@@ -16,10 +16,15 @@ impl ClusterRecord {
         self.moving.iter().chain(&self.also_moving)
     }
 
-    /// True if the only members beyond the spec's number are old members that are being replaced.
+    /// Whether the member is the old or the new member of a running move.
+    pub fn is_moved(&self, member: MemberId) -> bool {
+        self.moves().any(|moving| [moving.member, moving.to].contains(&member))
+    }
+
+    /// True if the only full members beyond the spec's number are old members that are being replaced.
     pub fn only_moves(&self) -> bool {
-        let beside = self.moves().filter(|moving| self.members.contains_key(&moving.member)).count();
-        self.members.len() == usize::from(self.spec.members) + beside
+        let beside = self.full_members().filter(|member| self.moves().any(|moving| moving.member == member.id)).count();
+        self.full_members().count() == usize::from(self.spec.members) + beside
     }
 
     /// Removes and returns the moves for which `is_over` is true.
@@ -59,7 +64,7 @@ impl ClusterRecord {
         if self.moving.is_none() || !self.only_moves() {
             return Err(conflict("members are already joining or leaving; wait for that to finish"));
         }
-        if self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
+        if self.is_moved(member) {
             return Err(conflict(format!("{} is being replaced, or replaces another one", self.member_name(member))));
         }
         let moving = self.begin_move(operation, member, added, outcome)?;
@@ -93,6 +98,14 @@ impl ClusterRecord {
         added: &MemberRecord,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
+        self.prepare_replacement(member, outcome)?;
+        let moving = self.begin_move(operation, member, added, outcome)?;
+        self.push_move(moving);
+        Ok(())
+    }
+
+    /// Checks that the member can be replaced now, and ends the operations that would wait for it.
+    pub(super) fn prepare_replacement(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
         self.check_active()?;
         if !self.may_change_members() || self.switchover.is_some() {
             return Err(conflict("the cluster is changing its leader; its members can move after that"));
@@ -103,7 +116,7 @@ impl ClusterRecord {
             ));
         }
         let name = self.member_name(member);
-        if self.is_leaving(member) || self.moves().any(|moving| [moving.member, moving.to].contains(&member)) {
+        if self.is_leaving(member) || self.is_moved(member) {
             return Err(conflict(format!("{name} is already leaving, or is part of a move")));
         }
         self.check_departed()?;
@@ -115,10 +128,22 @@ impl ClusterRecord {
             outcome.event("switchover_cancelled", format!("the scheduled switchover was not done: {why}"));
             outcome.also_end.push((scheduled.operation, Some(why)));
         }
-        let moving = self.begin_move(operation, member, added, outcome)?;
+        Ok(())
+    }
+
+    pub(super) fn push_move(&mut self, moving: Moving) {
         match self.moving {
             Some(_) => self.also_moving.push(moving),
             None => self.moving = Some(moving),
+        }
+    }
+
+    pub(super) fn check_does_not_lead(&self, member: MemberId) -> Result<(), Refusal> {
+        if self.leadership.leader() == Some(member) {
+            let (name, cluster) = (self.member_name(member), &self.spec.name);
+            return Err(conflict(format!(
+                "{name} is the leader; switch over before moving it (`pgstead cluster switchover {cluster}`)"
+            )));
         }
         Ok(())
     }
@@ -138,7 +163,7 @@ impl ClusterRecord {
         self.check_departed()
     }
 
-    fn check_departed(&self) -> Result<(), Refusal> {
+    pub(super) fn check_departed(&self) -> Result<(), Refusal> {
         if self.departed.len() >= DEPARTED_MAX {
             return Err(conflict(
                 "too many members that have left are waiting for their nodes; bring those nodes back or remove them",
@@ -155,15 +180,13 @@ impl ClusterRecord {
         outcome: &mut Outcome,
     ) -> Result<Moving, Refusal> {
         let from = self.members.get(&member).ok_or_else(|| not_found("member", member))?;
-        if self.leadership.leader() == Some(member) {
-            let (name, cluster) = (&from.name, &self.spec.name);
-            return Err(conflict(format!(
-                "{name} is the leader; switch over before moving it (`pgstead cluster switchover {cluster}`)"
-            )));
-        }
+        self.check_does_not_lead(member)?;
         let message = format!("{} is to be replaced by {}, which is on another node", from.name, added.name);
         self.check_added(std::slice::from_ref(added))?;
         self.members.insert(added.id, MemberRecord { standing: Standing::Joining, ..added.clone() });
+        if self.is_extra(member) {
+            self.extras.duties.insert(added.id, Duty::Warm);
+        }
         outcome.event("member_moving", message);
         outcome.start = Some((operation, OperationKind::MoveMember));
         Ok(Moving { operation, member, to: added.id })

@@ -10,7 +10,7 @@ use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochConfig, EpochReason, Leadership};
 use crate::record::state::member::Standing;
 use crate::record::state::sessions::KeptSessions;
-use crate::record::{Record, SESSIONS};
+use crate::record::{Duty, Record, SESSIONS};
 use crate::routes::sessions::{Continuity, LeaderPhase, PlannedChange};
 use crate::spec::gateway::{GatewaySpec, Reads};
 use std::collections::BTreeSet;
@@ -63,10 +63,8 @@ impl ClusterRecord {
         let may_be_outside = !self.spec.survive.is_host() || !self.upstreams.is_empty();
         if may_be_outside && !readable.is_empty() && self.reads() != Reads::Spread {
             let leader = self.configs.last().map(|config| config.leader.member);
-            let others = self
-                .members
-                .values()
-                .filter(|member| Some(member.id) != leader && member.standing != Standing::Joining);
+            let others =
+                self.full_members().filter(|member| Some(member.id) != leader && member.standing != Standing::Joining);
             readable.extend(others.map(|member| member.id));
         }
         readable
@@ -76,7 +74,7 @@ impl ClusterRecord {
     pub(in crate::record) fn following_standbys(&self) -> BTreeSet<MemberId> {
         if self.leadership.head().is_some() {
             let serving = self.members.values().filter(|member| member.standing != Standing::Joining && !self.begins());
-            return serving.map(|member| member.id).collect();
+            return serving.filter(|member| self.duty(member.id) != Duty::Warm).map(|member| member.id).collect();
         }
         let is_doubtful = matches!(
             self.leadership,
@@ -87,11 +85,11 @@ impl ClusterRecord {
         );
         let Some(config) = self.configs.last().filter(|_| !is_doubtful) else { return BTreeSet::new() };
         // The sync set follows the leader closely, while other standbys may be catching up. An asynchronous cluster has no sync set.
-        let readable = self.members.values().filter(|member| match config.asynchronous {
+        let readable = self.full_members().filter(|member| match config.asynchronous {
             true => config.leader.member != member.id,
             false => config.sync_set.members.contains(&member.current()),
         });
-        readable.map(|member| member.id).collect()
+        readable.chain(self.members_with(Duty::Reader)).map(|member| member.id).collect()
     }
 
     /// The planned change that gateways must prepare for, if any.
@@ -226,8 +224,9 @@ impl ClusterRecord {
             self.note_commits_may_be_lost();
         }
         let Some(sessions) = &mut self.sessions else { return };
-        use ClusterChange::{RemoveMember, RestartMember, SetSyncSet};
-        if self.switchover.is_some() || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. })
+        use ClusterChange::{Extra, RemoveMember, RestartMember, SetSyncSet};
+        if self.switchover.is_some()
+            || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. } | Extra { .. })
         {
             sessions.vacating.clear();
         }

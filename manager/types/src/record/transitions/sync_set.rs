@@ -36,6 +36,12 @@ impl ClusterRecord {
         if let Some(unknown) = set.members.iter().find(|incarnation| !known.contains(incarnation)) {
             return Err(conflict(format!("{unknown} is not a present incarnation of a standby")));
         }
+        if let Some(extra) = set.members.iter().find(|incarnation| self.is_extra(incarnation.member)) {
+            return Err(conflict(format!(
+                "{} is an extra standby, and stays outside the sync set",
+                self.member_name(extra.member)
+            )));
+        }
         if set.members.len() < usize::from(set.needed) {
             return Err(conflict("the sync set has fewer members than the number of acknowledgements required"));
         }

@@ -27,6 +27,7 @@ impl ClusterRecord {
         if added.is_some() {
             kept.members = self.spec.members;
         }
+        kept.warm = self.spec.warm;
         kept.sync_replicas = self.spec.sync_replicas;
         kept.durability = self.spec.durability;
         kept.slot_wal_budget = self.spec.slot_wal_budget;
@@ -57,7 +58,7 @@ impl ClusterRecord {
         kept.project.clone_from(&self.spec.project);
         if kept != self.spec {
             return Err(conflict(
-                "only members, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
+                "only members, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, regions, leader_regions, members_in, zones_min, storage_class, \
                  placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
@@ -75,6 +76,7 @@ impl ClusterRecord {
         let consumers = spec.logical_replication || self.spec.logical_replication;
         let text = |spec: &ClusterSpec| {
             let members = if moves { format!("members = {}, ", spec.members) } else { String::new() };
+            let members = if spec.warm > 0 { format!("{members}warm = {}, ", spec.warm) } else { members };
             let (needed, durability, budget) = (spec.needed(), spec.durability, spec.slot_wal_budget);
             let cascade = match spec.cascade {
                 Cascade::None => String::new(),
