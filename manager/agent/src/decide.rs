@@ -72,6 +72,7 @@ pub fn decide_while_serving(
     match &cluster.leadership {
         Leadership::Electing { reason, .. } => promise::next(&context, *reason),
         Leadership::Following { head } | Leadership::Sealed { head } => following::next(&context, *head),
+        Leadership::Asleep { .. } => stop(&context),
         Leadership::Chosen { leader } | Leadership::Promoted { leader } | Leadership::Confirmed { leader } => {
             if *leader == context.member.id { leader::next(&context) } else { standby::next(&context, *leader) }
         }
@@ -124,7 +125,7 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
     remove(context)
 }
 
-/// Stops Postgres of a deleted cluster that can still be undeleted. The data stays.
+/// Stops Postgres of a sleeping cluster, or of a deleted one that can still be undeleted. The data stays.
 fn stop(context: &MemberContext<'_>) -> Next {
     match &context.seen.postgres {
         PostgresSeen::Down { .. } => Next::wait(),

@@ -10,6 +10,7 @@ use crate::context::{MemberContext, Next};
 use crate::hand_over::stops_without_hold;
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
+use pgstead_types::sleep::SleepStage;
 use pgstead_types::{Finding, Incarnation, Trouble};
 use std::collections::BTreeSet;
 
@@ -161,7 +162,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     if !sync_set_loaded || lacks_admitted {
         return Next::act(update);
     }
-    match (context.cluster.is_confirmed(), primary.access) {
+    match (context.cluster.is_confirmed() && !context.cluster.sleeps(), primary.access) {
         // A leader that commits without a standby admits clients only while its guard enforces a lease.
         (true, ClientAccess::Holding)
             if !brimming
@@ -224,10 +225,11 @@ fn admitted(context: &MemberContext<'_>) -> BTreeSet<Incarnation> {
 }
 
 fn is_draining(context: &MemberContext<'_>) -> bool {
-    context.cluster.switchover.as_ref().is_some_and(|switchover| {
-        switchover.draining
-            && switchover.from == context.member.id
-            && switchover.epoch == context.cluster.epoch
-            && context.cluster.is_confirmed()
-    })
+    context.cluster.sleep.stage == Some(SleepStage::Stopping)
+        || context.cluster.switchover.as_ref().is_some_and(|switchover| {
+            switchover.draining
+                && switchover.from == context.member.id
+                && switchover.epoch == context.cluster.epoch
+                && context.cluster.is_confirmed()
+        })
 }

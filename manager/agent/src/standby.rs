@@ -126,7 +126,11 @@ fn run_as_standby(context: &MemberContext<'_>, leader: MemberId) -> Next {
 
 /// Whether a standby may accept clients. In a cluster that is kept aside, it must not even serve reads.
 pub(crate) fn access(context: &MemberContext<'_>) -> ClientAccess {
-    if context.cluster.refuses_readers() { ClientAccess::Holding } else { ClientAccess::Open }
+    if context.cluster.refuses_readers() || context.cluster.sleeps() {
+        ClientAccess::Holding
+    } else {
+        ClientAccess::Open
+    }
 }
 
 fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) -> Next {
@@ -179,6 +183,7 @@ pub(crate) fn serve(context: &MemberContext<'_>, wanted: Upstream, standby: &Sta
     }
     match (standby.access, access(context)) {
         (ClientAccess::Holding, ClientAccess::Open) => Next::act(Action::OpenClients),
+        (ClientAccess::Open, _) if context.cluster.sleeps() => Next::act(Action::HoldClients { by: None }),
         _ => Next::wait(),
     }
 }

@@ -91,7 +91,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         (_, "read_rate" | "write_rate") => Form::Text(size("[1-9][0-9]{0,5}", "[1-9][0-9]{0,2}", "1")),
         (_, "snapshots") => Form::Text("(off|every [1-9][0-9]{0,5}[mhd] keep [1-9][0-9]{0,5}[mhd])".into()),
-        (_, "replace_after") => Form::Text("(off|[1-9][0-9]{1,3}s|[1-9][0-9]{0,5}[mhd])".into()),
+        (_, "replace_after" | "sleep_after") => Form::Text("(off|[1-9][0-9]{1,3}s|[1-9][0-9]{0,5}[mhd])".into()),
         (_, "placement_weights") => Form::Text(format!("{WEIGHT}(,{WEIGHT})*")),
         (_, "maintenance_window") => Form::Text(format!("(daily|{DAY}(,{DAY})*) {CLOCK}-{CLOCK}")),
         ("TakeSnapshot", "keep") => {

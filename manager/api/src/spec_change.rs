@@ -97,6 +97,10 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub replace_after: Option<ReplaceAfter>,
+    /// How long the cluster may be without a session before it sleeps, such as `30m`, or `off`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
     /// The regions allowed for new members; any region if empty. Members in other regions stay until they are moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<BTreeSet<String>>,
@@ -198,6 +202,7 @@ impl SpecChange {
         spec.drills = self.drills.unwrap_or(spec.drills);
         spec.build_from = self.build_from.clone().or(spec.build_from).filter(|name| name != "none");
         spec.replace_after = self.replace_after.unwrap_or(spec.replace_after);
+        spec.sleep_after = self.sleep_after.unwrap_or(spec.sleep_after);
         spec.regions = self.regions.clone().unwrap_or(spec.regions);
         spec.zones_min = self.zones_min.or(spec.zones_min);
         spec.storage_class = self.storage_class.clone().or(spec.storage_class);

@@ -45,6 +45,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.wal_volume_size = args.wal_volume_size.or(spec.wal_volume_size);
     spec.snapshots = args.snapshots.unwrap_or(spec.snapshots);
     spec.replace_after = args.replace_after.unwrap_or(spec.replace_after);
+    spec.sleep_after = args.sleep_after.unwrap_or(spec.sleep_after);
     spec.repositories = args.backup.repositories().unwrap_or(spec.repositories);
     spec.backups = args.backup.backups.clone().unwrap_or(spec.backups);
     spec.recovery_window = args.backup.recovery_window.unwrap_or(spec.recovery_window);

@@ -6,7 +6,7 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::situations::{
     deletion, election, following, overridden_settings, promotion, record_behind, remove_members, scheduled_switchover,
-    soft_delete, steady_state,
+    sleep, soft_delete, steady_state,
 };
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
@@ -61,7 +61,13 @@ fn situation(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memo
         // The leader is promoted. The epoch counts only when `k` standbys of the sync set have flushed past the end of recovery.
         Leadership::Promoted { leader } => promotion::await_confirmation(cluster, observed, policy, memory, *leader),
         // The epoch is confirmed, which also publishes the leader: gateways route by the record.
-        Leadership::Confirmed { leader } => steady_state::plan(cluster, observed, policy, memory, *leader),
+        Leadership::Confirmed { leader } => match cluster.sleep.stage {
+            None => steady_state::plan(cluster, observed, policy, memory, *leader)
+                .or_else(|| sleep::when_idle(cluster, observed, policy)),
+            Some(stage) => sleep::fall_asleep(cluster, observed, policy, memory, stage, *leader),
+        },
+        // No member runs. The wake opens an election.
+        Leadership::Asleep { .. } => sleep::watch(cluster, observed, policy),
         // Another cluster or server may take the writes. Only a promotion or the end of the seal opens an election.
         Leadership::Following { head } | Leadership::Sealed { head } => {
             following::plan(cluster, observed, policy, memory, *head)

@@ -63,6 +63,7 @@ impl Gateway {
             verifiers: Verifiers::default(),
             catalogs,
             trusted_logins: Default::default(),
+            wakes: Default::default(),
             wrong_passwords: Default::default(),
             distrusting: watch::Sender::default(),
             _alive: alive,

@@ -31,6 +31,7 @@ mod state;
 mod state_dir;
 mod tls;
 mod tunnel;
+mod wakes;
 
 pub use gateway::Gateway;
 pub use handover::TakeOverError;

@@ -129,6 +129,7 @@ impl RoutesFeed {
         let mut listening = self.succession.listeners.lock().await.subscribe();
         let mut stage = self.succession.stage.subscribe();
         let mut parking = self.shared.registry.reports();
+        let mut wakes = self.shared.wakes.changes();
         let mut hidden_state = self.shared.pools.hidden_state();
         let mut computed_names = self.shared.catalogs.computed_names();
         let mut dns = self.succession.dns.seen();
@@ -161,6 +162,7 @@ impl RoutesFeed {
                            _ = distrust_changed => {}
                            Ok(()) = dns.changed() => {}
                            Ok(()) = parking.changed() => {}
+                           Ok(()) = wakes.changed() => {}
                            Ok(()) = addresses.changed() => {}
                            Ok(()) = hidden_state.changed() => {}
                            Ok(()) = computed_names.changed() => {}
@@ -250,6 +252,7 @@ impl RoutesFeed {
                 trust_serial: table.trust_serial,
                 distrusting,
                 parking,
+                wakes: self.shared.wakes.wanted(),
                 addresses: self.shared.addresses.seen.borrow().clone(),
             },
             listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),

@@ -51,6 +51,7 @@ pub struct Shared {
     pub catalogs: Arc<Catalogs>,
     pub trusted_logins: TrustedLogins,
     pub wrong_passwords: WrongPasswords,
+    pub wakes: crate::wakes::Wakes,
     pub replicas: Replicas,
     /// The clients that have refused the gateway's certificate.
     pub distrusting: watch::Sender<BTreeMap<ClusterId, Vec<Distrusting>>>,

@@ -22,6 +22,7 @@ pub mod routes;
 pub mod secret;
 pub mod server_address;
 pub mod settings;
+pub mod sleep;
 pub mod slots;
 pub mod source_facts;
 pub mod spec;

@@ -186,6 +186,7 @@ impl Member {
             postgres: self.postgres_seen(),
             restarts: 0,
             checkpointed: None,
+            rest: None,
             // Only a leader's `set_by` is read, and a leader has promised its own epoch.
             set_by: Some(SetBy { epoch: self.promised, revision: REVISION }),
             lease: None,

@@ -21,13 +21,14 @@ macro_rules! every {
 
 every!(REASONS: EpochReason = Created, PostgresEnded, NodeLost, NodeSilent, CutFromStandbys, PostgresHung, StorageFailed,
     DataCorruption, SyncSetChange, PromotionFailed, Switchover, Restart, Forced, RecordBehind, Undeleted, LockedOut,
-    FollowingEnded, Unsealed);
+    FollowingEnded, Unsealed, Woken);
 
 /// The reasons for an epoch that need not occur in the simulation, each with an explanation.
 fn never_recorded(reason: EpochReason) -> Option<&'static str> {
     match reason {
         EpochReason::RecordBehind => Some("recoveries of the record are drawn in few seeds"),
         EpochReason::FollowingEnded | EpochReason::Unsealed => Some("only the runs of `--standby` seal a cluster"),
+        EpochReason::Woken => Some("only the runs of `--sleep` let a cluster sleep"),
         EpochReason::LockedOut => Some("only the runs of `--lock-out` lock a node out"),
         _ => None,
     }

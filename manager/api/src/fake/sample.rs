@@ -143,6 +143,7 @@ pub fn observations(record: &Record) -> Observations {
         postgres,
         restarts: 0,
         checkpointed: None,
+        rest: None,
         set_by: None,
         lease: None,
         stopped: None,

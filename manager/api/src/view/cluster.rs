@@ -171,6 +171,8 @@ pub enum Phase {
     Following,
     /// The cluster has stopped writing for a successor.
     Sealed,
+    /// All members are stopped until the next login.
+    Asleep,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -357,6 +359,7 @@ impl Phase {
             Leadership::Confirmed { .. } => Phase::Confirmed,
             Leadership::Following { .. } => Phase::Following,
             Leadership::Sealed { .. } => Phase::Sealed,
+            Leadership::Asleep { .. } => Phase::Asleep,
         }
     }
 }
@@ -407,7 +410,13 @@ impl RpoView {
         if let Some(why) = durability::at_risk(world, cluster) {
             return of(RpoState::Unbounded, format!("not 0: {why}"));
         }
-        let Some(config) = cluster.config().filter(|_| cluster.is_confirmed()) else {
+        if cluster.is_asleep() && cluster.members.len() > 1 {
+            return of(
+                RpoState::Zero,
+                format!("0: the cluster is asleep, and every commit is on {} disks", cluster.members.len()),
+            );
+        }
+        let Some(config) = cluster.config().filter(|_| cluster.is_confirmed() || cluster.is_asleep()) else {
             return of(
                 RpoState::WritesWait,
                 "0, and writes wait: no leader is confirmed, so nothing new is acknowledged, and only a member that has \
@@ -507,6 +516,22 @@ fn judge_with_head(world: &World<'_>, cluster: &ClusterRecord, members: &[Member
     (health, format!("{}; {detail}", standby.in_words()))
 }
 
+/// A sleeping cluster is healthy while every member's node reports its data.
+fn judge_asleep(world: &World<'_>, members: &[MemberView]) -> (Health, String) {
+    let has_data = |member: &MemberView| {
+        member.observed.as_ref().is_some_and(|seen| !seen.stale && seen.data == super::member::DataState::Present)
+    };
+    let ill: Vec<&str> = members.iter().filter(|member| !has_data(member)).map(|member| member.name.as_str()).collect();
+    match world.observed {
+        None => (
+            Health::Unknown,
+            "it is asleep, and the controller could not be asked; a wake needs the controller".to_string(),
+        ),
+        Some(_) if ill.is_empty() => (Health::Healthy, "it is asleep; the next login wakes it".to_string()),
+        Some(_) => (Health::Degraded, format!("it is asleep; unhealthy: {}", ill.join(", "))),
+    }
+}
+
 pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
@@ -544,6 +569,10 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
         }
         Leadership::Following { .. } | Leadership::Sealed { .. } => {
             return judge_with_head(world, cluster, members);
+        }
+        Leadership::Asleep { .. } => return judge_asleep(world, members),
+        Leadership::Confirmed { .. } if cluster.sleeps() => {
+            return (Health::Healthy, "it is falling asleep; the next login wakes it".to_string());
         }
         Leadership::Confirmed { .. } => {}
     }

@@ -144,6 +144,7 @@ fn describe_progress(kind: OperationKind, cluster: &ClusterRecord) -> String {
         }
         Leadership::Following { head } => format!("{} follows the source", member_name(cluster, *head)),
         Leadership::Sealed { .. } => "the cluster is sealed".to_string(),
+        Leadership::Asleep { .. } => "the cluster is asleep".to_string(),
         Leadership::Confirmed { leader } => format!("{} leads", member_name(cluster, *leader)),
     };
     match (kind, &cluster.switchover, &cluster.restart) {

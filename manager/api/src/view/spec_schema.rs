@@ -122,6 +122,10 @@ pub struct SpecSchema {
     /// seconds (`s`, at least 10), minutes, hours or days.
     #[schema(required = false, default = "10m", value_type = String)]
     replace_after: ReplaceAfter,
+    /// How long the cluster may be without a session before it is stopped until the next login, such as `30m`, or `off`. Units are
+    /// seconds (`s`, at least 10), minutes, hours or days.
+    #[schema(required = false, default = "off", value_type = String)]
+    sleep_after: pgstead_types::sleep::SleepAfter,
     /// The regions allowed for members, at most 20; any region if empty.
     #[schema(required = false)]
     regions: BTreeSet<String>,

@@ -328,6 +328,9 @@ pub struct CreateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
+    #[arg(long, value_name = "TIME")]
+    pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
     /// A DNS name or address by which clients reach the gateways, such as that of a load balancer; may be repeated.
     /// Certificates are valid for it, and connection strings use the first one
     #[arg(long = "server-name", value_name = "NAME")]
@@ -468,6 +471,9 @@ pub struct UpdateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
+    #[arg(long, value_name = "TIME")]
+    pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
     /// A DNS name or address by which clients reach the gateways; may be repeated. These names replace the present ones
     #[arg(long = "server-name", value_name = "NAME", conflicts_with = "no_server_names")]
     pub server_names: Vec<String>,

@@ -46,7 +46,7 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
         if may_acknowledge {
             let node = cluster.members.get(&config.leader.member).map(|member| member.node);
             let until = memory.lease_until.get_or_insert_with(|| observed.lease_end(node, policy));
-            if has_stopped_for_good(cluster, observed, config) {
+            if has_stopped_for_good(cluster, observed, config) || slept_at(cluster).is_some() {
                 // The old leader has stopped, so its lease counts as ended from now on, even if later reports show its Postgres starting.
                 *until = observed.now.min(*until);
             }
@@ -60,6 +60,13 @@ pub(crate) fn leases(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
         }
     }
     leases
+}
+
+/// In the election that ends a sleep, the last leader's shutdown checkpoint. Its guard saw that primary end, and a leader is promoted only
+/// once in its epoch.
+fn slept_at(cluster: &ClusterRecord) -> Option<Position> {
+    let wakes = matches!(cluster.leadership, Leadership::Electing { reason: EpochReason::Woken, .. });
+    cluster.sessions.as_ref()?.shutdown_checkpoint.filter(|_| wakes)
 }
 
 /// Whether the old leader's node has reported that its primary has stopped for good. Either no process of that primary is left and
@@ -153,7 +160,8 @@ pub(crate) fn possible_loss(
     chosen: PromiseAnswer,
 ) -> Option<PossibleLoss> {
     let config = asynchronous_config(cluster)?;
-    if chosen.incarnation == config.leader {
+    let has_all = |end: Position| chosen.position.timeline == end.timeline && chosen.position.lsn > end.lsn;
+    if chosen.incarnation == config.leader || slept_at(cluster).is_some_and(has_all) {
         return None;
     }
     let own = promises.get(&config.leader).map(|answer| answer.position);

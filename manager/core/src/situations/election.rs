@@ -186,7 +186,9 @@ fn worth_waiting(
         (Some(incarnation.member) != suspect || suspect_counts)
             && !promises.contains_key(incarnation)
             && observed.last(cluster, incarnation.member).is_some_and(|report| {
-                matches!(report.postgres, PostgresSeen::Standby(_))
+                // At a wake, all members start together.
+                reason == EpochReason::Woken
+                    || matches!(report.postgres, PostgresSeen::Standby(_))
                     || (suspect_counts && Some(incarnation.member) == suspect)
             })
     };
@@ -204,7 +206,9 @@ fn worth_waiting(
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
         _ => None,
     });
-    let leads_again = reason == EpochReason::Restart && preferred == suspect && reachable.iter().any(is_preferred);
+    let leads_again = matches!(reason, EpochReason::Restart | EpochReason::Woken)
+        && preferred == suspect
+        && reachable.iter().any(is_preferred);
     let until = if leads_again {
         // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE

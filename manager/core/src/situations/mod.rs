@@ -31,6 +31,7 @@ pub mod roles_and_databases;
 pub mod rollback;
 pub mod scheduled_switchover;
 pub mod settings;
+pub mod sleep;
 pub mod soft_delete;
 pub mod steady_state;
 pub mod switchover;

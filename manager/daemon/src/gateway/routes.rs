@@ -132,6 +132,7 @@ fn sessions(
         roles: cluster.spec.role_limits(),
         continuity: listed.continuity,
         change: listed.change.clone(),
+        sleeps: listed.sleeps,
         timeline: listed.timeline,
         near: near.map(|(member, _)| *member).collect(),
         local_socket: local_socket(cluster, here),

@@ -69,6 +69,7 @@ impl Observer {
             postgres,
             restarts: noted.restarts,
             checkpointed: noted.checkpointed,
+            rest: None,
             set_by: noted.set_by,
             lease: instance.lease_end().map(|end| LeaseSeen {
                 remaining_ms: u64::try_from(end.since(Tick::now()).as_millis()).unwrap_or(u64::MAX),

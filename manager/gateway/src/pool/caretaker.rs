@@ -43,7 +43,9 @@ impl Caretaker {
         let size = cluster.as_ref().map_or(0, |cluster| pool.resize(cluster));
         let is_wanted = |idle: &Idle<Box<SharedBackend>>| {
             let target = &idle.backend.backend.target;
-            let serves = |cluster: &Arc<Cluster>| cluster.still_serves(target) && !cluster.is_leaving(target);
+            let serves = |cluster: &Arc<Cluster>| {
+                cluster.still_serves(target) && !cluster.is_leaving(target) && !cluster.route.sessions.sleeps
+            };
             now.since(idle.since) < IDLE_MAX && cluster.as_ref().is_some_and(serves)
         };
         // A probe that the leader's stop interrupts would prove nothing.

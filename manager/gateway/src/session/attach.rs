@@ -75,6 +75,7 @@ pub struct Attach<'a> {
     delayed_in: Option<Epoch>,
     put_off_since: Option<Tick>,
     last_error: Option<String>,
+    waking: Option<crate::wakes::Waiting<'a>>,
 }
 
 impl<'a> Attach<'a> {
@@ -91,6 +92,7 @@ impl<'a> Attach<'a> {
             delayed_in: None,
             put_off_since: None,
             last_error: None,
+            waking: None,
         }
     }
 
@@ -114,6 +116,10 @@ impl<'a> Attach<'a> {
         let cluster = self.read_routes()?;
         let mut targets = self.login.shared.replicas.choose(&cluster, self.wish.access, self.wish.need).await;
         targets.retain(|target| !is_held(&cluster, target, self.wish.listens) && !cluster.is_cut_off(target));
+        self.waking = self.login.shared.wakes.ask(&cluster.route);
+        if self.waking.is_some() {
+            targets.clear();
+        }
         let has_targets = !targets.is_empty();
         // An idle session needs no backend on a leader that is about to stop, unless that change does not come.
         let now = Tick::now();

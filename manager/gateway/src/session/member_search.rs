@@ -66,6 +66,7 @@ pub async fn search(
     let mut routes = shared.routes.subscribe();
     let mut pause = RETRY_FIRST;
     let mut last_error = None;
+    let mut waking;
     // Kept between two attempts at the same leader, for a while: it may refuse this client for reasons of its own.
     let (mut goes_first, mut failed) = (None, 0);
     let mut rejected_since: Option<Tick> = None;
@@ -94,6 +95,7 @@ pub async fn search(
         let has_rules = !cluster.route.access.clients.is_default();
         let rejection = if is_lasting && has_rules { Rejection::IsFinal } else { Rejection::IsHold };
         let max_lag = visitor.choose(&cluster, access).map_err(NoMember::Refused)?.max_lag;
+        waking = shared.wakes.ask(&cluster.route);
         let mut targets = shared.replicas.choose(&cluster, access, Need::within(max_lag)).await;
         let exporter = reader.as_ref().and_then(|reader| cluster.target_at(&shared.snapshots.member_for(reader)?));
         if let Some(exporter) = exporter {
@@ -101,7 +103,7 @@ pub async fn search(
             targets.insert(0, exporter);
         }
         // A login would delay the parking, and its commits would end the listeners that have not attached yet.
-        targets.retain(|target| !cluster.holds(target, Tick::now()) && !cluster.is_cut_off(target));
+        targets.retain(|target| waking.is_none() && !cluster.holds(target, Tick::now()) && !cluster.is_cut_off(target));
         // The read-only port refuses writes while it has standbys, even if they are too stale or about to stop.
         let is_read_only = access == Access::ReadOnly
             && !cluster.route.replicas.is_empty()
@@ -154,7 +156,7 @@ pub async fn search(
                 () = until_deposed(shared, id, &target) => {}
             }
         }
-        if access == Access::ReadWrite {
+        if access == Access::ReadWrite && waking.is_none() {
             shared.addresses.on_leader_missed(id);
         }
         let left = hold.saturating_sub(Tick::now().since(began));
@@ -201,6 +203,9 @@ fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<Con
     let name = &cluster.route.name;
     let waited = hold.as_secs_f32();
     let message = match (why, access) {
+        _ if cluster.route.sessions.sleeps => format!(
+            "cluster {name} is asleep and has not woken (waited {waited} s); a wake needs this host's daemon and a majority of the voters"
+        ),
         (Some(why), Access::ReadWrite) => {
             format!("the leader of cluster {name} cannot be reached (waited {waited} s): {why}; try again")
         }

@@ -51,6 +51,9 @@ pub struct DirectoryCluster {
     pub closed: Option<String>,
     /// A rollback has set the cluster aside. It keeps its `names`, and takes no clients.
     pub is_aside: bool,
+    /// The cluster is asleep or falling asleep.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sleeps: bool,
     pub continuity: Option<Continuity>,
     pub change: Option<PlannedChange>,
     pub timeline: Option<Timeline>,

@@ -594,6 +594,10 @@ pub enum ClusterChange {
     Undelete {
         operation: OperationId,
     },
+    /// A step into sleep or out of it. It needs the format version for fleets.
+    Sleep {
+        step: crate::sleep::SleepStep,
+    },
     /// In a rollback, makes the cluster reject clients, so that the cluster `to` can replace it.
     SetAside {
         to: ClusterId,

@@ -86,6 +86,7 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
             format!("is deleted, and kept until {until}; `pgstead cluster undelete {name}` brings it back")
         }),
         is_aside: cluster.aside.is_some(),
+        sleeps: takes_clients && cluster.sleeps(),
         continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
         change: cluster.planned_change().filter(|_| takes_clients),
         timeline: cluster.config().map(|config| config.timeline),
@@ -101,5 +102,5 @@ fn published(cluster: &ClusterRecord) -> Option<MemberId> {
     let Leadership::Confirmed { leader } = cluster.leadership else { return None };
     let draining =
         cluster.switchover.as_ref().is_some_and(|switchover| switchover.draining && switchover.from == leader);
-    (!draining).then_some(leader)
+    (!draining && cluster.sleep.stage != Some(crate::sleep::SleepStage::Stopping)).then_some(leader)
 }

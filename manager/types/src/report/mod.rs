@@ -107,6 +107,9 @@ pub struct MemberReport {
     /// The switchover for which the leader has written a checkpoint.
     #[serde(default)]
     pub checkpointed: Option<OperationId>,
+    /// Set if the cluster has `sleep_after`, or sleeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rest: Option<crate::sleep::RestSeen>,
     /// The version of the cluster's record from which this member, as leader, last loaded a sync set into Postgres. The member never loads
     /// a sync set from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -139,6 +139,9 @@ pub struct GatewayReport {
     pub distrusting: BTreeMap<ClusterId, Vec<Distrusting>>,
     /// The sessions of the clusters that have a planned change.
     pub parking: BTreeMap<ClusterId, ParkReport>,
+    /// The sleeping clusters for which a client waits.
+    #[serde(skip_serializing_if = "std::collections::BTreeSet::is_empty")]
+    pub wakes: std::collections::BTreeSet<ClusterId>,
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub addresses: AddressesSeen,
 }

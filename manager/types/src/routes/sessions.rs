@@ -19,6 +19,9 @@ pub struct RouteSessions {
     pub continuity: Option<Continuity>,
     /// The planned change that is under way.
     pub change: Option<PlannedChange>,
+    /// The cluster is asleep or falling asleep. The gateway holds each login, and asks for the wake.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub sleeps: bool,
     /// The timeline of the current epoch, once the epoch has a leader.
     pub timeline: Option<Timeline>,
     /// The members in the gateway's own region.

@@ -27,6 +27,7 @@ use crate::spec_values::memory::MemorySize;
 use crate::spec_values::placement_weights::{PlacementWeights, REGIONS_MAX};
 use crate::spec_values::replace_after::ReplaceAfter;
 use crate::spec_values::size::VolumeSize;
+use crate::spec_values::sleep_after::SleepAfter;
 use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::spec_values::volume_growth::VolumeGrowth;
 use crate::survival::Survive;
@@ -154,6 +155,9 @@ pub struct ClusterSpec {
     /// The time after which a member on an unreachable node is replaced by a new member on another node: `10m`, or `off`.
     #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
     pub replace_after: ReplaceAfter,
+    /// The time without a session after which the cluster is stopped until its next login: `30m`, or `off`.
+    #[serde(default, skip_serializing_if = "SleepAfter::is_off")]
+    pub sleep_after: SleepAfter,
     /// Members are placed only in these regions. An empty list allows all regions.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub regions: BTreeSet<String>,
@@ -243,6 +247,7 @@ impl ClusterSpec {
             drills: DrillSchedule::default(),
             build_from: None,
             replace_after: ReplaceAfter::default(),
+            sleep_after: SleepAfter::default(),
             regions: BTreeSet::new(),
             leader_regions: Vec::new(),
             members_in: MembersIn::new(),

@@ -8,6 +8,7 @@ pub mod memory;
 pub(crate) mod placement_weights;
 pub mod replace_after;
 pub mod size;
+pub mod sleep_after;
 pub mod snapshot_schedule;
 pub mod volume_growth;
 pub mod wait;

@@ -187,7 +187,10 @@ impl Phase {
             Leadership::Electing { .. } => Phase::Electing,
             Leadership::Chosen { .. } => Phase::Chosen,
             Leadership::Promoted { .. } => Phase::Promoted,
-            Leadership::Confirmed { .. } | Leadership::Following { .. } | Leadership::Sealed { .. } => Phase::Confirmed,
+            Leadership::Confirmed { .. }
+            | Leadership::Following { .. }
+            | Leadership::Sealed { .. }
+            | Leadership::Asleep { .. } => Phase::Confirmed,
         }
     }
 }

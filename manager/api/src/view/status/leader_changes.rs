@@ -57,7 +57,7 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
 
 fn is_failover(reason: EpochReason) -> bool {
     use EpochReason::{Created, RecordBehind, Restart, Switchover, SyncSetChange, Undeleted};
-    !matches!(reason, Created | RecordBehind | Restart | Switchover | SyncSetChange | Undeleted)
+    !matches!(reason, Created | RecordBehind | Restart | Switchover | SyncSetChange | Undeleted | EpochReason::Woken)
 }
 
 impl LeaderChange {

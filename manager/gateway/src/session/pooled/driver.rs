@@ -180,6 +180,7 @@ impl Driver {
             None => {
                 past.has_weak_commits
                     && dropped.leads.is_some()
+                    && !cluster.route.sessions.sleeps
                     && cluster.phase(Tick::now()) != Some(LeaderPhase::Draining)
             }
         };

@@ -103,6 +103,8 @@ pub struct ClusterRecord {
     /// Set while the leader is being stopped for a successor, and while the leadership is [`Leadership::Sealed`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub seal: Option<Seal>,
+    #[serde(default, skip_serializing_if = "crate::sleep::Sleep::is_unused")]
+    pub sleep: crate::sleep::Sleep,
     /// The heads of other clusters of this deployment that stream from this one. They are in no sync set.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub guests: BTreeSet<Incarnation>,

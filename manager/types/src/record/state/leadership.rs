@@ -27,6 +27,8 @@ pub enum Leadership {
     Following { head: MemberId },
     /// The last leader has stopped cleanly for a successor. All members run as standbys, and get the rest of the WAL from the head.
     Sealed { head: MemberId },
+    /// The `last` leader has stopped cleanly, and every member has its shutdown checkpoint. All members are stopped until the next epoch.
+    Asleep { last: MemberId, checkpoint: Position },
 }
 
 impl Leadership {
@@ -39,7 +41,10 @@ impl Leadership {
 
     pub fn leader(&self) -> Option<MemberId> {
         match self {
-            Leadership::Electing { .. } | Leadership::Following { .. } | Leadership::Sealed { .. } => None,
+            Leadership::Electing { .. }
+            | Leadership::Following { .. }
+            | Leadership::Sealed { .. }
+            | Leadership::Asleep { .. } => None,
             Leadership::Chosen { leader } | Leadership::Promoted { leader } | Leadership::Confirmed { leader } => {
                 Some(*leader)
             }
@@ -86,6 +91,8 @@ pub enum EpochReason {
     FollowingEnded,
     /// A sealed cluster takes writes again, because its successor does not take over.
     Unsealed,
+    /// A cluster that had stopped for sleep is needed again.
+    Woken,
 }
 
 impl EpochReason {
@@ -98,6 +105,7 @@ impl EpochReason {
                 | EpochReason::SyncSetChange
                 | EpochReason::DataCorruption
                 | EpochReason::Unsealed
+                | EpochReason::Woken
         )
     }
 }

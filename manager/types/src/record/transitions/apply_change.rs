@@ -238,6 +238,7 @@ impl ClusterRecord {
             }
             ClusterChange::DeleteForNow { operation, deleted } => self.soft_delete(*operation, *deleted, outcome),
             ClusterChange::Undelete { operation } => self.undelete(*operation, outcome),
+            ClusterChange::Sleep { step } => self.take_sleep_step(step, outcome),
             ClusterChange::SetAside { to } => self.set_aside(*to, outcome),
             ClusterChange::TakeBackPlace { operation, kept_as } => self.undo_rollback(*operation, kept_as, outcome),
             ClusterChange::CancelPlace { operation, why } => self.cancel_rollback(*operation, why, outcome),

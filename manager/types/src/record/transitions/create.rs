@@ -134,6 +134,7 @@ impl Record {
             unproven: None,
             following: None,
             seal: None,
+            sleep: Default::default(),
             guests: Default::default(),
             overrides: Default::default(),
             sessions: None,

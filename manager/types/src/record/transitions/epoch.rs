@@ -44,6 +44,7 @@ impl ClusterRecord {
     ) {
         self.epoch = epoch;
         self.leadership = Leadership::Electing { reason, preferred };
+        self.sleep.stage = None;
         self.fetch = None;
         self.withdraw_releases();
         self.note_epoch_for_sessions(reason);
@@ -227,6 +228,7 @@ fn describe(reason: EpochReason) -> &'static str {
         EpochReason::Undeleted => "the cluster was deleted and is given back",
         EpochReason::FollowingEnded => "the standby cluster is promoted",
         EpochReason::Unsealed => "the seal was lifted",
+        EpochReason::Woken => "the cluster wakes",
         EpochReason::LockedOut => "the leader's node was locked out",
         EpochReason::RecordBehind => "the record was recovered and its members may know newer epochs",
     }

@@ -78,7 +78,7 @@ impl ClusterRecord {
 
     /// True unless a change of leader is under way.
     pub fn has_stable_roles(&self) -> bool {
-        self.is_confirmed() || self.leadership.head().is_some()
+        self.is_confirmed() || self.leadership.head().is_some() || self.is_asleep()
     }
 
     /// Whether members may be added, rebuilt or removed. During a change of leader and under a seal, an election may need any of them.

@@ -40,6 +40,7 @@ mod seal;
 mod sessions;
 mod setting_overrides;
 mod settings;
+mod sleep;
 pub(super) mod soft_delete;
 mod sources;
 mod spread_exposure;

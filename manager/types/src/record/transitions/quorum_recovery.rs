@@ -105,6 +105,7 @@ impl ClusterRecord {
             self.epoch = Epoch(self.epoch.0 + u64::from(NUMBERS_SKIPPED));
             self.last_timeline = Timeline(self.last_timeline.0 + NUMBERS_SKIPPED);
             self.leadership = Leadership::Electing { reason: EpochReason::RecordBehind, preferred };
+            self.sleep.stage = None;
             recovered.epoch = self.epoch;
             self.note_epoch_for_sessions(EpochReason::RecordBehind);
             let message =

@@ -79,9 +79,9 @@ impl ClusterRecord {
         let is_doubtful = matches!(
             self.leadership,
             Leadership::Electing {
-                reason: EpochReason::Forced | EpochReason::RecordBehind | EpochReason::Undeleted,
+                reason: EpochReason::Forced | EpochReason::RecordBehind | EpochReason::Undeleted | EpochReason::Woken,
                 ..
-            }
+            } | Leadership::Asleep { .. }
         );
         let Some(config) = self.configs.last().filter(|_| !is_doubtful) else { return BTreeSet::new() };
         // The sync set follows the leader closely, while other standbys may be catching up. An asynchronous cluster has no sync set.

@@ -63,7 +63,10 @@ impl ClusterRecord {
     /// Makes the next election wait for the promise of `leader`. Returns false if that member is not the last confirmed leader, if a
     /// successor has been chosen, or if its commits wait for no standby anyway.
     fn require_promise_of(&mut self, leader: MemberId) -> bool {
-        let may_change = matches!(self.leadership, Leadership::Confirmed { .. } | Leadership::Electing { .. });
+        let may_change = matches!(
+            self.leadership,
+            Leadership::Confirmed { .. } | Leadership::Electing { .. } | Leadership::Asleep { .. }
+        );
         let [config] = self.configs.as_mut_slice() else { return false };
         if !may_change || config.leader.member != leader || config.loaded().needed == 0 {
             return false;

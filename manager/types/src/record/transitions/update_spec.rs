@@ -40,6 +40,7 @@ impl ClusterRecord {
         kept.wal_volume_size = self.spec.wal_volume_size;
         kept.snapshots = self.spec.snapshots;
         kept.replace_after = self.spec.replace_after;
+        kept.sleep_after = self.spec.sleep_after;
         kept.regions.clone_from(&self.spec.regions);
         kept.leader_regions.clone_from(&self.spec.leader_regions);
         kept.members_in.clone_from(&self.spec.members_in);
@@ -60,7 +61,7 @@ impl ClusterRecord {
             return Err(conflict(
                 "only members, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
-                 recovery_window, drills, build_from, replace_after, regions, leader_regions, members_in, zones_min, storage_class, \
+                 recovery_window, drills, build_from, replace_after, sleep_after, regions, leader_regions, members_in, zones_min, storage_class, \
                  placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
                  changed separately, and everything else was fixed when it was made",
             ));
@@ -107,6 +108,10 @@ impl ClusterRecord {
             let replaced = match spec.replace_after.is_default() {
                 true => String::new(),
                 false => format!(", replace_after = {}", spec.replace_after),
+            };
+            let replaced = match spec.sleep_after.is_off() {
+                true => replaced,
+                false => format!("{replaced}, sleep_after = {}", spec.sleep_after),
             };
             let placed = placed(spec);
             let limited = match spec.io_limits.is_none() {

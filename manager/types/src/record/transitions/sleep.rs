@@ -1,0 +1,103 @@
+//! Records sleep: the cluster closes, its leader stops cleanly, and the standbys follow. A wake after that stop is an ordinary election.
+
+use super::outcome::Outcome;
+use crate::position::Position;
+use crate::record::refusal::{Refusal, conflict};
+use crate::record::state::cluster::{ClusterRecord, Lifecycle};
+use crate::record::state::leadership::{EpochReason, Leadership};
+use crate::record::state::member::Standing;
+use crate::sleep::{SleepStage, SleepStep, TIMELINES_KEPT};
+use crate::time::WallTime;
+
+impl ClusterRecord {
+    /// True from the first step into sleep until the wake. A new client must then ask for the wake.
+    pub fn sleeps(&self) -> bool {
+        self.is_asleep() || (self.lifecycle == Lifecycle::Active && self.sleep.stage.is_some())
+    }
+
+    /// True while all members are to be stopped.
+    pub fn is_asleep(&self) -> bool {
+        self.lifecycle == Lifecycle::Active && matches!(self.leadership, Leadership::Asleep { .. })
+    }
+
+    /// Recorded work that needs a running Postgres. It keeps the cluster awake, and wakes a sleeping one.
+    pub fn obstacle_to_sleep(&self) -> Option<&'static str> {
+        let minor = &self.planned.minor;
+        let is_unsettled = self.members.values().any(|member| member.standing != Standing::Settled);
+        let changes_set = self.config().is_some_and(|config| config.target.is_some());
+        Some(match () {
+            () if self.leadership.head().is_some() || self.seal.is_some() => "it follows a source, or has a successor",
+            () if self.creating.is_some() || self.is_drill() => "it is being created or restored",
+            () if self.updating.is_some() => "a change of its spec is under way",
+            () if self.switchover.is_some() || self.planned.scheduled.is_some() => {
+                "a switchover is under way or scheduled"
+            }
+            () if self.restart.is_some() || self.planned.restart.is_some() => "a restart is under way or planned",
+            // A wake would start all members with them at once, and no running member could take them back.
+            () if self.unproven.is_some() => "changed settings wait for a restart",
+            () if self.moving.is_some() || is_unsettled || changes_set => "members are joining or leaving",
+            () if self.takes_place.is_some() => "a rollback is under way",
+            () if minor.running().is_some() || minor.rehearses.is_some() => "an upgrade is under way",
+            () if !self.followers.all.is_empty() || !self.guests.is_empty() => "it has followers",
+            () if self.secrets.authorities().rotation().is_some() => "its CA is being rotated",
+            () if !self.secrets.roles.waiting.is_empty() => "a new password is being set",
+            () => return None,
+        })
+    }
+
+    pub(super) fn take_sleep_step(&mut self, step: &SleepStep, outcome: &mut Outcome) -> Result<(), Refusal> {
+        self.check_active()?;
+        let name = self.spec.name.clone();
+        match (step, self.sleep.stage) {
+            (SleepStep::Close, _) if self.sleeps() => return Err(conflict(format!("cluster {name} sleeps already"))),
+            (SleepStep::Close, _) => {
+                let lacks_leader = (!self.is_confirmed()).then_some("it has no confirmed leader now");
+                if let Some(why) = self.obstacle_to_sleep().or(lacks_leader) {
+                    return Err(conflict(format!("cluster {name} stays awake, because {why}")));
+                }
+                (self.sleep.stage, self.sleep.ended_because) = (Some(SleepStage::Closing), None);
+                self.sleep.attempts += 1;
+            }
+            (SleepStep::Stop, Some(SleepStage::Closing)) => self.sleep.stage = Some(SleepStage::Stopping),
+            (SleepStep::NoteAsleep { at, checkpoint }, Some(SleepStage::Stopping)) => {
+                self.note_asleep(*at, *checkpoint, outcome)?
+            }
+            (SleepStep::Wake { why, .. }, Some(SleepStage::Closing)) => {
+                (self.sleep.stage, self.sleep.ended_because) = (None, Some(why.clone()));
+                outcome.event("sleep_cancelled", format!("cluster {name} stays awake, because {why}"));
+            }
+            (SleepStep::Wake { at, why }, _) if self.sleeps() => self.wake(*at, why, outcome),
+            (SleepStep::Wake { .. }, _) => return Err(conflict(format!("cluster {name} is awake"))),
+            (SleepStep::Stop | SleepStep::NoteAsleep { .. }, _) => {
+                return Err(conflict(format!("cluster {name} is at another step of its sleep")));
+            }
+        }
+        Ok(())
+    }
+
+    fn note_asleep(&mut self, at: WallTime, checkpoint: Position, outcome: &mut Outcome) -> Result<(), Refusal> {
+        let last = self.in_epoch(self.epoch)?;
+        if self.config().is_none_or(|config| config.timeline != checkpoint.timeline) {
+            return Err(conflict("the shutdown checkpoint is not on the timeline of this epoch"));
+        }
+        self.leadership = Leadership::Asleep { last, checkpoint };
+        (self.sleep.stage, self.sleep.since) = (None, Some(at));
+        self.withdraw_releases();
+        // Every member is on the newest timeline now, so no election or rejoin needs the older branch points.
+        self.history.drain(..self.history.len().saturating_sub(TIMELINES_KEPT as usize));
+        outcome.event("cluster_asleep", format!("cluster {} is asleep; its WAL ends at {checkpoint}", self.spec.name));
+        Ok(())
+    }
+
+    fn wake(&mut self, at: WallTime, why: &str, outcome: &mut Outcome) {
+        let (preferred, checkpoint) = match self.leadership {
+            Leadership::Asleep { last, checkpoint } => (Some(last), Some(checkpoint)),
+            _ => (self.leadership.leader(), None),
+        };
+        (self.sleep.since, self.sleep.ended_because) = (Some(at), Some(why.to_string()));
+        self.sleep.wakes += 1;
+        outcome.event("cluster_woken", format!("cluster {} wakes, because {why}", self.spec.name));
+        self.open_election(self.epoch.next(), EpochReason::Woken, preferred, outcome);
+        self.note_shutdown_checkpoint(checkpoint);
+    }
+}
