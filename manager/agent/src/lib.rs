@@ -5,6 +5,7 @@ mod action;
 mod context;
 pub mod copy_source;
 mod decide;
+pub mod fair_shares;
 mod following;
 pub mod hand_over;
 mod leader;
