@@ -25,6 +25,7 @@ pub use assessments::gateways::{
 };
 pub use assessments::link_status::LinkStatus;
 pub use assessments::replays::replay_findings;
+pub use assessments::room::calc_room;
 pub use assessments::slots::slots_just_made;
 pub use decide::decide;
 pub use memory::Memory;

@@ -18,6 +18,7 @@ pub mod projects;
 pub mod queries;
 pub mod record;
 pub mod report;
+pub mod resources;
 pub mod routes;
 pub mod secret;
 pub mod server_address;

@@ -409,6 +409,7 @@ impl State {
                     members: vec![self.members[n].report(n, CLUSTER)],
                     storage: None,
                     round_trip_us: None,
+                    usage: None,
                     version: None,
                     software: None,
                     dns: None,

@@ -331,6 +331,7 @@ impl World {
             findings: Vec::new(),
             storage: None,
             round_trip_us: None,
+            usage: None,
             version: None,
             software: None,
             dns: None,

@@ -21,6 +21,7 @@ pub mod promises;
 pub mod rebuild;
 pub mod recovered_record;
 pub mod replays;
+pub(crate) mod room;
 pub mod slots;
 pub mod streaming;
 pub(crate) mod zone_survival;

@@ -174,6 +174,7 @@ impl World {
             members: vec![report],
             storage: None,
             round_trip_us: None,
+            usage: None,
             version: None,
             software: None,
             dns: None,

@@ -164,6 +164,7 @@ impl Reporter {
             findings,
             storage,
             round_trip_us: round_trip.and_then(|took| u64::try_from(took.as_micros()).ok()),
+            usage: None,
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             addresses: self.gateway.addresses(&record.network),

@@ -256,6 +256,10 @@ impl Record {
         let current = Authority { cert_pem: &deployment.ca_cert_pem, key_pem: &deployment.ca_key_pem };
         Some(Authorities { current, rotation: self.trust.rotation.as_ref() })
     }
+    /// The sum of the reservations of the members on `node`.
+    pub fn reserved_on(&self, node: NodeId) -> crate::resources::Reservation {
+        self.clusters_on(node).fold(Default::default(), |sum, (cluster, _)| cluster.reservation().plus(sum))
+    }
     pub fn place_of(&self, node: NodeId) -> Option<Place> {
         self.nodes.get(&node).map(NodeRecord::place)
     }

@@ -48,6 +48,9 @@ pub struct NodeReport {
     /// `None` before the first measurement, and from older daemons.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
+    /// The node's capacity and measurements. Most reports leave them out, and the controller keeps the last ones.
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::report::software::shared")]
+    pub usage: Option<Arc<crate::resources::NodeUsage>>,
     /// The daemon's version. Older daemons do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,

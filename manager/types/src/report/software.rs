@@ -159,14 +159,14 @@ fn is_built_in(locale: &str) -> bool {
 
 /// Lets serde read and write an `Arc<SoftwareSeen>` as the plain value.
 pub(crate) mod shared {
-    use super::{Arc, Deserialize, Serialize, SoftwareSeen};
+    use super::{Arc, Deserialize, Serialize};
     use serde::{Deserializer, Serializer};
 
-    pub fn serialize<S: Serializer>(seen: &Option<Arc<SoftwareSeen>>, to: S) -> Result<S::Ok, S::Error> {
+    pub fn serialize<T: Serialize, S: Serializer>(seen: &Option<Arc<T>>, to: S) -> Result<S::Ok, S::Error> {
         seen.as_deref().serialize(to)
     }
-    pub fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<SoftwareSeen>>, D::Error> {
-        Ok(Option::<SoftwareSeen>::deserialize(from)?.map(Arc::new))
+    pub fn deserialize<'de, T: Deserialize<'de>, D: Deserializer<'de>>(from: D) -> Result<Option<Arc<T>>, D::Error> {
+        Ok(Option::<T>::deserialize(from)?.map(Arc::new))
     }
 }
 

@@ -33,6 +33,8 @@ impl ClusterSpec {
         size("volume_size", &self.volume_size)?;
         size("volume_limit", &self.volume_limit)?;
         size("wal_volume_size", &self.wal_volume_size)?;
+        self.cpu.iter().try_for_each(|cpus| check("cpu", cpus))?;
+        self.cpu_limit.iter().try_for_each(|cpus| check("cpu_limit", cpus))?;
         check("slot_wal_budget", &self.slot_wal_budget)?;
         check("volume_growth", &self.volume_growth)?;
         check("snapshots", &self.snapshots)

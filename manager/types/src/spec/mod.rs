@@ -14,11 +14,13 @@ pub mod objects;
 mod owned_settings;
 mod project;
 mod regions;
+mod resources;
 mod spread;
 pub mod tls;
 
 use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::position::Bytes;
+use crate::resources::Cpus;
 use crate::settings::{CONNECTIONS_DEFAULT, Settings};
 use crate::slots::WalBudget;
 use crate::spec_values::io_limits::IoLimits;
@@ -45,6 +47,7 @@ pub use error::SpecError;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MAX};
 pub use names::check_name;
 pub use project::DEFAULT_PROJECT;
+pub use resources::{CPU_LIMIT_MIN, SHARE_WEIGHT_MAX};
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.
@@ -104,6 +107,15 @@ pub struct ClusterSpec {
     /// Postgres settings, as in `postgresql.conf`, without those that the cluster's safety rests on.
     #[serde(default)]
     pub settings: BTreeMap<String, String>,
+    /// The CPUs that each member reserves on its node. A member may use more while they are idle.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<Cpus>,
+    /// The most CPUs that each member may use, even on an idle node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_limit: Option<Cpus>,
+    /// The cluster's share of a contended node, relative to other clusters. Default 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
     /// The memory for each member's Postgres, such as `8GB`. Settings such as `shared_buffers` are derived from it, unless they are set
     /// explicitly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -231,6 +243,9 @@ impl ClusterSpec {
             on_leader_crash: OnLeaderCrash::default(),
             cascade: Cascade::default(),
             settings: BTreeMap::new(),
+            cpu: None,
+            cpu_limit: None,
+            weight: None,
             memory: None,
             memory_default: None,
             maintenance_window: None,
@@ -388,6 +403,7 @@ impl ClusterSpec {
         self.io_limits.check()?;
         self.tls.check()?;
         self.check_bounds()?;
+        self.check_resources()?;
         self.check_placement()?;
         self.check_home()?;
         if self.repositories.len() > REPOSITORIES_MAX {

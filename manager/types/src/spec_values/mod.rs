@@ -1,5 +1,6 @@
 //! The values of a spec that are written as text, such as sizes and schedules. Each file parses, checks and prints one kind.
 
+pub(crate) mod cpus;
 pub(crate) mod from_text;
 pub mod io_limits;
 pub mod maintenance_window;

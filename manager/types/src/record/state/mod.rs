@@ -14,6 +14,7 @@ pub mod notices;
 pub(super) mod operations;
 pub(super) mod pending_requests;
 pub(super) mod repository;
+mod reservation;
 pub(super) mod secrets;
 pub(super) mod sessions;
 pub(super) mod sources;

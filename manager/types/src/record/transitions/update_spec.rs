@@ -47,6 +47,7 @@ impl ClusterRecord {
         kept.zones_min = self.spec.zones_min;
         kept.storage_class.clone_from(&self.spec.storage_class);
         kept.placement_weights = self.spec.placement_weights;
+        (kept.cpu, kept.cpu_limit, kept.weight) = (self.spec.cpu, self.spec.cpu_limit, self.spec.weight);
         kept.io_limits = self.spec.io_limits;
         kept.repositories.clone_from(&self.spec.repositories);
         kept.backups.clone_from(&self.spec.backups);
@@ -59,7 +60,7 @@ impl ClusterRecord {
         kept.project.clone_from(&self.spec.project);
         if kept != self.spec {
             return Err(conflict(
-                "only members, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
+                "only members, cpu, cpu_limit, weight, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, sleep_after, regions, leader_regions, members_in, zones_min, storage_class, \
                  placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
@@ -199,5 +200,6 @@ fn placed(spec: &ClusterSpec) -> String {
     let survive = if spec.survive.is_host() { String::new() } else { format!(", survive = {}", spec.survive) };
     let list = |key: &str, text: String| if text.is_empty() { text } else { format!(", {key} = {text}") };
     let home = list("leader_regions", spec.leader_regions.join(",")) + &list("members_in", spec.members_in_as_text());
-    format!("{survive}{regions}{home}{zones}{class}{weights}")
+    let resources = spec.resources_in_words().iter().fold(String::new(), |all, key| all + ", " + key);
+    format!("{survive}{regions}{home}{zones}{class}{weights}{resources}")
 }

@@ -1,0 +1,18 @@
+//! The CPU and memory that a cluster holds on the nodes of its members.
+
+use super::cluster::{ClusterRecord, Lifecycle};
+use crate::resources::Reservation;
+
+impl ClusterRecord {
+    /// What each member reserves. A standby reserves as much as the leader, so every failover fits. A sleeping cluster keeps its
+    /// reservation, so every wake fits. A deleted cluster has none.
+    pub fn reservation(&self) -> Reservation {
+        if self.lifecycle != Lifecycle::Active {
+            return Reservation::NONE;
+        }
+        let asked = self.spec.reservation();
+        // Members keep the former memory size until they restart, and return to it if they do not start with the new one.
+        let former = self.unproven.as_ref().and_then(|unproven| unproven.memory).map(|size| size.0);
+        Reservation { memory: asked.memory.max(former.unwrap_or_default()), ..asked }
+    }
+}
