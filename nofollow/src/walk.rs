@@ -2,7 +2,7 @@
 //! A directory that is replaced after it was opened therefore changes nothing.
 
 use crate::refused::refuse;
-use rustix::fs::{CWD, Mode, OFlags, fstat, openat, readlinkat};
+use rustix::fs::{CWD, Mode, OFlags, ResolveFlags, fstat, openat, openat2, readlinkat};
 use rustix::io::Errno;
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -26,14 +26,26 @@ pub(crate) struct Walk {
     root: OwnedFd,
     below: Vec<OwnedFd>,
     links: u32,
+    /// Set if the kernel has resolved this path in one call. `root` is then the directory itself.
+    at_once: Option<PathBuf>,
 }
 
 impl Walk {
     pub(crate) fn to(directory: &Path) -> io::Result<Self> {
-        let mut walk = Self { root: openat(CWD, "/", DIRECTORY, Mode::empty())?, below: Vec::new(), links: 0 };
+        // Most paths have no link, and one call proves that. After any error, also of a kernel without `openat2`, the walk decides.
+        let directory = std::path::absolute(directory)?;
+        match openat2(CWD, &directory, DIRECTORY, Mode::empty(), ResolveFlags::NO_SYMLINKS) {
+            Ok(root) => Ok(Self { root, below: Vec::new(), links: 0, at_once: Some(directory) }),
+            Err(_) => Self::name_by_name(&directory),
+        }
+    }
+
+    fn name_by_name(directory: &Path) -> io::Result<Self> {
+        let mut walk =
+            Self { root: openat(CWD, "/", DIRECTORY, Mode::empty())?, below: Vec::new(), links: 0, at_once: None };
         // Errors name a link as the caller has spelt its path.
         let mut spelt = PathBuf::new();
-        for component in std::path::absolute(directory)?.components() {
+        for component in directory.components() {
             spelt.push(component);
             walk.step(component, &spelt)?;
         }
@@ -46,6 +58,12 @@ impl Walk {
 
     /// Whether the directory, or one above it, belongs to neither root nor the user of this process.
     pub(crate) fn is_foreign(&self) -> io::Result<bool> {
+        if let Some(path) = &self.at_once {
+            // A path that leads to another directory by now is not trusted.
+            let again = Self::name_by_name(path)?;
+            let identity = |walk: &Self| fstat(walk.directory()).map(|stat| (stat.st_dev, stat.st_ino));
+            return Ok(identity(self)? != identity(&again)? || again.is_foreign()?);
+        }
         let myself = rustix::process::geteuid().as_raw();
         for directory in &self.below {
             if ![0, myself].contains(&fstat(directory)?.st_uid) {

@@ -4,7 +4,7 @@
 use crate::leadership::{Leadership, Watched};
 use crate::store::state_machine::StateMachine;
 use crate::type_config::TypeConfig;
-use openraft::{AsyncRuntime, Raft};
+use openraft::{AsyncRuntime, Instant, Raft};
 use std::time::Duration;
 
 /// The elections must be several times longer than the heartbeat.
@@ -63,12 +63,31 @@ impl Timing {
 }
 
 /// Triggers a heartbeat at every `interval` while this node leads. Ends when the node stops.
+///
+/// openraft's ticks then serve only to start elections, and they are most of an idle node's wake-ups. So they are off while no election
+/// can be due: on a leader, and for the shortest election timeout after the last message from a leader.
 pub(crate) async fn pace_heartbeats<R: AsyncRuntime>(
     raft: Raft<TypeConfig<R>, StateMachine<R>>,
     mut leadership: Watched<R, Leadership>,
     interval: Duration,
 ) {
-    while leadership.wait_until(|now| now.am_leader).await.is_ok() && raft.trigger().heartbeat().await.is_ok() {
-        R::sleep(interval).await;
+    let election_min = Duration::from_millis(raft.config().election_timeout_min);
+    loop {
+        if leadership.get().am_leader {
+            raft.runtime_config().tick(false);
+            if raft.trigger().heartbeat().await.is_err() {
+                return;
+            }
+            R::sleep(interval).await;
+            continue;
+        }
+        let Ok(heard_at) = raft.with_raft_state(|state| state.vote_last_modified()).await else { return };
+        let heard_at = heard_at.filter(|_| leadership.get().leader.is_some());
+        let calm = heard_at.map(|at| election_min.saturating_sub(at.elapsed())).filter(|left| *left >= interval);
+        raft.runtime_config().tick(calm.is_none());
+        let leads = leadership.wait_until(|now| now.am_leader);
+        if let Ok(Err(_)) = R::timeout(calm.unwrap_or(election_min), leads).await {
+            return;
+        }
     }
 }
