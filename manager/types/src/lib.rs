@@ -24,6 +24,7 @@ pub mod secret;
 pub mod server_address;
 pub mod settings;
 pub mod sleep;
+pub mod shared_map;
 pub mod slots;
 pub mod source_facts;
 pub mod spec;
@@ -46,6 +47,7 @@ pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
 pub use report::member_trouble::Trouble;
 pub use report::{sessions, software, storage};
 pub use secret::Secret;
+pub use shared_map::SharedMap;
 pub use spec::{locale, objects};
 pub use spec_values::{
     io_limits, maintenance_window, memory, replace_after, size, snapshot_schedule, volume_growth, wait,

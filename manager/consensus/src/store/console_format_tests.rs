@@ -51,17 +51,19 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
 }
 
 #[test]
-fn the_format_for_moving_data_migrates_version_13_to_14_and_changes_no_cluster() {
+fn the_later_formats_migrate_version_13_to_14_and_15_and_change_no_cluster() {
     let (before, mut record) = (migrated(), migrated());
-    record.apply(&serde_json::from_value(json!({ "kind": "begin_moving", "body": { "at": 5 } })).unwrap()).unwrap();
-    assert_eq!(record.clusters, before.clusters);
-    let snapshot = SnapshotEnvelope::Known(Arc::new(record));
-    let mut stored = json!(snapshot);
-    assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(14), &json!(9)));
-    assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
+    for (kind, version, form) in [("begin_moving", 14, 9), ("begin_fleet", 15, 10)] {
+        record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
+        assert_eq!(record.clusters, before.clusters);
+        let snapshot = SnapshotEnvelope::Known(Arc::new(record.clone()));
+        let mut stored = json!(snapshot);
+        assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(version), &json!(form)));
+        assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
 
-    stored["version"] = 15.into();
-    assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 15, .. }));
+        stored["version"] = 16.into();
+        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 16, .. }));
+    }
 }
 
 #[test]

@@ -62,8 +62,11 @@ const WITH_CONSOLE: u32 = 13;
 
 /// The version of a snapshot that may have standby clusters, followers, links, and upgrades of Postgres.
 const WITH_MOVING: u32 = 14;
+
+/// The version of a snapshot that may have reservations, sleeping clusters, autoscaling, and nodes that are no Raft members.
+const WITH_FLEET: u32 = 15;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_MOVING;
+const SNAPSHOT_NEWEST: u32 = WITH_FLEET;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -278,7 +281,8 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
-                    () if record.knows_moving() => WITH_MOVING,
+                    () if record.knows_fleet() => WITH_FLEET,
+() if record.knows_moving() => WITH_MOVING,
                     () if record.knows_console() => WITH_CONSOLE,
                     () if record.knows_regions() => WITH_REGIONS,
                     () if record.has_sessions_state() => WITH_SESSIONS,

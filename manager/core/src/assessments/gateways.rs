@@ -2,7 +2,7 @@
 
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{CONSOLE, ClusterRecord, MOVING, NodeRecord, REGIONS, Record, SESSIONS};
+use pgstead_types::record::{CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, Record, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
 
@@ -95,6 +95,16 @@ pub fn may_begin_moving(record: &Record, observed: &Observed) -> bool {
 /// Names a host that keeps the record from that format, and says what to do.
 pub fn why_no_moving(record: &Record, observed: &Observed) -> Option<String> {
     why_daemons_lack(MOVING, record, observed)
+}
+
+/// Whether the record may begin the format for reservations, sleep, autoscaling and large deployments now.
+pub fn may_begin_fleet(record: &Record, observed: &Observed) -> bool {
+    record.knows_access() && !record.knows_fleet() && why_no_fleet(record, observed).is_none()
+}
+
+/// Names a host that keeps the record from that format, and says what to do.
+pub fn why_no_fleet(record: &Record, observed: &Observed) -> Option<String> {
+    why_daemons_lack(FLEET, record, observed)
 }
 
 fn why_daemons_lack(form: u32, record: &Record, observed: &Observed) -> Option<String> {

@@ -170,6 +170,11 @@ impl NodeBackend {
         self.check_format(pgstead_types::record::MOVING, what, pgstead_core::why_no_moving)
     }
 
+    /// Refuses a feature until the record has the format for reservations, sleep, autoscaling and large deployments.
+    pub(crate) fn check_knows_fleet(&self, what: &str) -> Result<(), Rejected> {
+        self.check_format(pgstead_types::record::FLEET, what, pgstead_core::why_no_fleet)
+    }
+
     fn check_format(
         &self,
         form: u32,

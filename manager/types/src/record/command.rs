@@ -211,6 +211,10 @@ pub enum Command {
     BeginMoving {
         at: WallTime,
     },
+    /// Begins the format version [`super::FLEET`].
+    BeginFleet {
+ at: WallTime,
+},
     /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
     CreateStandby {
         at: WallTime,

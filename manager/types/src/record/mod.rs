@@ -6,6 +6,7 @@
 mod command;
 mod directory;
 mod exposure;
+mod index;
 mod newer_fields;
 mod refusal;
 mod shared_events;
@@ -51,6 +52,8 @@ use crate::ids::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, TokenId
 use crate::network::settings::NetworkSettings;
 use crate::projects::Quotas;
 use crate::secret::Secret;
+use crate::shared_map::SharedMap;
+use index::Key;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
 use crate::trust::authority::{Authorities, Authority};
@@ -67,7 +70,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = MOVING;
+pub const FORM: u32 = FLEET;
+/// The format version for reservations, sleep, autoscaling, and deployments in which most nodes hold only a part of the record.
+pub const FLEET: u32 = 10;
 /// The format version for standby clusters, followers, links, and upgrades of Postgres.
 pub const MOVING: u32 = 9;
 /// The format version for projects, webhooks, and events with fields for programs.
@@ -96,14 +101,16 @@ pub struct Record {
     pub revision: u64,
     pub deployment: Option<Deployment>,
     #[serde(default)]
-    pub nodes: BTreeMap<NodeId, NodeRecord>,
+    pub nodes: SharedMap<NodeId, NodeRecord>,
     /// The ids of removed nodes. Their certificates are still valid, so this list is needed to reject them. It costs 16 bytes per node.
     #[serde(default)]
     pub removed_nodes: BTreeSet<NodeId>,
     #[serde(default)]
-    pub clusters: BTreeMap<ClusterId, ClusterRecord>,
+    pub clusters: SharedMap<ClusterId, ClusterRecord>,
+    #[serde(skip)]
+    pub index: index::ClusterIndex,
     #[serde(default)]
-    pub operations: BTreeMap<OperationId, OperationRecord>,
+    pub operations: SharedMap<OperationId, OperationRecord>,
     #[serde(default)]
     pub join_tokens: BTreeMap<TokenId, JoinToken>,
     /// The running major upgrades, and the last one of each cluster.
@@ -265,7 +272,8 @@ impl Record {
     }
     /// The largest failure domain (host, zone or region) whose loss any cluster must survive.
     pub fn survives(&self) -> Survive {
-        self.clusters.values().map(|cluster| cluster.spec.survive).max().unwrap_or_default()
+        let is_wanted = |survive: &Survive| !self.index.find(&self.clusters, &Key::Survives(*survive)).is_empty();
+[Survive::Region, Survive::Zone].into_iter().find(is_wanted).unwrap_or_default()
     }
     /// The standbys that would be lost together with the cluster's current leader. See [`ClusterRecord::neighbours`].
     pub fn neighbours(&self, cluster: &ClusterRecord) -> BTreeSet<MemberId> {
@@ -273,20 +281,35 @@ impl Record {
         cluster.leadership.leader().map(of).unwrap_or_default()
     }
     pub fn cluster_named(&self, name: &str) -> Option<&ClusterRecord> {
-        self.clusters.values().find(|cluster| cluster.spec.name == name)
+        self.clusters_with(Key::Name(name.to_string())).next()
+    }
+    /// The cluster of a current or departed member.
+    pub fn cluster_of_member(&self, member: MemberId) -> Option<&ClusterRecord> {
+        self.clusters_with(Key::Member(member)).next()
+    }
+    /// The clusters that take part in a rollback, follow a source, or feed a standby cluster.
+    pub fn paired_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
+        self.clusters_with(Key::Paired)
+    }
+    fn clusters_with(&self, key: Key) -> std::vec::IntoIter<&ClusterRecord> {
+        let ids = self.index.find(&self.clusters, &key);
+        ids.keys().filter_map(|id| self.clusters.get(id)).collect::<Vec<_>>().into_iter()
+    }
+    fn cluster_ids_with(&self, key: Key) -> Vec<ClusterId> {
+        self.index.find(&self.clusters, &key).keys().copied().collect()
     }
     pub fn node_named(&self, name: &str) -> Option<&NodeRecord> {
         self.nodes.values().find(|node| node.name == name)
     }
     /// The clusters that have a member on `node`.
     pub fn clusters_on(&self, node: NodeId) -> impl Iterator<Item = (&ClusterRecord, &MemberRecord)> {
-        self.clusters.values().filter_map(move |cluster| {
+        self.clusters_with(Key::Node(node)).filter_map(move |cluster| {
             cluster.members.values().find(|member| member.node == node).map(|member| (cluster, member))
         })
     }
     /// All members with a volume on `node`, including removed members whose volume still exists.
     pub fn held_on(&self, node: NodeId) -> impl Iterator<Item = (&ClusterRecord, &MemberRecord)> {
-        self.clusters.values().flat_map(move |cluster| {
+        self.clusters_with(Key::Node(node)).flat_map(move |cluster| {
             let departed = cluster.departed.values().map(|departed| &departed.member);
             let all = cluster.members.values().chain(departed);
             all.filter(move |member| member.node == node).map(move |member| (cluster, member))

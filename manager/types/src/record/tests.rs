@@ -13,6 +13,7 @@ mod events;
 mod exposure;
 mod followers;
 mod home;
+mod index;
 mod lock_out;
 mod node_keys;
 mod projects;

@@ -3,6 +3,7 @@
 use super::authority::Rotation;
 use super::lock_out::LockOuts;
 use crate::ids::NodeId;
+use crate::shared_map::SharedMap;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
@@ -11,7 +12,7 @@ pub struct DeploymentTrust {
     /// Grows with every change of keys, CAs or certificates. Nodes report the serial that they have loaded.
     pub serial: u64,
     #[serde(default)]
-    pub node_keys: BTreeMap<NodeId, NodeKey>,
+    pub node_keys: SharedMap<NodeId, NodeKey>,
     /// If true, nodes accept each other by their keys only, and no longer by the deployment's CA.
     #[serde(default)]
     pub keys_enforced: bool,

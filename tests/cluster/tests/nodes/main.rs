@@ -15,6 +15,7 @@ mod drills;
 mod events;
 mod failover;
 mod faults;
+mod fleet;
 mod forks;
 mod generated_client;
 mod health;

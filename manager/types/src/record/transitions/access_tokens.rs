@@ -43,7 +43,7 @@ impl Record {
 
     /// The ids for the scope of a new token: the cluster, the clusters that it has replaced, and the one that is about to replace it.
     pub fn ids_of_name(&self, cluster: ClusterId) -> BTreeSet<ClusterId> {
-        let kept = self.clusters.values().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster));
+        let kept = self.paired_clusters().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster));
         let next = self.pending_rollback_of(cluster).map(|(next, _)| next.id);
         kept.map(|held| held.id).chain(next).chain([cluster]).collect()
     }

@@ -4,6 +4,7 @@ use super::create::Origin;
 use super::outcome::Outcome;
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::position::Epoch;
+use crate::record::index::Key;
 use crate::record::command::NewCluster;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
@@ -26,10 +27,7 @@ impl Record {
     }
 
     pub(crate) fn check_knows_moving(&self) -> Result<(), Refusal> {
-        match self.knows_moving() {
-            true => Ok(()),
-            false => Err(conflict("this needs the current version of pgstead on every host; upgrade the hosts first")),
-        }
+        self.check_format(MOVING)
     }
 
     pub(crate) fn create_standby(
@@ -50,14 +48,16 @@ impl Record {
     /// Makes each cluster admit exactly the heads that follow it. It runs after every command.
     pub(super) fn admit_guests(&mut self) {
         let mut wanted: BTreeMap<ClusterId, BTreeSet<Incarnation>> = BTreeMap::new();
-        for cluster in self.clusters.values().filter(|cluster| cluster.lifecycle == Lifecycle::Active) {
+        for cluster in self.paired_clusters().filter(|cluster| cluster.lifecycle == Lifecycle::Active) {
             if let (Some(Source::Cluster(source)), Some(head)) = (cluster.source(), cluster.head()) {
                 wanted.entry(*source).or_default().insert(head.current());
             }
         }
-        for cluster in self.clusters.values_mut() {
-            let guests = wanted.remove(&cluster.id).unwrap_or_default();
-            if cluster.guests != guests {
+        for id in self.cluster_ids_with(Key::Paired) {
+            wanted.entry(id).or_default();
+        }
+        for (id, guests) in wanted {
+            if self.clusters.get(&id).is_some_and(|cluster| cluster.guests != guests) && let Some(cluster) = self.clusters.get_mut(&id) {
                 cluster.guests = guests;
                 cluster.revision += 1;
             }

@@ -4,6 +4,7 @@
 
 use super::outcome::Outcome;
 use crate::ids::{MemberId, NodeId, SnapshotId};
+use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::member::{Departed, MemberRecord, Standing};
@@ -274,7 +275,8 @@ impl Record {
     pub(crate) fn forget_left_on(&mut self, at: WallTime, node: NodeId) {
         let mut ended = Vec::new();
         let mut events = Vec::new();
-        for cluster in self.clusters.values_mut() {
+        for id in self.cluster_ids_with(Key::Node(node)) {
+let Some(cluster) = self.clusters.get_mut(&id) else { continue };
             let here = |cluster: &ClusterRecord| {
                 let departed = cluster.departed.values().map(|departed| &departed.member);
                 let deleted = cluster.members.values().filter(|_| cluster.lifecycle.is_deleting());

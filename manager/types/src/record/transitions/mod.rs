@@ -14,6 +14,7 @@ mod create;
 mod epoch;
 mod event_data;
 pub(super) mod extras;
+mod fleet;
 mod followers;
 mod following;
 mod handover;

@@ -70,7 +70,7 @@ impl Record {
         let OpenFinding { key, severity, since } = open;
         let holder = match (key.cluster, key.member) {
             (Some(cluster), _) => self.clusters.get(&cluster),
-            (None, Some(member)) => self.clusters.values().find(|cluster| cluster.held(member).is_some()),
+            (None, Some(member)) => self.cluster_of_member(member),
             (None, None) => None,
         };
         let held = holder.zip(key.member).and_then(|(cluster, member)| cluster.held(member));

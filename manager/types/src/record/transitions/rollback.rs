@@ -8,6 +8,7 @@ use super::create::Origin;
 use super::outcome::Outcome;
 use super::quotas::Admission;
 use crate::ids::{ClusterId, OperationId};
+use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::pending_requests::{Aside, TakesPlace};
@@ -24,25 +25,25 @@ const NAME_KEPT: usize = 26;
 impl Record {
     /// True if the record has a pending rollback, a cluster that is kept aside, or the operation of a rollback.
     pub fn has_rollback_state(&self) -> bool {
-        self.clusters.values().any(|cluster| cluster.takes_place.is_some() || cluster.aside.is_some())
+        self.paired_clusters().any(|cluster| cluster.takes_place.is_some() || cluster.aside.is_some())
             || self.operations.values().any(|operation| operation.kind == OperationKind::RollBackCluster)
     }
 
     /// True if some cluster is about to replace another in a rollback.
     pub fn has_pending_rollbacks(&self) -> bool {
-        self.clusters.values().any(|cluster| cluster.takes_place.is_some())
+        self.paired_clusters().any(|cluster| cluster.takes_place.is_some())
     }
 
     /// The cluster that is about to replace `cluster` in a rollback.
     pub fn pending_rollback_of(&self, cluster: ClusterId) -> Option<(&ClusterRecord, &TakesPlace)> {
         let takes = |held: &TakesPlace| held.of == cluster;
-        self.clusters.values().find_map(|held| Some((held, held.takes_place.as_ref().filter(|place| takes(place))?)))
+        self.paired_clusters().find_map(|held| Some((held, held.takes_place.as_ref().filter(|place| takes(place))?)))
     }
 
     /// True if a cluster has this name, or a pending rollback has reserved it.
     pub fn has_name(&self, name: &str) -> bool {
         let is_kept_as = |held: &ClusterRecord| held.takes_place.as_ref().is_some_and(|place| place.kept_as == name);
-        self.clusters.values().any(|held| held.spec.name == name || is_kept_as(held))
+        self.cluster_named(name).is_some() || self.paired_clusters().any(is_kept_as)
     }
 
     /// An unused name such as `app-kept` or `app-kept-2`.
@@ -58,7 +59,7 @@ impl Record {
     pub fn kept_aside_by(&self, cluster: ClusterId) -> Option<&ClusterRecord> {
         // Ids are v7 UUIDs, which sort by time, so the last one is the newest.
         let kept = |held: &&ClusterRecord| held.aside.is_some_and(|aside| aside.to == cluster);
-        self.clusters.values().rev().filter(|held| held.lifecycle == Lifecycle::Active).find(kept)
+        self.paired_clusters().rev().filter(|held| held.lifecycle == Lifecycle::Active).find(kept)
     }
 
     pub(crate) fn begin_rollback(
@@ -249,7 +250,8 @@ impl Record {
             _ => return,
         };
         let mut reopened = Vec::new();
-        for held in self.clusters.values_mut().filter(|held| !held.lifecycle.is_deleting()) {
+        for id in self.cluster_ids_with(Key::Paired) {
+let Some(held) = self.clusters.get_mut(&id).filter(|held| !held.lifecycle.is_deleting()) else { continue };
             let meant = only.is_none_or(|only| only == Some(held.id));
             let Some(aside) = held.aside.filter(|aside| meant && aside.to == before.id) else { continue };
             held.revision += 1;

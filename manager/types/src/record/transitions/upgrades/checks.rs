@@ -42,7 +42,7 @@ impl Record {
 
     /// The cluster to which an undo of `cluster` goes back.
     pub fn kept_for_undo(&self, cluster: &ClusterRecord) -> Result<&ClusterRecord, Refusal> {
-        let replaced = self.clusters.values().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster.id));
+        let replaced = self.paired_clusters().filter(|held| held.aside.is_some_and(|aside| aside.to == cluster.id));
         if let Some(running) =
             self.way_back_of(cluster.id).and_then(|link| replaced.clone().find(|held| held.id == link.to))
         {

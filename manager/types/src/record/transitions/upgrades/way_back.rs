@@ -100,7 +100,7 @@ impl Record {
             LinkState::Removing { .. } => return Ok(()),
             LinkState::Published if aside.is_some() => {
                 self.start_kept(link.to)?;
-                self.clusters.entry(link.to).and_modify(|kept| kept.aside = aside);
+                if let Some(kept) = self.clusters.get_mut(&link.to) { kept.aside = aside; }
                 return self.change_link(at, &LinkChange::Subscribe { id: link.id, after: None });
             }
             _ => self.change_link(at, &LinkChange::Remove { id: link.id })?,

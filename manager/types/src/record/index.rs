@@ -1,0 +1,95 @@
+//! Finds clusters by node, name or member without reading all of them.
+//!
+//! The index is not stored, and no transition maintains it. Each lookup first catches up with the clusters that have changed since the
+//! last one, so the index cannot disagree with the record.
+
+use super::state::cluster::ClusterRecord;
+use crate::ids::{ClusterId, MemberId, NodeId};
+use crate::shared_map::SharedMap;
+use crate::survival::Survive;
+use std::collections::BTreeSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+type Clusters = SharedMap<ClusterId, ClusterRecord>;
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Key {
+    /// The node has a volume of the cluster.
+    Node(NodeId),
+    /// A current or departed member.
+    Member(MemberId),
+    Name(String),
+    Survives(Survive),
+    /// The cluster replaces, was replaced by, follows or feeds another one.
+    Paired,
+}
+
+fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
+    let members = cluster.members.values().chain(cluster.departed.values().map(|departed| &departed.member));
+    let mut keys: BTreeSet<Key> = members.flat_map(|member| [Key::Node(member.node), Key::Member(member.id)]).collect();
+    keys.extend([Key::Name(cluster.spec.name.clone()), Key::Survives(cluster.spec.survive)]);
+    let is_in_rollback = cluster.takes_place.is_some() || cluster.aside.is_some();
+    if is_in_rollback || cluster.following.is_some() || !cluster.guests.is_empty() {
+        keys.insert(Key::Paired);
+    }
+    keys
+}
+
+#[derive(Clone, Default)]
+struct Entries {
+    indexed: Clusters,
+    ids: SharedMap<Key, SharedMap<ClusterId, ()>>,
+}
+
+impl Entries {
+    fn catch_up(&mut self, clusters: &Clusters) {
+        for id in clusters.changed_since(&self.indexed) {
+            let [before, after] = [&self.indexed, clusters].map(|all| all.get(&id).map(keys_of).unwrap_or_default());
+            for key in before.symmetric_difference(&after) {
+                let mut ids = self.ids.remove(key).unwrap_or_default();
+                if ids.remove(&id).is_none() {
+                    ids.insert(id, ());
+                }
+                if !ids.is_empty() {
+                    self.ids.insert(key.clone(), ids);
+                }
+            }
+        }
+        self.indexed = clusters.clone();
+    }
+}
+
+/// A cache: it takes no part in comparing, printing or storing a record.
+#[derive(Default)]
+pub struct ClusterIndex(Mutex<Entries>);
+
+impl ClusterIndex {
+    /// The clusters that have `key`.
+    pub(super) fn find(&self, clusters: &Clusters, key: &Key) -> SharedMap<ClusterId, ()> {
+        let mut entries = self.lock();
+        entries.catch_up(clusters);
+        entries.ids.get(key).cloned().unwrap_or_default()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Entries> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Clone for ClusterIndex {
+    fn clone(&self) -> Self {
+        Self(Mutex::new(self.lock().clone()))
+    }
+}
+
+impl PartialEq for ClusterIndex {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl std::fmt::Debug for ClusterIndex {
+    fn fmt(&self, to: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        to.write_str("..")
+    }
+}

@@ -1,0 +1,1 @@
+//! Tests reports and the controller.

@@ -1,0 +1,1 @@
+//! Tests nodes that hold a part of the record.

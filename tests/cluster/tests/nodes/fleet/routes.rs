@@ -1,0 +1,1 @@
+//! Tests ports and routes.

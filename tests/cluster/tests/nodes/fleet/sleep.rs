@@ -1,0 +1,1 @@
+//! Tests sleep and wake.

@@ -1,0 +1,1 @@
+//! Tests warm standbys and readers.
