@@ -282,7 +282,7 @@ impl Serialize for SnapshotEnvelope {
             Self::Known(record) => {
                 let version = match () {
                     () if record.knows_fleet() => WITH_FLEET,
-() if record.knows_moving() => WITH_MOVING,
+                    () if record.knows_moving() => WITH_MOVING,
                     () if record.knows_console() => WITH_CONSOLE,
                     () if record.knows_regions() => WITH_REGIONS,
                     () if record.has_sessions_state() => WITH_SESSIONS,

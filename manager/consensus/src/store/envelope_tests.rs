@@ -318,7 +318,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginConsole { .. } => "begin_console",
         Command::Source { .. } => "source",
         Command::BeginMoving { .. } => "begin_moving",
-Command::BeginFleet { .. } => "begin_fleet",
+        Command::BeginFleet { .. } => "begin_fleet",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",
         Command::Notices { .. } => "notices",

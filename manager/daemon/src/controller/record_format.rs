@@ -32,7 +32,9 @@ pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandl
 pub async fn try_begin(consensus: &Consensus<TokioRuntime>, controller: &ControllerHandle) {
     let (record, at) = (consensus.record(), WallTime::now());
     let Some(view) = controller.view() else { return };
-    let command = if pgstead_core::may_begin_fleet(&record, &view.observed) { Command::BeginFleet { at } } else if pgstead_core::may_begin_moving(&record, &view.observed) {
+    let command = if pgstead_core::may_begin_fleet(&record, &view.observed) {
+        Command::BeginFleet { at }
+    } else if pgstead_core::may_begin_moving(&record, &view.observed) {
         Command::BeginMoving { at }
     } else if pgstead_core::may_begin_console(&record, &view.observed) {
         Command::BeginConsole { at }

@@ -50,6 +50,15 @@ pub enum NetworkChange {
 
     Mesh(MeshChange),
 
+    /// Sets [`crate::record::Keepers::max`]. Needs the format [`crate::record::FLEET`].
+    LimitKeepers {
+        max: u8,
+    },
+    /// Names the nodes that keep the full record. An empty set means all nodes. Needs the same format.
+    ChooseKeepers {
+        chosen: std::collections::BTreeSet<NodeId>,
+    },
+
     /// `None` takes the names away.
     SetDomain {
         domain: Option<String>,

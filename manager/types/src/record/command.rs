@@ -213,8 +213,8 @@ pub enum Command {
     },
     /// Begins the format version [`super::FLEET`].
     BeginFleet {
- at: WallTime,
-},
+        at: WallTime,
+    },
     /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
     CreateStandby {
         at: WallTime,

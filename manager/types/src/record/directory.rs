@@ -10,12 +10,20 @@ impl Record {
     pub fn directory(&self) -> Directory {
         let nodes = self.accepted_nodes().map(|node| (node.id, self.directory_node(node)));
         let edges = self.network.edges.iter().map(|(id, edge)| (*id, directory_edge(edge)));
-        let clusters = self.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
-        Directory {
-            nodes: nodes.chain(edges).collect(),
-            clusters: clusters.map(|cluster| (cluster.id, directory_cluster(cluster, self.readers(cluster)))).collect(),
-            settings: self.network.clone(),
-        }
+        let clusters = match &self.listed {
+            Some(listed) => listed.iter().map(|(id, entry)| (*id, entry.clone())).collect(),
+            None => self
+                .clusters
+                .values()
+                .filter_map(|cluster| Some((cluster.id, self.directory_entry(cluster)?)))
+                .collect(),
+        };
+        Directory { nodes: nodes.chain(edges).collect(), clusters, settings: self.network.clone() }
+    }
+
+    /// The cluster's entry in the directory. It depends only on the cluster and on the nodes of its members.
+    pub fn directory_entry(&self, cluster: &ClusterRecord) -> Option<DirectoryCluster> {
+        (!cluster.lifecycle.is_deleting()).then(|| directory_cluster(cluster, self.readers(cluster)))
     }
 
     /// Whether the cluster has members in more than one region.

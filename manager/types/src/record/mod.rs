@@ -5,6 +5,7 @@
 
 mod command;
 mod directory;
+pub mod excerpt;
 mod exposure;
 mod index;
 mod newer_fields;
@@ -23,6 +24,7 @@ pub use state::following::{
     Following, FollowingEnd, RepositorySource, Seal, ServerSource, Source, StandbyStep, Successor,
 };
 pub use state::home::Home;
+pub use state::keepers::{KEEPERS_MAX, KEEPERS_MIN, Keepers};
 pub use state::leadership::{
     EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
     SetChange, SyncSet,
@@ -53,12 +55,12 @@ use crate::network::settings::NetworkSettings;
 use crate::projects::Quotas;
 use crate::secret::Secret;
 use crate::shared_map::SharedMap;
-use index::Key;
 use crate::survival::{Place, Survive};
 use crate::time::WallTime;
 use crate::trust::authority::{Authorities, Authority};
 use crate::trust::deployment::DeploymentTrust;
 use crate::webhooks::recorded::Webhook;
+use index::Key;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -149,6 +151,11 @@ pub struct Record {
     pub retries: Retries,
     #[serde(default, skip_serializing_if = "is_default")]
     pub trust: DeploymentTrust,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub keepers: Keepers,
+    /// Only in a worker's [`excerpt`]: the directory's entries of all clusters. `clusters` then has only those that the worker needs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub listed: Option<SharedMap<ClusterId, crate::network::directory::DirectoryCluster>>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub links: BTreeMap<crate::ids::LinkId, crate::links::Link>,
     #[serde(default, skip_serializing_if = "is_default")]
@@ -273,7 +280,7 @@ impl Record {
     /// The largest failure domain (host, zone or region) whose loss any cluster must survive.
     pub fn survives(&self) -> Survive {
         let is_wanted = |survive: &Survive| !self.index.find(&self.clusters, &Key::Survives(*survive)).is_empty();
-[Survive::Region, Survive::Zone].into_iter().find(is_wanted).unwrap_or_default()
+        [Survive::Region, Survive::Zone].into_iter().find(is_wanted).unwrap_or_default()
     }
     /// The standbys that would be lost together with the cluster's current leader. See [`ClusterRecord::neighbours`].
     pub fn neighbours(&self, cluster: &ClusterRecord) -> BTreeSet<MemberId> {

@@ -14,7 +14,9 @@ pub struct Iter<'a, K, V> {
 impl<'a, K, V> Iterator for Iter<'a, K, V> {
     type Item = (&'a K, &'a V);
     fn next(&mut self) -> Option<Self::Item> {
-        if self.front.len() == 0 && let Some(page) = self.pages.next() {
+        if self.front.len() == 0
+            && let Some(page) = self.pages.next()
+        {
             self.front = page.iter();
         }
         self.front.next().or_else(|| self.back.next()).map(|(key, value)| (key, &**value))
@@ -23,7 +25,9 @@ impl<'a, K, V> Iterator for Iter<'a, K, V> {
 
 impl<K, V> DoubleEndedIterator for Iter<'_, K, V> {
     fn next_back(&mut self) -> Option<Self::Item> {
-        if self.back.len() == 0 && let Some(page) = self.pages.next_back() {
+        if self.back.len() == 0
+            && let Some(page) = self.pages.next_back()
+        {
             self.back = page.iter();
         }
         self.back.next_back().or_else(|| self.front.next_back()).map(|(key, value)| (key, &**value))
@@ -76,4 +80,3 @@ impl<'a, K: Clone, V: Clone> Iterator for ValuesMut<'a, K, V> {
         self.entries.next().map(|(_, value)| Arc::make_mut(value))
     }
 }
-

@@ -99,7 +99,8 @@ impl<K: Ord + Clone, V> SharedMap<K, V> {
         }
         let (mut new, mut old) = (Cursor { pages: &self.pages, slot: 0 }, Cursor { pages: &old.pages, slot: 0 });
         loop {
-            while let ([ours, new_rest @ ..], [theirs, old_rest @ ..], 0, 0) = (new.pages, old.pages, new.slot, old.slot)
+            while let ([ours, new_rest @ ..], [theirs, old_rest @ ..], 0, 0) =
+                (new.pages, old.pages, new.slot, old.slot)
                 && Arc::ptr_eq(ours, theirs)
             {
                 (new.pages, old.pages) = (new_rest, old_rest);

@@ -28,7 +28,8 @@ impl Run {
             joined_at: WallTime(0),
             service: Default::default(),
         };
-        let nodes: pgstead_types::SharedMap<NodeId, NodeRecord> = ["a", "b", "c"].map(|name| (node(name), host(name))).into();
+        let nodes: pgstead_types::SharedMap<NodeId, NodeRecord> =
+            ["a", "b", "c"].map(|name| (node(name), host(name))).into();
         let (reachable, clusters) = (nodes.keys().copied().collect(), [(world.record.id, world.record)].into());
         let record = Record { nodes, clusters, form: CONSOLE, ..Record::default() };
         Self { record, observed: world.observed, memory: NoticeMemory::default(), reachable }

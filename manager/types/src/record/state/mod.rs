@@ -6,6 +6,7 @@ pub(super) mod extras;
 pub mod follower_change;
 pub(super) mod following;
 pub(super) mod home;
+pub(super) mod keepers;
 pub(super) mod leadership;
 pub(super) mod member;
 pub mod minor_version;

@@ -159,7 +159,7 @@ impl Record {
             Command::BeginConsole { at } => self.begin_console(*at)?,
             Command::Source { at, cluster, change } => self.change_source(*at, *cluster, change)?,
             Command::BeginMoving { at } => self.begin_moving(*at)?,
-Command::BeginFleet { at } => self.begin_fleet(*at)?,
+            Command::BeginFleet { at } => self.begin_fleet(*at)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
             }

@@ -4,8 +4,8 @@ use super::create::Origin;
 use super::outcome::Outcome;
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::position::Epoch;
-use crate::record::index::Key;
 use crate::record::command::NewCluster;
+use crate::record::index::Key;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::following::{Following, FollowingEnd, Source, StandbyStep};
@@ -57,7 +57,9 @@ impl Record {
             wanted.entry(id).or_default();
         }
         for (id, guests) in wanted {
-            if self.clusters.get(&id).is_some_and(|cluster| cluster.guests != guests) && let Some(cluster) = self.clusters.get_mut(&id) {
+            if self.clusters.get(&id).is_some_and(|cluster| cluster.guests != guests)
+                && let Some(cluster) = self.clusters.get_mut(&id)
+            {
                 cluster.guests = guests;
                 cluster.revision += 1;
             }

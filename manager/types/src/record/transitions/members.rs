@@ -276,7 +276,7 @@ impl Record {
         let mut ended = Vec::new();
         let mut events = Vec::new();
         for id in self.cluster_ids_with(Key::Node(node)) {
-let Some(cluster) = self.clusters.get_mut(&id) else { continue };
+            let Some(cluster) = self.clusters.get_mut(&id) else { continue };
             let here = |cluster: &ClusterRecord| {
                 let departed = cluster.departed.values().map(|departed| &departed.member);
                 let deleted = cluster.members.values().filter(|_| cluster.lifecycle.is_deleting());

@@ -19,6 +19,7 @@ mod followers;
 mod following;
 mod handover;
 mod home;
+mod keepers;
 mod links;
 mod local_source;
 mod lock_out;

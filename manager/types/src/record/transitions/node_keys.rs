@@ -63,6 +63,7 @@ impl Record {
         held.used_by = Some(node.id);
         self.review_join(token);
         self.nodes.insert(node.id, node.clone());
+        self.admit_as_worker_if_needed(node.id);
         if let Some(root_pem) = root_pem {
             self.list_key(node.id, root_pem);
         }

@@ -251,7 +251,7 @@ impl Record {
         };
         let mut reopened = Vec::new();
         for id in self.cluster_ids_with(Key::Paired) {
-let Some(held) = self.clusters.get_mut(&id).filter(|held| !held.lifecycle.is_deleting()) else { continue };
+            let Some(held) = self.clusters.get_mut(&id).filter(|held| !held.lifecycle.is_deleting()) else { continue };
             let meant = only.is_none_or(|only| only == Some(held.id));
             let Some(aside) = held.aside.filter(|aside| meant && aside.to == before.id) else { continue };
             held.revision += 1;

@@ -26,6 +26,9 @@ impl Record {
 
             NetworkChange::Mesh(change) => self.change_mesh(at, change)?,
 
+            NetworkChange::LimitKeepers { max } => self.limit_keepers(at, *max)?,
+            NetworkChange::ChooseKeepers { chosen } => self.choose_keepers(at, chosen)?,
+
             NetworkChange::SetDomain { domain } => self.set_domain(at, domain.as_deref()),
 
             NetworkChange::PutAddress { name, address } => self.put_address(at, name, address)?,

@@ -45,7 +45,9 @@ impl Record {
             let place = self.place_of_old(upgrade, new.operation)?;
             self.add_replacement(at, new, Origin::Fork(forked), &place)?;
             let source = Source::Cluster(upgrade.of);
-            if let Some(copy) = self.clusters.get_mut(&new.id) { copy.begin_as_standby(source); }
+            if let Some(copy) = self.clusters.get_mut(&new.id) {
+                copy.begin_as_standby(source);
+            }
             UpgradeStage::Following
         };
         upgrade.copy = Some(new.id);

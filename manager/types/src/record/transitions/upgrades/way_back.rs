@@ -100,7 +100,9 @@ impl Record {
             LinkState::Removing { .. } => return Ok(()),
             LinkState::Published if aside.is_some() => {
                 self.start_kept(link.to)?;
-                if let Some(kept) = self.clusters.get_mut(&link.to) { kept.aside = aside; }
+                if let Some(kept) = self.clusters.get_mut(&link.to) {
+                    kept.aside = aside;
+                }
                 return self.change_link(at, &LinkChange::Subscribe { id: link.id, after: None });
             }
             _ => self.change_link(at, &LinkChange::Remove { id: link.id })?,
