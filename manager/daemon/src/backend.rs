@@ -498,6 +498,7 @@ impl Backend for NodeBackend {
         crate::reporting::metrics::render(&world, raft, has_quorum, view.as_deref(), Tick::now())
             + &crate::reporting::node_metrics::render(&world)
             + &self.history.metrics()
+            + &self.usage.metrics(&record, node)
             + &self.audit.metrics()
             + &crate::reporting::line_metrics::render(&self.lines, node)
             + &crate::reporting::gateway_metrics::render(&record, node, &counters)

@@ -32,6 +32,7 @@ mod released;
 mod reporting;
 mod stop_signal;
 mod storage;
+mod usage;
 mod webhooks;
 
 use anyhow::Context;

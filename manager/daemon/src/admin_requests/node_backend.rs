@@ -57,6 +57,7 @@ pub struct NodeBackend {
     pub backups: Backups,
     pub drills: Drills,
     pub history: crate::history::History,
+    pub usage: crate::usage::Usage,
     pub mesh: crate::mesh::Exchange,
     pub gateway: GatewayHealth,
     /// Checks Postgres settings with this node's own Postgres programs.

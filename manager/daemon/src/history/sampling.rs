@@ -18,6 +18,7 @@ use pgstead_gateway::processes::Slot;
 use pgstead_replication::Instance;
 use pgstead_replication::instance::OldSession;
 use pgstead_types::report::PostgresSeen;
+use pgstead_types::routes::session_list::SessionCounters;
 use pgstead_types::{ClusterId, MemberId, NodeId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -33,11 +34,15 @@ const SIZE_PERIOD: Duration = Duration::from_secs(300);
 const PRUNE_PERIOD: Duration = Duration::from_secs(60);
 const DISK_TIME_MAX: Duration = Duration::from_millis(500);
 
+type GatewayCounters = Vec<(Slot, BTreeMap<ClusterId, SessionCounters>)>;
+type Totals = BTreeMap<(Slot, ClusterId), u64>;
+
 pub struct Sampler {
     pub history: History,
     pub instances: Instances,
     pub reports: Reports,
     pub gateway: GatewayHealth,
+    pub usage: crate::usage::Usage,
 }
 
 /// The state that one member's next sample needs.
@@ -86,12 +91,14 @@ impl Sampler {
 
     async fn sample_for_ever(&self) {
         let (period, mut trackers, mut waits) = (period_ms(), BTreeMap::new(), None);
-        let mut pruned = Tick::now();
+        let (mut pruned, mut relayed) = (Tick::now(), None);
         loop {
             let at = (WallTime::now().0.div_euclid(period) + 1) * period;
             // The gateways' counts leave a little earlier, so that they reach the other nodes before their samples.
             sleep_until(at - period / 10, period).await;
-            self.send_waits(&mut waits).await;
+            let counters = self.gateway.count_sessions().await;
+            self.note_traffic(&counters, &mut relayed);
+            self.send_waits(counters, &mut waits);
             sleep_until(at, period).await;
             let turns = self.plan_turns(WallTime(at), trackers);
             trackers = futures::stream::iter(turns).map(Turn::run).buffer_unordered(AT_ONCE).collect().await;
@@ -105,10 +112,30 @@ impl Sampler {
         }
     }
 
+    /// A round in which no gateway process answers gives no rate.
+    fn note_traffic(&self, counters: &GatewayCounters, last: &mut Option<(Tick, Totals)>) {
+        if counters.is_empty() {
+            return;
+        }
+        let (at, mut now) = (Tick::now(), Totals::new());
+        for (slot, clusters) in counters {
+            now.extend(
+                clusters
+                    .iter()
+                    .map(|(id, counted)| ((*slot, *id), counted.relayed_bytes))
+                    .filter(|(_, bytes)| *bytes > 0),
+            );
+        }
+        if let Some((then, mut before)) = last.replace((at, now.clone())) {
+            let relayed = take_growth(&mut before, now).into_iter().map(|((_, id), bytes)| (id, bytes));
+            self.usage.note_traffic(relayed, at.since(then));
+        }
+    }
+
     /// `before` has the counters of the last round. A gateway outlives the daemon, so the first round only notes them.
-    async fn send_waits(&self, before: &mut Option<BTreeMap<(Slot, ClusterId), u64>>) {
+    fn send_waits(&self, counters: GatewayCounters, before: &mut Option<Totals>) {
         let mut now = BTreeMap::new();
-        for (slot, clusters) in self.gateway.count_sessions().await {
+        for (slot, clusters) in counters {
             now.extend(clusters.into_iter().map(|(id, counters)| ((slot, id), counters.waits.values().sum::<u64>())));
         }
         let record = self.history.consensus.record();

@@ -3,9 +3,11 @@
 use super::dns_config::DnsConfig;
 use super::hooks_config::HooksConfig;
 use super::mesh_config::MeshConfig;
+use super::resources_config::{ReserveConfig, check_overcommit, check_rate};
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
+use pgstead_types::io_limits::IoRate;
 use pgstead_types::spec::check_name;
 use pgstead_types::storage::CLASS_DEFAULT;
 use pgstead_types::timing::TimingConfig;
@@ -50,6 +52,17 @@ pub struct NodeConfig {
     /// `/sys/fs/cgroup/pgstead-members` for the packaged unit; otherwise the parent of the daemon's cgroup, if that is named `daemon`.
     #[serde(default)]
     pub cgroup: Option<PathBuf>,
+    /// Members may reserve this many times the node's CPUs. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu_overcommit: Option<f64>,
+    /// The bytes per second that the host's disks can read and write together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub disk_rate: Option<IoRate>,
+    /// The bytes per second that the host's network can receive and send together.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub network_rate: Option<IoRate>,
+    #[serde(default, skip_serializing_if = "ReserveConfig::is_default")]
+    pub reserve: ReserveConfig,
     /// Storage pools. Default: one pool with the driver `dir` under `data_dir`.
     #[serde(default)]
     pub pool: Vec<PoolConfig>,
@@ -359,6 +372,9 @@ impl NodeConfig {
         named(check_name("zone", &self.zone))?;
         self.api.check()?;
         self.hooks.check()?;
+        check_overcommit(self.cpu_overcommit)?;
+        check_rate("disk_rate", self.disk_rate)?;
+        check_rate("network_rate", self.network_rate)?;
         self.mesh.as_ref().map_or(Ok(()), MeshConfig::check)?;
         if let Some(inner) = self.host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             return Err(format!("host = {:?} has brackets; write an IPv6 address without them: {inner:?}", self.host));

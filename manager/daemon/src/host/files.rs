@@ -76,6 +76,10 @@ impl Layout {
     pub fn history(&self) -> PathBuf {
         self.root.join("history")
     }
+    /// The directory of the clusters' half-hour peaks.
+    pub fn peaks(&self) -> PathBuf {
+        self.root.join("peaks")
+    }
     /// The directory of the members' notes, such as their promises. It has one file per member, and is outside every volume.
     pub fn members(&self) -> PathBuf {
         self.root.join("members")

@@ -9,4 +9,5 @@ pub mod hooks_config;
 pub mod identity;
 pub mod kept_postgres;
 pub mod mesh_config;
+pub mod resources_config;
 pub mod saved_keys;

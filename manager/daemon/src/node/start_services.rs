@@ -39,6 +39,7 @@ use crate::pki::validity::SigningClock;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
 use crate::storage::Pools;
+use crate::usage::{Measuring, Usage};
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_core::{NoticeTimes, Policy};
@@ -160,6 +161,7 @@ pub struct Services<'a> {
     audit: Audit,
     backups: Backups,
     history: History,
+    usage: Usage,
     leases: Leases,
     refusal_requests: RefusalQueues,
     reports: Reports,
@@ -188,6 +190,7 @@ impl<'a> Services<'a> {
         Self {
             host,
             audit,
+            usage: Usage::new(&host.config),
             history: History::new(&host.layout, consensus.clone(), peers.clone()),
             lines: LineWatch::new(host.identity.node, peers.clone()),
             gateway: GatewayHealth::new(host.identity.node, host.layout.gateway()),
@@ -227,6 +230,7 @@ impl<'a> Services<'a> {
             audit: self.audit.clone(),
             backups: self.backups.clone(),
             drills: Drills::default(),
+            usage: self.usage.clone(),
             kept_postgres: KeptPostgres::new(&self.host.layout, &self.host.postgres),
             links: Default::default(),
             history: self.history.clone(),
@@ -356,7 +360,17 @@ impl<'a> Services<'a> {
             tried_sources: Default::default(),
         };
         tokio::spawn(self.storage.clone().run(stop.clone()));
+        let groups = context.groups.clone();
+        let measuring = Measuring {
+            usage: self.usage.clone(),
+            consensus: self.consensus.clone(),
+            instances: self.instances.clone(),
+            group_of: Box::new(move |member| Some(groups.of(member).ok()?.path().to_path_buf())),
+            peaks_directory: layout.peaks(),
+        };
+        tokio::spawn(measuring.run(stop.clone()));
         let sampler = Sampler {
+            usage: self.usage.clone(),
             history: self.history.clone(),
             instances: self.instances.clone(),
             reports: self.reports.clone(),
@@ -381,6 +395,7 @@ impl<'a> Services<'a> {
             storage: self.storage,
             timing: self.host.config.timing,
             software: self.software,
+            usage: self.usage,
             api_certificate: self.api_certificate,
             mesh: self.mesh.mesh,
             session,

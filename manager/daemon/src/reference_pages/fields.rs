@@ -15,8 +15,11 @@ pub fn keys<T: DeserializeOwned>(path: &[&str]) -> Vec<String> {
 
 /// The type of a key of `T` in serde's words, such as `u16` or `a string`.
 pub fn expected_type<T: DeserializeOwned>(key: &str) -> String {
-    // No configuration key accepts the value 0.5, so serde fails with an error that names the key's type.
-    expectation::<T>(json!({ key: 0.5 }))
+    // No configuration key accepts both values, so serde fails with an error that names the key's type.
+    let is_number = serde_json::from_value::<T>(json!({ key: 0.5 }))
+        .err()
+        .is_none_or(|error| error.to_string().starts_with("missing field"));
+    expectation::<T>(if is_number { json!({ key: true }) } else { json!({ key: 0.5 }) })
 }
 
 fn expectation<T: DeserializeOwned>(input: Value) -> String {

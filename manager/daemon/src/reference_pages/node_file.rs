@@ -9,7 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
-const TOML_TABLES: [&str; 8] = ["hooks", "pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
+const TOML_TABLES: [&str; 9] = ["reserve", "hooks", "pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {
@@ -21,6 +21,9 @@ fn type_name(expected: &str) -> &'static str {
         "a boolean" => "boolean",
         "a sequence" => "list",
         "u8" | "u16" | "u32" | "u64" | "usize" => "integer",
+        "f64" => "number",
+        cpus if cpus.starts_with("a number") => "number",
+        rate if rate.contains("in quotes") => "string",
         other => panic!("node-file.md has no name for the type {other:?}; a new TOML table needs a section"),
     }
 }
@@ -64,6 +67,7 @@ fn the_node_file_page_has_every_key() {
     let mut page = Page::read("node-file.md");
     let undocumented = [
         set_table(&mut page, "node", &node, &node_keys),
+        set_table(&mut page, "reserve", &node.reserve, &Value::Null),
         set_table(&mut page, "pool", &pool, &pool_keys),
         set_table(&mut page, "ports", &node.ports, &Value::Null),
         set_table(&mut page, "timing", &node.timing, &Value::Null),

@@ -82,6 +82,7 @@ pub struct Reporter {
     pub instances: Instances,
     pub reachability: Reachability,
     pub software: Software,
+    pub usage: crate::usage::Usage,
     pub api_certificate: ApiCertificate,
     pub mesh: crate::mesh::Mesh,
     pub backups: Backups,
@@ -147,6 +148,7 @@ impl Reporter {
         let is_own = leader == self.consensus.node();
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
+        findings.extend(self.usage.findings());
         findings.extend(self.mesh.findings(&record));
         findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));
         findings.extend(self.older_builds(&record).await);
@@ -164,7 +166,7 @@ impl Reporter {
             findings,
             storage,
             round_trip_us: round_trip.and_then(|took| u64::try_from(took.as_micros()).ok()),
-            usage: None,
+            usage: Some(self.usage.for_report()),
             version: Some(env!("CARGO_PKG_VERSION").to_string()),
             software: software.as_ref().map(|(_, seen)| Arc::clone(seen)),
             addresses: self.gateway.addresses(&record.network),

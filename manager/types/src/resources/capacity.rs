@@ -85,6 +85,14 @@ impl NodeCapacity {
         Self { cpu, reservable_cpu: cpu, memory, disk_rate: None, network_rate: None }
     }
 
+    /// Describes the resources of which `reserved` has more than the node offers. `None` if it fits.
+    pub fn excess_in_words(&self, reserved: Reservation) -> Option<String> {
+        let (Reservation { cpu, memory }, most) = (reserved, self.reservable());
+        let memory = (memory > most.memory).then(|| format!("{memory} of memory where it offers {}", most.memory));
+        let cpu = (cpu > most.cpu).then(|| format!("{cpu} CPU where it offers {}", most.cpu));
+        memory.into_iter().chain(cpu).reduce(|memory, cpu| format!("{memory}, and {cpu}"))
+    }
+
     /// The most that the node's members may reserve together.
     pub const fn reservable(&self) -> Reservation {
         Reservation { cpu: self.reservable_cpu, memory: self.memory }

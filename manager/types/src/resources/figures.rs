@@ -20,7 +20,7 @@ pub struct Figures {
     pub disk_read: Option<Bytes>,
     /// Bytes per second.
     pub disk_write: Option<Bytes>,
-    /// Bytes per second in both directions. For a member, only the traffic of clients counts.
+    /// Bytes per second in both directions. For a member, its cluster's client traffic at this node's gateway.
     pub network: Option<Bytes>,
     /// Sessions of clients, busy or idle.
     pub sessions: Option<u32>,
@@ -28,10 +28,12 @@ pub struct Figures {
     pub cpu_wait: Option<Permille>,
     pub memory_wait: Option<Permille>,
     pub disk_wait: Option<Permille>,
+    /// `cpu` without replay and other background processes. It is measured only for autoscaled clusters.
+    pub client_cpu: Option<Cpus>,
 }
 
 impl Figures {
-    pub const COUNT: usize = 10;
+    pub const COUNT: usize = 11;
 
     /// The order is that of reports. A new figure goes to the end.
     pub fn to_array(self) -> [Option<u64>; Self::COUNT] {
@@ -48,11 +50,13 @@ impl Figures {
             share(self.cpu_wait),
             share(self.memory_wait),
             share(self.disk_wait),
+            self.client_cpu.map(|cpus| u64::from(cpus.0)),
         ]
     }
 
     pub fn from_array(values: [Option<u64>; Self::COUNT]) -> Self {
-        let [cpu, memory, refaults, read, write, network, sessions, cpu_wait, memory_wait, disk_wait] = values;
+        let [cpu, memory, refaults, read, write, network, sessions, cpu_wait, memory_wait, disk_wait, client_cpu] =
+            values;
         let share = |value: u64| Permille(value.min(1000) as u16);
         Self {
             cpu: cpu.map(Cpus::from_thousandths),
@@ -65,6 +69,7 @@ impl Figures {
             cpu_wait: cpu_wait.map(share),
             memory_wait: memory_wait.map(share),
             disk_wait: disk_wait.map(share),
+            client_cpu: client_cpu.map(Cpus::from_thousandths),
         }
     }
 
@@ -98,7 +103,7 @@ mod tests {
         let figures = Figures { cpu: Some(Cpus(0)), refaults: Some(7), ..Figures::default() };
         assert_eq!(serde_json::to_string(&figures).unwrap(), "[0,null,7]");
         assert_eq!(serde_json::from_str::<Figures>("[0,null,7]").unwrap(), figures);
-        let newer: Figures = serde_json::from_str("[1,2,3,4,5,6,7,8,9,10,11]").unwrap();
-        assert_eq!(serde_json::to_string(&newer).unwrap(), "[1,2,3,4,5,6,7,8,9,10]");
+        let newer: Figures = serde_json::from_str("[1,2,3,4,5,6,7,8,9,10,11,12]").unwrap();
+        assert_eq!(serde_json::to_string(&newer).unwrap(), "[1,2,3,4,5,6,7,8,9,10,11]");
     }
 }

@@ -35,7 +35,7 @@ impl HalfHour {
 pub struct Peak {
     pub at: HalfHour,
     pub cpu: Option<Cpus>,
-    /// The member's CPU times the standbys that served reads. It estimates their sum, and so outlives readers that were removed.
+    /// The member's `client_cpu` times the standbys that served reads. It estimates their sum, and so outlives readers that were removed.
     /// `None` if the member served no reads as a standby.
     pub standbys_cpu: Option<Cpus>,
     /// Estimated like `standbys_cpu`.
