@@ -81,11 +81,14 @@ pub(crate) fn calc_unneeded(
     needed.extend(catalog.replayable_runs().iter().filter_map(|run| catalog.alive_in(run)).map(|alive| alive.name()));
     // A backup may be under way, or about to resume.
     needed.extend(catalog.drafts().flat_map(|(name, pack)| [name.clone(), pack.name()]));
+    // Each chain lists all earlier timelines, and only the newest one is read. A cluster that sleeps gets a timeline at every wake.
+    let chains = catalog.objects.keys().filter(|name| name.starts_with("chain/"));
+    needed.extend(chains.rev().take(pgstead_types::sleep::TIMELINES_KEPT as usize).cloned());
     let used = used_pieces(catalog);
     let expires = |name: &&String| match Piece::parse(name) {
         Some(piece) => Some(piece.to) <= wal_begin || merged_into(&used, &piece).is_some(),
         None => {
-            ["backups/", "packs/", "drafts/", "upgrade/delta-"].iter().any(|folder| name.starts_with(folder))
+            ["backups/", "packs/", "drafts/", "upgrade/delta-", "chain/"].iter().any(|folder| name.starts_with(folder))
                 || Alive::parse(name).is_some()
         }
     };

@@ -75,17 +75,25 @@ pub async fn require_token(State(app): State<App>, request: Request, next: Next)
     }
 }
 
-/// Refuses a request for a cluster outside the caller's scope, and one that a standby cluster cannot serve.
+/// Refuses a request for a cluster outside the caller's scope, and one that a standby cluster cannot serve. Wakes a cluster that the
+/// request needs.
 pub async fn require_scope(State(app): State<App>, caller: Caller, request: Request, next: Next) -> Response {
     let denied = request.extensions().get::<Target>().and_then(|target| outside_scope(&app.record(), &caller, target));
     let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let target = request.extensions().get::<Target>();
     let leaderless =
         target.and_then(|target| crate::needs_leader::refusal(&app.record(), &target.cluster, request.method(), route));
-    match denied.or(leaderless.map(|problem| Denied(problem, None))) {
-        Some(denied) => denied.into_response(),
-        None => next.run(request).await,
+    if let Some(denied) = denied.or(leaderless.map(|problem| Denied(problem, None))) {
+        return denied.into_response();
     }
+    let sleeper = target.and_then(|target| crate::needs_leader::sleeper(&app.record(), &target.cluster, request.method(), route));
+    // A failed wake stops no request: a restore must work without its source, and the other routes say what they lack.
+    if let Some(cluster) = sleeper
+        && let Err(why) = app.wake_cluster(cluster).await
+    {
+        tracing::info!(%cluster, %why, "the cluster has not woken for a request");
+    }
+    next.run(request).await
 }
 
 async fn cluster_in_path(parts: &mut Parts) -> Option<String> {

@@ -83,6 +83,10 @@ pub trait Backend: Send + Sync + 'static {
         keep: Option<Duration>,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected>;
+    /// Returns when the cluster is asleep. Fails with the reason if it stays awake.
+    async fn sleep_cluster(&self, cluster: ClusterId) -> Result<(), Rejected>;
+    /// Returns when the cluster takes clients.
+    async fn wake_cluster(&self, cluster: ClusterId) -> Result<(), Rejected>;
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn upgrade_minor(&self, cluster: ClusterId, asked: MinorUpgradeBody) -> Result<Accepted, Rejected>;
     async fn update_cluster(

@@ -121,6 +121,8 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("DELETE", "/v1/clusters/{cluster}/upgrade", Admin, Cluster),
     ("POST", "/v1/clusters/{cluster}/trash", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
+    ("POST", "/v1/clusters/{cluster}/sleep", Operator, Cluster),
+    ("POST", "/v1/clusters/{cluster}/wake", Operator, Cluster),
     // Queries.
     ("GET", "/v1/clusters/{cluster}/queries", Operator, Cluster),
     ("DELETE", "/v1/clusters/{cluster}/queries/{pid}", Operator, Cluster),

@@ -211,6 +211,14 @@ impl Backend for NodeBackend {
         self.begin_minor(cluster, asked).await
     }
 
+    async fn sleep_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
+        self.sleep_and_wait(cluster).await
+    }
+
+    async fn wake_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
+        self.wake_and_wait(cluster).await
+    }
+
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.change(cluster, None, ClusterChange::Undelete { operation }).await?;
@@ -224,6 +232,7 @@ impl Backend for NodeBackend {
         restart: Option<RestartWhen>,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
+let revision = self.wake_for_update(cluster, revision).await?;
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.try_begin_format().await;
         self.check_supported(&spec)?;

@@ -4,6 +4,7 @@
 use crate::admin_requests::access_tokens;
 use crate::admin_requests::minor_upgrade;
 use crate::admin_requests::node_backend::NodeBackend;
+use crate::admin_requests::sleep;
 use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
 use crate::controller::lease_grants::GRANT_TIME_MAX;
@@ -93,6 +94,7 @@ pub fn router(internal: Internal) -> Router {
         .route(mesh::OFFER_PATH, post(mesh_offer))
         .route(mesh::STATE_PATH, post(mesh_state))
         .route("/internal/refusal", post(refusal))
+.route(sleep::WAKE_PATH, post(wake))
         .route("/internal/log", post(wal_segment))
         .route(fetch_delta::PATH, post(delta))
         .route(timeline_start::PATH, post(timeline))
@@ -191,6 +193,13 @@ async fn report(
         answer.headers_mut().insert(MEDIAN_CLOCK, median.0.into());
     }
     answer
+}
+
+async fn wake(State(internal): State<Internal>, Json(request): Json<sleep::WakeRequest>) -> Response {
+    match internal.backend.ask_wake(request).await {
+        Ok(()) => StatusCode::NO_CONTENT.into_response(),
+        Err(why) => (StatusCode::CONFLICT, why.to_string()).into_response(),
+    }
 }
 
 /// Handles a leader that cannot reach a controller and asks a member on this node to refuse elections for a limited time.

@@ -48,6 +48,7 @@ pub use instance_config::{InstanceConfig, RUN_DIR_BYTES_MAX, ServerTls};
 pub use lifecycle::cut_upstream::{CutHook, CutStep};
 pub use lifecycle::initdb::Bootstrap;
 pub use lifecycle::start_stop::{StartAs, Started};
+pub use connection::own_logins::OwnLogins;
 pub use observe::collations::CollationScan;
 pub use observe::health::RecoveryProgress;
 pub use observe::query_text::password_start;

@@ -34,6 +34,7 @@ mod repeating;
 mod replays;
 mod sessions;
 mod shared_port;
+mod sleep;
 mod status;
 mod upgrades;
 mod webhooks;

@@ -228,6 +228,16 @@ impl Backend for Fake {
         let pin = |operation| pgstead_types::record::minor_version::MinorChange::Pin { operation, version: None };
         self.operation(cluster, None, |operation| ClusterChange::MinorVersion { minor: pin(operation) })
     }
+    async fn sleep_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
+        self.operation(cluster, None, |_| ClusterChange::Sleep { step: pgstead_types::sleep::SleepStep::Close }).map(drop)
+    }
+    async fn wake_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
+        if self.record().clusters.get(&cluster).is_some_and(|held| held.sleeps()) {
+            let step = pgstead_types::sleep::SleepStep::Wake { at: pgstead_types::WallTime(0), why: "a request needs it".into() };
+            self.operation(cluster, None, |_| ClusterChange::Sleep { step })?;
+        }
+        Ok(())
+    }
     async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
         self.operation(cluster, None, |operation| ClusterChange::Undelete { operation })
     }

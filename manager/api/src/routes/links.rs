@@ -60,6 +60,9 @@ async fn create(
     let purpose = if asked.two_way { Purpose::TwoWay } else { Purpose::Plain };
     check_side(&record, from, Side::From, purpose)?;
     check_side(&record, to, Side::To, purpose)?;
+    for side in [from, to] { if side.sleeps() {
+        app.wake_cluster(side.id).await?; }
+    }
     let database = |cluster: &ClusterRecord| asked.database.clone().unwrap_or_else(|| cluster.spec.database.clone());
     let databases = vec![LinkedDatabase { from: database(from), to: database(to), connection_limit: -1 }];
     let (id, secret) = (LinkId::from_uuid(uuid::Uuid::now_v7()), app.access().random_secret());
@@ -69,7 +72,7 @@ async fn create(
 
 fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Purpose) -> Result<(), Rejected> {
     let (name, is_two_way) = (&cluster.spec.name, purpose == Purpose::TwoWay);
-    let why = if !cluster.is_confirmed() {
+    let why = if !cluster.is_confirmed() && !cluster.is_asleep() {
         format!("cluster {name} has no leader that takes writes; see `pgstead cluster show {name}`")
     } else if let Some(link) = record.links_of(cluster.id).find(|link| link.purpose.moves()) {
         format!("cluster {name} is being moved by the link {}; finish that move, and remove its link", link.name)

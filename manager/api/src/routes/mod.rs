@@ -47,6 +47,7 @@ pub mod rollback;
 pub mod sessions;
 pub mod settings;
 pub mod shared_port;
+pub mod sleep;
 pub mod snapshots;
 pub mod status;
 pub mod tokens;

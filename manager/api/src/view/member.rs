@@ -7,6 +7,7 @@ use crate::backend_answers::observations::MemberSeen;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
 use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
+use pgstead_types::sleep::SleepStage;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -96,6 +97,8 @@ pub enum MemberState {
     Waiting,
     Starting,
     Down,
+    /// Stopped with its data, until its cluster wakes.
+    Asleep,
     /// Neither alive nor dead.
     Unresponsive,
 }
@@ -179,7 +182,7 @@ impl MemberView {
             Role::Leader => MemberState::Primary,
             Role::Standby => MemberState::Streaming,
         };
-        self.observed.as_ref().is_some_and(|observed| !observed.stale && observed.state == wanted)
+        self.observed.as_ref().is_some_and(|observed| !observed.stale && [wanted, MemberState::Asleep].contains(&observed.state))
     }
 }
 
@@ -192,6 +195,7 @@ impl MemberObserved {
         let mut access = None;
         let mut why = None;
         let state = match &report.postgres {
+_ if (cluster.is_asleep() || (cluster.sleeps() && cluster.sleep.stage == Some(SleepStage::Stopping))) && report.identity().is_some() => MemberState::Asleep,
             PostgresSeen::Down { .. } => MemberState::Down,
             PostgresSeen::Starting => MemberState::Starting,
             PostgresSeen::Unresponsive { why: reason } => {

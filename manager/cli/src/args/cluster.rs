@@ -107,6 +107,18 @@ pub enum ClusterCommands {
         #[arg(value_name = "CLUSTER")]
         name: String,
     },
+    /// Stop a cluster that has no session, until its next login
+    Sleep {
+        /// Name or id
+        #[arg(value_name = "CLUSTER")]
+        name: String,
+    },
+    /// Start a sleeping cluster before a client needs it
+    Wake {
+        /// Name or id
+        #[arg(value_name = "CLUSTER")]
+        name: String,
+    },
     /// Delete a cluster: it is stopped, and can be undeleted for a day
     #[command(after_help = "Examples:\n  pgstead cluster delete app\n  pgstead cluster undelete app\n  \
         pgstead cluster delete app --now")]

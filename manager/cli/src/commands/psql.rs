@@ -17,6 +17,9 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
     if args.superuser {
+        if client.cluster(&args.name).await?.phase == pgstead_api::view::Phase::Asleep {
+            client.wake_cluster(&args.name).await?;
+        }
         let environment = super::superuser::environment(args, &client.cluster(&args.name).await?)?;
         return outcome(spawn(environment, &args.args).await?);
     }

@@ -30,6 +30,7 @@ pub mod queries;
 pub mod rollback;
 mod server_names;
 pub mod settings_change;
+pub mod sleep;
 mod sources;
 mod spec_checks;
 mod upgrades;

@@ -192,6 +192,12 @@ impl NodeBackend {
         Err(Rejected::Conflict { why: format!("{what} needs this version of pgstead on every host, but {cause}") })
     }
 
+    /// Refuses sleep while a daemon or a gateway of an older build runs. Such a gateway would never ask for the wake.
+    pub(crate) fn check_may_sleep(&self) -> Result<(), Rejected> {
+        self.check_knows_fleet("sleep")?;
+        self.check_gateways_know(pgstead_types::record::FLEET, "sleep")
+    }
+
     /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
         if !spec.survive.is_host() {
@@ -209,6 +215,9 @@ impl NodeBackend {
         }
         if spec.project.is_some() {
             self.check_knows_console("a spec with project")?;
+        }
+        if !spec.sleep_after.is_off() {
+            self.check_may_sleep()?;
         }
         if spec.names_region_keys() {
             self.check_knows_regions(

@@ -87,7 +87,10 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
     }
     let interval =
         keeper.nodes.consensus.record().clusters.get(&keeper.cluster).map(|cluster| cluster.spec.backups.interval());
+    // No backup is taken during a sleep, so the first one after it is not late at once.
+    let woke = keeper.nodes.consensus.record().clusters.get(&keeper.cluster).and_then(|cluster| cluster.sleep.since);
     if let Some((last, interval)) = summary.last_backup.zip(interval)
+        && woke.is_none_or(|woke| woke.plus(interval) < WallTime::now())
         && last.distance(WallTime::now().into()) > 2 * interval
     {
         tell(Finding::warning(

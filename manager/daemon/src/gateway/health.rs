@@ -31,12 +31,13 @@ pub struct GatewayHealth {
     /// Why no gateway can be started, or why the running one is not replaced.
     pub(super) start_finding: watch::Sender<Option<Finding>>,
     parking: watch::Sender<BTreeMap<ClusterId, ParkReport>>,
+    wakes: watch::Sender<BTreeSet<ClusterId>>,
 }
 
 impl GatewayHealth {
     pub fn new(node: NodeId, state_dir: PathBuf) -> Self {
         let (table, start_finding, parking) = Default::default();
-        Self { node, state_dir, table, start_finding, parking }
+        Self { node, state_dir, table, start_finding, parking, wakes: Default::default() }
     }
 
     pub(super) fn update(&self, change: impl FnOnce(&mut ProcessTable)) {
@@ -45,6 +46,9 @@ impl GatewayHealth {
             // The table's lock keeps the sums in order.
             let sums = table.calc_parking();
             self.parking.send_if_modified(|held| std::mem::replace(held, sums) != *held);
+let connected = table.0.values().filter(|known| known.connection.is_some()).filter_map(|known| known.status.as_ref());
+let wakes = connected.flat_map(|status| &status.report.wakes).copied().collect();
+self.wakes.send_if_modified(|held| std::mem::replace(held, wakes) != *held);
         });
     }
 
@@ -66,6 +70,11 @@ impl GatewayHealth {
     /// The sessions of each cluster with a planned change, summed over the processes. It changes only when a sum does.
     pub fn parking(&self) -> watch::Receiver<BTreeMap<ClusterId, ParkReport>> {
         self.parking.subscribe()
+    }
+
+    /// The sleeping clusters for which a client waits in any of the processes.
+    pub fn wakes(&self) -> watch::Receiver<BTreeSet<ClusterId>> {
+        self.wakes.subscribe()
     }
 
     pub fn dns(&self) -> Option<DnsSeen> {

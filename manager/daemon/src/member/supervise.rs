@@ -144,6 +144,7 @@ async fn task(
         source: Default::default(),
         pace: Default::default(),
         upgrade: Default::default(),
+        rest: Default::default(),
         logins: Default::default(),
         refusal_requests: context.refusal_requests.of(member.id),
         refusing: Refusing::found(&notes, Tick::now()),

@@ -33,6 +33,8 @@ use tokio::task::JoinHandle;
 
 /// How often a member is probed while it is changing state. The interval is short compared with a failover, and long compared with a probe.
 const BUSY_PROBE: Duration = Duration::from_millis(20);
+/// How often the volume and the data of a sleeping member are checked. A wake does not wait for this.
+const ASLEEP_PROBE: Duration = Duration::from_secs(5);
 /// How often a leader is probed just after its promotion.
 const PROMOTED_PROBE: Duration = Duration::from_millis(4);
 
@@ -65,6 +67,7 @@ pub struct MemberTask {
     pub(super) collations: collations::CollationWatch,
     pub(super) replay: stalled_replay::ReplayWatch,
     pub(super) source: super::upkeep::source_watch::SourceWatch,
+    pub(super) rest: super::upkeep::rest::RestWatch,
     pub(super) logins: super::checks::logins::LoginWatch,
     pub(super) growth: volume_growth::Growth,
     pub(super) upgrade: super::upkeep::upgrade_watch::UpgradeWatch,
@@ -133,7 +136,7 @@ impl MemberTask {
                 }
                 Some(ask) = self.refusal_requests.recv() => self.on_refusal_request(cluster, ask).await,
                 () = look.notified() => {}
-                event = events.recv() => self.note_event(&cluster.spec.name, event),
+                event = events.recv() => if !cluster.is_asleep() { self.note_event(&cluster.spec.name, event) },
                 () = process_exit::ended(receiver) => self.observer.receiver_ended(),
                 () = tokio::time::sleep(wait) => {}
             }
@@ -344,6 +347,7 @@ impl MemberTask {
             );
         }
         seen.conversion = self.upgrade.look(&self.context, &self.instance, cluster, &self.notes, &seen).await;
+        seen.rest = self.rest.look(&self.context, &self.instance, cluster, &seen, self.reports.look_of(self.member)).await;
         seen.refusing = self.refusing();
         let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
         let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
@@ -548,6 +552,9 @@ impl MemberTask {
         if let Some(wait) = self.backoff.wait(Tick::now()) {
             return wait;
         }
+        if cluster.is_asleep() && !self.observer.is_unsettled() {
+            return ASLEEP_PROBE;
+        }
         if self.pace.awaits_standbys(cluster, self.member, Tick::now()) {
             return PROMOTED_PROBE;
         }
@@ -561,5 +568,5 @@ impl MemberTask {
 }
 
 fn changes_leader(cluster: &ClusterRecord) -> bool {
-    cluster.deleted().is_none() && (!cluster.has_stable_roles() || cluster.switchover.is_some())
+    cluster.deleted().is_none() && (!cluster.has_stable_roles() || cluster.switchover.is_some() || cluster.sleep.stage.is_some())
 }

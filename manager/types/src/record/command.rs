@@ -598,7 +598,7 @@ pub enum ClusterChange {
     Undelete {
         operation: OperationId,
     },
-    /// A step into sleep or out of it. It needs the format version for fleets.
+    /// A step into sleep or out of it. It needs the format version [`super::FLEET`].
     Sleep {
         step: crate::sleep::SleepStep,
     },

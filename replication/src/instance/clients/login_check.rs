@@ -2,6 +2,7 @@
 //! recorded. `postgres -C` checks neither a session's libraries nor names in the catalog.
 
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, Sql, dial};
+use crate::instance::connection::own_logins::counted;
 use crate::instance::connection::role_names;
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::{Instance, InstanceError};
@@ -82,7 +83,7 @@ impl Instance {
             options.hostaddr(address);
         }
         options.dbname(database).user(role).password(password.expose()).application_name(APPLICATION_NAME);
-        log_in(options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls))).await
+        log_in(counted(&config, options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls)))).await
     }
 
     /// Logs in as the superuser through the socket. The settings of the cluster and of the database apply.
@@ -98,7 +99,7 @@ impl Instance {
         for role in [role_names::OWN_SUPERUSER, role_names::SUPERUSER] {
             let Ok(stream) = dial(&config.socket()).await else { return LoginResult::Unknown };
             options.user(role);
-            match log_in(options.connect_raw(stream, NoTls)).await {
+            match log_in(counted(&config, options.connect_raw(stream, NoTls))).await {
                 LoginResult::RoleRefused => {}
                 tried => return tried,
             }

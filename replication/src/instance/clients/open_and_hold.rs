@@ -34,6 +34,14 @@ impl Instance {
         self.note_access_seen(generation)
     }
 
+    /// Rejects new clients in `pg_hba.conf`. The existing ones continue.
+    pub async fn reject_new_clients(&self) -> Result<(), InstanceError> {
+        let _changing = self.changing.lock().await;
+        let dynamic = DynamicConfig { access: ClientAccess::Holding, ..self.wanted() };
+        let (_, generation) = self.load_config(dynamic).await?;
+        self.note_access_seen(generation)
+    }
+
     /// Sets `default_transaction_read_only`, and when turning it on terminates the sessions whose transactions have written. Other sessions
     /// continue. A session can still request a read-write transaction; only [`Instance::hold_clients`] stops that.
     pub async fn limit_writes(&self, read_only: bool) -> Result<(), InstanceError> {

@@ -113,7 +113,7 @@ impl Instance {
 
     /// Lists the backends that are still authenticating, and the WAL senders that are not in `pg_stat_replication` yet. A backend that was
     /// forked before a reload still applies the old `pg_hba.conf`.
-    pub(super) async fn backends_logging_in(&self, sql: &Sql) -> Result<Vec<ProcessId>, InstanceError> {
+    pub(crate) async fn backends_logging_in(&self, sql: &Sql) -> Result<Vec<ProcessId>, InstanceError> {
         let Some(postmaster) = self.guard_status().await?.and_then(|status| status.postmaster) else {
             return Err(InstanceError::NotRunning);
         };

@@ -129,7 +129,7 @@ impl Sql {
                 _ => NoConnection::Other(InstanceError::Sql { doing, error }),
             })
         };
-        let (client, mut connection) = connect.await?;
+        let (client, mut connection) = super::own_logins::counted(config, connect).await?;
         // This task drives the connection, and ends when the client is dropped.
         tokio::spawn(async move {
             // Poll for messages one by one. If the connection were simply awaited, the client library would log each warning of Postgres at

@@ -1,5 +1,5 @@
-//! Reads the state of a Postgres for reports and for operators. Three files also act: `probe` terminates WAL senders that endanger
-//! replication, `queries` cancels a query on request, and `statements` creates its extension.
+//! Reads the state of a Postgres for reports and for operators. Four files also act: `probe` terminates WAL senders that endanger
+//! replication, `queries` cancels a query on request, `rest` prepares a sleep, and `statements` creates its extension.
 
 pub mod addresses;
 pub mod collations;
@@ -7,6 +7,7 @@ pub mod health;
 pub mod probe;
 pub mod queries;
 pub mod query_text;
+pub mod rest;
 pub mod sessions;
 pub mod software_used;
 pub mod statements;

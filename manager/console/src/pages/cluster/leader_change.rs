@@ -95,7 +95,7 @@ pub(super) fn changes(events: &[EventView]) -> Vec<LeaderChange> {
             _ => {}
         }
     }
-    all.retain(|change| !matches!(change.reason(), "created" | "undeleted" | "following_ended" | "unsealed"));
+    all.retain(|change| !matches!(change.reason(), "created" | "undeleted" | "following_ended" | "unsealed" | "woken"));
     all
 }
 

@@ -107,6 +107,7 @@ fn findings_card(cluster: &ClusterView, now: WallTime) -> Markup {
     Card::new("Findings").hint("with what to do").id("findings").body(html! {
         @for one in cluster.findings.iter().take(FINDINGS_SHOWN) { (finding(one, now)) }
         @if cluster.findings.is_empty() { div.calm.good { (Tone::Good.icon()) p { "pgstead has found nothing wrong." } } }
+        @if let Some(sleep) = &cluster.sleep { div.calm { (Tone::Info.icon()) p { "Sleep: " (sleep.in_words(cluster.spec.sleep_after)) "." } } }
         @if left_out > 0 {
             footer { (more(&paths::with_query("/ui/findings", &[("cluster", &cluster.name)]), &format!("{left_out} more"))) }
         }

@@ -5,6 +5,7 @@ pub mod followers;
 pub mod recreated_objects;
 pub mod refused_sessions;
 pub mod replication_slots;
+pub mod rest;
 pub mod roles_and_databases;
 pub mod setting_overrides;
 pub mod source_watch;
