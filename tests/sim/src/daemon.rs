@@ -119,7 +119,7 @@ impl World {
             postgres: machine.postgres_seen(self.own(n)),
             restarts: notes.restarts,
             checkpointed: notes.checkpointed,
-            rest: None,
+            rest: self.rest_seen(n, cluster),
             set_by: notes.set_by,
             // The remaining time of the lease is a constant here, so that its countdown alone does not cause a new report.
             lease: machine

@@ -35,5 +35,6 @@ pub mod rollback;
 pub mod run;
 pub mod scenario;
 pub mod sessions;
+pub mod sleep;
 pub mod wal;
 pub mod world;

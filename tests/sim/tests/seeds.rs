@@ -113,6 +113,11 @@ fn sealed_and_following_clusters_lose_no_row() {
     hold("--standby", run_standby_seed, (1..=40).chain([129, 153, 224]));
 }
 
+#[test]
+fn a_surprise_at_any_step_of_a_sleep_loses_no_row() {
+    hold("--sleep", pgstead_sim::sleep::run_sleep_seed, 0..2 * pgstead_sim::sleep::CASES);
+}
+
 /// The number of members changes throughout the run.
 #[test]
 fn clusters_whose_members_change_hold() {

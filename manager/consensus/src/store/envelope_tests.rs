@@ -597,6 +597,17 @@ fn the_entries_of_webhooks_and_hooks_keep_their_stored_form() {
 }
 
 #[test]
+fn the_steps_of_a_sleep_keep_their_stored_form() {
+    use serde_json::json;
+    let asleep = json!({ "note_asleep": { "at": 5, "checkpoint": { "timeline": 2, "lsn": "0/3000028" } } });
+    for step in [json!("close"), json!("stop"), asleep, json!({ "wake": { "at": 5, "why": "text" } })] {
+        let stored = json!({ "change": "sleep", "step": step });
+        let change: ClusterChange = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(change).unwrap(), stored);
+    }
+}
+
+#[test]
 fn the_steps_of_a_minor_upgrade_keep_their_stored_form() {
     use serde_json::json;
     let id = "00000000-0000-0000-0000-000000000001";

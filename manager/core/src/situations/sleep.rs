@@ -159,3 +159,6 @@ pub(crate) fn watch(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
     }
     plan
 }
+
+#[cfg(test)]
+mod tests;

@@ -30,6 +30,8 @@ struct Wanted {
     lost: bool,
     /// Simulate an operator who locks a compromised node out.
     lock_out: bool,
+    /// Simulate sleep and wake, with a surprise at each step.
+    sleep: bool,
     /// Simulate an operator who starts operations while hosts are lost.
     pending: bool,
     /// Simulate the hook `pre-stop`, with faults while it runs.
@@ -59,6 +61,7 @@ fn wanted() -> Result<Wanted, String> {
         moving: false,
         lost: false,
         lock_out: false,
+sleep: false,
         pending: false,
         hooks: false,
         sessions: false,
@@ -85,6 +88,7 @@ fn wanted() -> Result<Wanted, String> {
             "--standby" => wanted.standby = true,
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
+"--sleep" => wanted.sleep = true,
             "--pending" => wanted.pending = true,
             "--hooks" => wanted.hooks = true,
             "--sessions" => wanted.sessions = true,
@@ -92,7 +96,7 @@ fn wanted() -> Result<Wanted, String> {
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
                 ));
             }
         }
@@ -115,6 +119,7 @@ fn main() -> ExitCode {
         () if wanted.standby => run_standby_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
+() if wanted.sleep => pgstead_sim::sleep::run_sleep_seed,
         () if wanted.pending => run_pending_seed,
         () if wanted.hooks => run_hooks_seed,
         () if wanted.sessions => run_sessions_seed,
@@ -162,6 +167,7 @@ fn main() -> ExitCode {
         || wanted.moving
         || wanted.lost
         || wanted.lock_out
+|| wanted.sleep
         || wanted.pending
         || wanted.hooks
         || wanted.sessions

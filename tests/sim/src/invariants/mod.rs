@@ -19,6 +19,7 @@ mod regions_are_respected;
 mod rpo_zero_is_true;
 pub(crate) mod seal_is_final;
 mod set_covers_senders;
+mod sleep_keeps_every_row;
 
 use crate::wal::Wal;
 use crate::world::World;
@@ -82,6 +83,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         enough_copies::note(world);
         rpo_zero_is_true::check(world)?;
         seal_is_final::check(world)?;
+sleep_keeps_every_row::check(world)?;
         world.spring_traps();
     }
     never_streams_older_epoch::check(world)?;

@@ -26,7 +26,7 @@ pub(super) fn row(
         cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
     let (health, why) = judge(world, cluster, &members);
     let rests = cluster.sleeps() && health == Health::Healthy && findings.iter().all(|finding| finding.severity == Severity::Info);
-    let inactive = why_inactive(cluster, health).or(rests.then_some("Asleep"));
+    let inactive = why_inactive(cluster, health).or(rests.then_some(ASLEEP));
     let impacts = match inactive {
         None => forecasts.add(world, cluster, &members),
         Some(_) => vec![Impact::Nothing; members.len()],
@@ -71,6 +71,9 @@ pub(super) fn row(
     let explanation = is_unexplained.then(|| Finding::warning("not_healthy", &row.why).on_cluster(cluster.id));
     (row, explanation)
 }
+
+/// The reason in the row of a healthy cluster that sleeps.
+pub(super) const ASLEEP: &str = "Asleep";
 
 fn why_inactive(cluster: &ClusterRecord, health: Health) -> Option<&'static str> {
     match health {
