@@ -86,7 +86,8 @@ pub async fn require_scope(State(app): State<App>, caller: Caller, request: Requ
     if let Some(denied) = denied.or(leaderless.map(|problem| Denied(problem, None))) {
         return denied.into_response();
     }
-    let sleeper = target.and_then(|target| crate::needs_leader::sleeper(&app.record(), &target.cluster, request.method(), route));
+    let sleeper =
+        target.and_then(|target| crate::needs_leader::sleeper(&app.record(), &target.cluster, request.method(), route));
     // A failed wake stops no request: a restore must work without its source, and the other routes say what they lack.
     if let Some(cluster) = sleeper
         && let Err(why) = app.wake_cluster(cluster).await

@@ -10,8 +10,9 @@ pub(crate) fn sleeper(record: &Record, asked: &str, method: &Method, route: &str
     let route = route.strip_prefix("/v1/clusters/{cluster}/")?;
     let needs_postgres = match route {
         "switchover/check" | "restart/check" => true,
-        "switchover" | "restart" | "move" | "rollback" | "restore" | "forks" | "snapshots" | "backups" | "backups/verify" | "restore-points"
-        | "upgrade" | "minor-upgrade" | "followers" | "demote" | "follow" | "verification" => method == Method::POST,
+        "switchover" | "restart" | "move" | "rollback" | "restore" | "forks" | "snapshots" | "backups"
+        | "backups/verify" | "restore-points" | "upgrade" | "minor-upgrade" | "followers" | "demote" | "follow"
+        | "verification" => method == Method::POST,
         _ => matches!(route.split('/').next(), Some("roles" | "databases" | "extensions")),
     };
     find_cluster(record, asked).ok().filter(|cluster| needs_postgres && cluster.sleeps()).map(|cluster| cluster.id)
@@ -22,7 +23,10 @@ pub(crate) fn refusal(record: &Record, asked: &str, method: &Method, route: &str
     let route = route.strip_prefix("/v1/clusters/{cluster}/")?;
     let cluster = find_cluster(record, asked).ok()?;
     if cluster.is_asleep() && matches!(route, "queries" | "statements") {
-        let why = format!("cluster {0} is asleep and runs no queries; `pgstead cluster wake {0}` starts it", cluster.spec.name);
+        let why = format!(
+            "cluster {0} is asleep and runs no queries; `pgstead cluster wake {0}` starts it",
+            cluster.spec.name
+        );
         return Some(Problem::new(Code::Conflict, why));
     }
     cluster.head()?;

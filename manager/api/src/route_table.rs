@@ -29,7 +29,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::minor_upgrade::routes())
         .merge(routes::moves::routes())
         .merge(routes::rollback::routes())
-.merge(routes::sleep::routes())
+        .merge(routes::sleep::routes())
         .merge(routes::upgrades::routes())
         .merge(routes::objects::routes())
         .merge(routes::placement::routes())

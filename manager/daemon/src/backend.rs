@@ -232,7 +232,7 @@ impl Backend for NodeBackend {
         restart: Option<RestartWhen>,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
-let revision = self.wake_for_update(cluster, revision).await?;
+        let revision = self.wake_for_update(cluster, revision).await?;
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.try_begin_format().await;
         self.check_supported(&spec)?;

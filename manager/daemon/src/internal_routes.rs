@@ -94,7 +94,7 @@ pub fn router(internal: Internal) -> Router {
         .route(mesh::OFFER_PATH, post(mesh_offer))
         .route(mesh::STATE_PATH, post(mesh_state))
         .route("/internal/refusal", post(refusal))
-.route(sleep::WAKE_PATH, post(wake))
+        .route(sleep::WAKE_PATH, post(wake))
         .route("/internal/log", post(wal_segment))
         .route(fetch_delta::PATH, post(delta))
         .route(timeline_start::PATH, post(timeline))

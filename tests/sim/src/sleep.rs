@@ -68,7 +68,8 @@ pub fn run_sleep_seed(seed: u64) -> RunResult {
     let case = (seed % CASES) as usize;
     let (moment, surprise) = (MOMENTS[case % MOMENTS.len()], SURPRISES[case / MOMENTS.len()]);
     let after = Some(Duration::from_secs(10));
-    let mut spec = ClusterSpec { sleep_after: SleepAfter(after), replace_after: ReplaceAfter(after), ..ClusterSpec::named("app") };
+    let mut spec =
+        ClusterSpec { sleep_after: SleepAfter(after), replace_after: ReplaceAfter(after), ..ClusterSpec::named("app") };
     if (seed / CASES) % 2 == 1 {
         spec.durability = Durability::Asynchronous;
     }
@@ -155,7 +156,9 @@ fn has_reached(world: &World, moment: Moment) -> bool {
         Moment::Closing => cluster.sleep.stage == Some(SleepStage::Closing),
         Moment::Stopping => cluster.sleep.stage == Some(SleepStage::Stopping),
         Moment::StandbysStop => cluster.is_asleep(),
-        Moment::Asleep => cluster.is_asleep() && world.member_machines().iter().all(|n| world.machines[*n].run.is_none()),
+        Moment::Asleep => {
+            cluster.is_asleep() && world.member_machines().iter().all(|n| world.machines[*n].run.is_none())
+        }
         Moment::Waking => matches!(cluster.leadership, Leadership::Electing { .. }),
     })
 }

@@ -229,11 +229,15 @@ impl Backend for Fake {
         self.operation(cluster, None, |operation| ClusterChange::MinorVersion { minor: pin(operation) })
     }
     async fn sleep_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
-        self.operation(cluster, None, |_| ClusterChange::Sleep { step: pgstead_types::sleep::SleepStep::Close }).map(drop)
+        self.operation(cluster, None, |_| ClusterChange::Sleep { step: pgstead_types::sleep::SleepStep::Close })
+            .map(drop)
     }
     async fn wake_cluster(&self, cluster: ClusterId) -> Result<(), Rejected> {
         if self.record().clusters.get(&cluster).is_some_and(|held| held.sleeps()) {
-            let step = pgstead_types::sleep::SleepStep::Wake { at: pgstead_types::WallTime(0), why: "a request needs it".into() };
+            let step = pgstead_types::sleep::SleepStep::Wake {
+                at: pgstead_types::WallTime(0),
+                why: "a request needs it".into(),
+            };
             self.operation(cluster, None, |_| ClusterChange::Sleep { step })?;
         }
         Ok(())

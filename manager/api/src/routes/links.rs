@@ -60,8 +60,10 @@ async fn create(
     let purpose = if asked.two_way { Purpose::TwoWay } else { Purpose::Plain };
     check_side(&record, from, Side::From, purpose)?;
     check_side(&record, to, Side::To, purpose)?;
-    for side in [from, to] { if side.sleeps() {
-        app.wake_cluster(side.id).await?; }
+    for side in [from, to] {
+        if side.sleeps() {
+            app.wake_cluster(side.id).await?;
+        }
     }
     let database = |cluster: &ClusterRecord| asked.database.clone().unwrap_or_else(|| cluster.spec.database.clone());
     let databases = vec![LinkedDatabase { from: database(from), to: database(to), connection_limit: -1 }];

@@ -265,7 +265,7 @@ impl ClusterView {
             kept_aside_by: cluster.aside.map(|aside| cluster_named(world.record, aside.to)),
             takes_place_of: cluster.takes_place.as_ref().map(|place| cluster_named(world.record, place.of)),
             deleted_until: cluster.deleted().map(|deleted| deleted.until.to_string()),
-sleep: super::sleep::SleepView::of(world, cluster, &members),
+            sleep: super::sleep::SleepView::of(world, cluster, &members),
             restored: cluster.restored.as_ref().map(RestoredView::from),
             backups: protection(world, cluster),
             forked: cluster.forked.as_ref().map(|forked| ForkedView {

@@ -6,8 +6,8 @@ use super::{ClusterRef, FindingView, NodeRef, World};
 use crate::backend_answers::observations::MemberSeen;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
-use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
 use pgstead_types::sleep::SleepStage;
+use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -182,7 +182,9 @@ impl MemberView {
             Role::Leader => MemberState::Primary,
             Role::Standby => MemberState::Streaming,
         };
-        self.observed.as_ref().is_some_and(|observed| !observed.stale && [wanted, MemberState::Asleep].contains(&observed.state))
+        self.observed
+            .as_ref()
+            .is_some_and(|observed| !observed.stale && [wanted, MemberState::Asleep].contains(&observed.state))
     }
 }
 
@@ -195,7 +197,11 @@ impl MemberObserved {
         let mut access = None;
         let mut why = None;
         let state = match &report.postgres {
-_ if (cluster.is_asleep() || (cluster.sleeps() && cluster.sleep.stage == Some(SleepStage::Stopping))) && report.identity().is_some() => MemberState::Asleep,
+            _ if (cluster.is_asleep() || (cluster.sleeps() && cluster.sleep.stage == Some(SleepStage::Stopping)))
+                && report.identity().is_some() =>
+            {
+                MemberState::Asleep
+            }
             PostgresSeen::Down { .. } => MemberState::Down,
             PostgresSeen::Starting => MemberState::Starting,
             PostgresSeen::Unresponsive { why: reason } => {

@@ -40,7 +40,9 @@ impl SleepView {
         for member in members.iter().filter(|_| state == SleepState::Awake && world.observed.is_some()) {
             let report = world.seen(member.id).map(|seen| &seen.report);
             match report.filter(|report| member.is_well() && report.troubles.is_empty()) {
-                Some(report) => reasons.extend(report.rest.iter().flat_map(|rest| &rest.reasons).map(|reason| reason.in_words(&member.name))),
+                Some(report) => reasons.extend(
+                    report.rest.iter().flat_map(|rest| &rest.reasons).map(|reason| reason.in_words(&member.name)),
+                ),
                 None => reasons.extend([format!("{} is not healthy", member.name)]),
             }
         }
@@ -56,9 +58,14 @@ impl SleepView {
     /// `after` is the spec's `sleep_after`.
     pub fn in_words(&self, after: pgstead_types::sleep::SleepAfter) -> String {
         match self.state {
-            SleepState::Asleep => format!("asleep since {}; a wake needs a majority of the voters", self.since.as_deref().unwrap_or_default()),
+            SleepState::Asleep => format!(
+                "asleep since {}; a wake needs a majority of the voters",
+                self.since.as_deref().unwrap_or_default()
+            ),
             SleepState::FallingAsleep => "falling asleep".to_string(),
-            SleepState::Awake if self.stays_awake_because.is_empty() => format!("sleeps after {after} without a session"),
+            SleepState::Awake if self.stays_awake_because.is_empty() => {
+                format!("sleeps after {after} without a session")
+            }
             SleepState::Awake => format!("stays awake, because {}", self.stays_awake_because.join("; ")),
         }
     }

@@ -66,8 +66,12 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Delete { name, keep, now, yes, wait } => {
             deletion::delete(name, (!now).then_some(*keep), *yes, *wait, client, screen).await
         }
-ClusterCommands::Sleep { name } => screen.line(&client.sleep_cluster(name).await?, |cluster| format!("cluster {} is asleep; the next login wakes it", cluster.name)),
-ClusterCommands::Wake { name } => screen.line(&client.wake_cluster(name).await?, |cluster| format!("cluster {} is awake", cluster.name)),
+        ClusterCommands::Sleep { name } => screen.line(&client.sleep_cluster(name).await?, |cluster| {
+            format!("cluster {} is asleep; the next login wakes it", cluster.name)
+        }),
+        ClusterCommands::Wake { name } => {
+            screen.line(&client.wake_cluster(name).await?, |cluster| format!("cluster {} is awake", cluster.name))
+        }
         ClusterCommands::Undelete { name, wait } => deletion::undelete(name, *wait, client, screen).await,
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
         ClusterCommands::Restart { name, in_window, now, dry_run, cancel, wait } => {

@@ -24,7 +24,12 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
         let mut cells = vec![
             one.name.clone(),
             format!("{}{errors}", words(&one.health)),
-            or_dash(one.leader.as_ref().map(|leader| leader.name.clone()).or((one.phase == Phase::Asleep).then(|| "(asleep)".to_string()))),
+            or_dash(
+                one.leader
+                    .as_ref()
+                    .map(|leader| leader.name.clone())
+                    .or((one.phase == Phase::Asleep).then(|| "(asleep)".to_string())),
+            ),
             format!("{well}/{}", one.members),
             rpo_word(one.rpo.state).to_string(),
             one.epoch.to_string(),
@@ -72,7 +77,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         (Some(leader), Phase::Confirmed) => leader.name.clone(),
         (Some(leader), Phase::Chosen) => format!("{} (chosen, to be promoted)", leader.name),
         (Some(leader), _) => format!("{} (promoted, not confirmed yet)", leader.name),
-(None, Phase::Asleep) => "none while it is asleep".to_string(),
+        (None, Phase::Asleep) => "none while it is asleep".to_string(),
         (None, _) => {
             let because = view.electing_because.as_ref().map(words).unwrap_or_default();
             format!("none: election open because of {because}")
@@ -109,7 +114,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if let Some(of) = &view.takes_place_of {
         facts.push(("takes place", format!("of {}, when it is complete", of.name)));
     }
-facts.extend(view.sleep.as_ref().map(|sleep| ("sleep", sleep.in_words(view.spec.sleep_after))));
+    facts.extend(view.sleep.as_ref().map(|sleep| ("sleep", sleep.in_words(view.spec.sleep_after))));
     if let Some(until) = &view.deleted_until {
         facts.push(("deleted", format!("kept until {until}; `pgstead cluster undelete {}` brings it back", view.name)));
     }

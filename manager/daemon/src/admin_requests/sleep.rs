@@ -128,17 +128,24 @@ impl NodeBackend {
         self.ask_wake(WakeRequest { cluster: id, by: Waker::Request, hops: 0 }).await?;
         let serves = |cluster: &ClusterRecord| {
             let is_open = |report: &MemberReport| {
-                report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open || cluster.aside.is_some())
+                report
+                    .as_primary()
+                    .is_some_and(|primary| primary.access == ClientAccess::Open || cluster.aside.is_some())
             };
             cluster.is_confirmed() && !cluster.sleeps() && self.count_members(cluster, is_open) > 0
         };
         if !self.await_cluster(id, WAKE_TIME_MAX, serves).await {
-            let why = format!("cluster {0} is awake, but takes no clients yet; `pgstead cluster show {0}` says why", held.spec.name);
+            let why = format!(
+                "cluster {0} is awake, but takes no clients yet; `pgstead cluster show {0}` says why",
+                held.spec.name
+            );
             return Err(Rejected::Conflict { why });
         }
         let is_whole = |cluster: &ClusterRecord| {
             let is_ready = |report: &MemberReport| match &report.postgres {
-                PostgresSeen::Primary(primary) => primary.senders.iter().filter(|sender| sender.streaming).count() >= primary.admitted.len(),
+                PostgresSeen::Primary(primary) => {
+                    primary.senders.iter().filter(|sender| sender.streaming).count() >= primary.admitted.len()
+                }
                 PostgresSeen::Standby(standby) => standby.receiver.is_some_and(|receiver| receiver.streaming),
                 _ => false,
             };
@@ -171,13 +178,17 @@ impl NodeBackend {
         let name = &cluster.spec.name;
         if cluster.is_asleep() {
             let is_down = |report: &MemberReport| matches!(report.postgres, PostgresSeen::Down { .. });
-            let is_over = |cluster: &ClusterRecord| !cluster.is_asleep() || self.count_members(cluster, is_down) == cluster.members.len();
+            let is_over = |cluster: &ClusterRecord| {
+                !cluster.is_asleep() || self.count_members(cluster, is_down) == cluster.members.len()
+            };
             self.await_cluster(id, STANDBYS_TIME_MAX, is_over).await;
             return Ok(());
         }
         let why = match (cluster.sleeps(), cluster.sleep.ended_because.as_deref()) {
             (true, _) => format!("cluster {name} is still falling asleep; `pgstead cluster wake {name}` ends that"),
-            (false, why) => format!("cluster {name} stays awake, because {}", why.unwrap_or("another change came first")),
+            (false, why) => {
+                format!("cluster {name} stays awake, because {}", why.unwrap_or("another change came first"))
+            }
         };
         Err(Rejected::Conflict { why })
     }

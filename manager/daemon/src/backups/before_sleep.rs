@@ -15,7 +15,8 @@ impl Backups {
             }
             let (wal, summary) = (keeper.wal.borrow().clone(), keeper.summary.borrow().clone());
             let is_restorable = summary.current.is_some_and(|end| end > wal.skipped);
-            (!is_restorable || wal.failure.is_some() || summary.backup_failure.is_some()).then_some(AwakeReason::WalUnsent)
+            (!is_restorable || wal.failure.is_some() || summary.backup_failure.is_some())
+                .then_some(AwakeReason::WalUnsent)
         })
     }
 

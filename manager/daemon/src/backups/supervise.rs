@@ -26,7 +26,9 @@ pub async fn supervise(backups: Backups, mut stop: watch::Receiver<bool>) {
     loop {
         let record = watched.get();
         let serves = |(cluster, _): &(&ClusterRecord, &MemberRecord)| {
-            cluster.lifecycle == Lifecycle::Active && cluster.is_confirmed() && cluster.sleep.stage != Some(pgstead_types::sleep::SleepStage::Stopping)
+            cluster.lifecycle == Lifecycle::Active
+                && cluster.is_confirmed()
+                && cluster.sleep.stage != Some(pgstead_types::sleep::SleepStage::Stopping)
         };
         let members: Vec<_> = record.clusters_on(backups.nodes.consensus.node()).filter(serves).collect();
         slots = ensure_slot_tasks(&backups, &record, &members, slots);

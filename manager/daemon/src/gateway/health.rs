@@ -46,9 +46,10 @@ impl GatewayHealth {
             // The table's lock keeps the sums in order.
             let sums = table.calc_parking();
             self.parking.send_if_modified(|held| std::mem::replace(held, sums) != *held);
-let connected = table.0.values().filter(|known| known.connection.is_some()).filter_map(|known| known.status.as_ref());
-let wakes = connected.flat_map(|status| &status.report.wakes).copied().collect();
-self.wakes.send_if_modified(|held| std::mem::replace(held, wakes) != *held);
+            let connected =
+                table.0.values().filter(|known| known.connection.is_some()).filter_map(|known| known.status.as_ref());
+            let wakes = connected.flat_map(|status| &status.report.wakes).copied().collect();
+            self.wakes.send_if_modified(|held| std::mem::replace(held, wakes) != *held);
         });
     }
 

@@ -90,7 +90,8 @@ impl Observer {
             following: None,
             trust_serial: 0,
         };
-        let stays_down = (cluster.deleted().is_some() || cluster.is_asleep()) && matches!(report.postgres, PostgresSeen::Down { .. });
+        let stays_down = (cluster.deleted().is_some() || cluster.is_asleep())
+            && matches!(report.postgres, PostgresSeen::Down { .. });
         self.unsettled = !stays_down && !is_steady(&report);
         report
     }

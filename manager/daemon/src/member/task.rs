@@ -347,7 +347,8 @@ impl MemberTask {
             );
         }
         seen.conversion = self.upgrade.look(&self.context, &self.instance, cluster, &self.notes, &seen).await;
-        seen.rest = self.rest.look(&self.context, &self.instance, cluster, &seen, self.reports.look_of(self.member)).await;
+        seen.rest =
+            self.rest.look(&self.context, &self.instance, cluster, &seen, self.reports.look_of(self.member)).await;
         seen.refusing = self.refusing();
         let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
         let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
@@ -568,5 +569,6 @@ impl MemberTask {
 }
 
 fn changes_leader(cluster: &ClusterRecord) -> bool {
-    cluster.deleted().is_none() && (!cluster.has_stable_roles() || cluster.switchover.is_some() || cluster.sleep.stage.is_some())
+    cluster.deleted().is_none()
+        && (!cluster.has_stable_roles() || cluster.switchover.is_some() || cluster.sleep.stage.is_some())
 }

@@ -321,7 +321,7 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.clone().run_sources(stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
         tokio::spawn(backend.clone().run_links(stop.clone()));
-tokio::spawn(backend.clone().run_wakes(stop.clone()));
+        tokio::spawn(backend.clone().run_wakes(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));
         tokio::spawn(backend.clone().run_minor_upgrades(stop.clone()));
         tokio::spawn(backend.clone().keep_postgres_copies(stop.clone()));

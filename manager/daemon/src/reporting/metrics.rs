@@ -73,7 +73,8 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
     // Leave out the temporary cluster of a restore drill. It never has a leader, and that must not raise an alert.
     let clusters = || record.clusters.values().filter(|cluster| !cluster.is_drill());
     // A cluster that is deleted, asleep or still being restored is not expected to have a leader or streaming standbys.
-    let in_service = || clusters().filter(|c| c.lifecycle == Lifecycle::Active && c.restoring().is_none() && !c.sleeps());
+    let in_service =
+        || clusters().filter(|c| c.lifecycle == Lifecycle::Active && c.restoring().is_none() && !c.sleeps());
     let label = |cluster: &ClusterRecord| format!("cluster=\"{}\"", cluster.spec.name);
     family("pgstead_cluster_epoch", "The cluster's epoch.", clusters().map(|c| (label(c), c.epoch.0 as f64)).collect());
     family(
@@ -82,8 +83,16 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
         in_service().filter(|c| !c.serves_only_reads()).map(|c| (label(c), flag(c.is_confirmed()))).collect(),
     );
     let sleepers = || clusters().filter(|c| !c.spec.sleep_after.is_off() || !c.sleep.is_unused());
-    family("pgstead_cluster_asleep", "Whether the cluster is stopped until its next login.", sleepers().map(|c| (label(c), flag(c.is_asleep()))).collect());
-    family("pgstead_cluster_wakes", "How often the cluster has woken from sleep.", sleepers().map(|c| (label(c), c.sleep.wakes as f64)).collect());
+    family(
+        "pgstead_cluster_asleep",
+        "Whether the cluster is stopped until its next login.",
+        sleepers().map(|c| (label(c), flag(c.is_asleep()))).collect(),
+    );
+    family(
+        "pgstead_cluster_wakes",
+        "How often the cluster has woken from sleep.",
+        sleepers().map(|c| (label(c), c.sleep.wakes as f64)).collect(),
+    );
     family(
         "pgstead_cluster_sync_replicas_needed",
         "Standbys that must currently have a commit on disk before it is acknowledged.",

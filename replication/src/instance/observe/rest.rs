@@ -76,7 +76,8 @@ impl Instance {
         let (pg_wal, oldest) = (self.config().pg_wal(), Timeline(current.0.saturating_sub(TIMELINES_KEPT)));
         on_disk("remove old histories in", &pg_wal.clone(), move || {
             let all = timelines::histories(&pg_wal)?;
-            all.range(..=oldest).try_for_each(|old| pgstead_nofollow::remove_file(pg_wal.join(timelines::history_name(*old))))
+            all.range(..=oldest)
+                .try_for_each(|old| pgstead_nofollow::remove_file(pg_wal.join(timelines::history_name(*old))))
         })
         .await
     }

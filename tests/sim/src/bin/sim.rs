@@ -61,7 +61,7 @@ fn wanted() -> Result<Wanted, String> {
         moving: false,
         lost: false,
         lock_out: false,
-sleep: false,
+        sleep: false,
         pending: false,
         hooks: false,
         sessions: false,
@@ -88,7 +88,7 @@ sleep: false,
             "--standby" => wanted.standby = true,
             "--lost" => wanted.lost = true,
             "--lock-out" => wanted.lock_out = true,
-"--sleep" => wanted.sleep = true,
+            "--sleep" => wanted.sleep = true,
             "--pending" => wanted.pending = true,
             "--hooks" => wanted.hooks = true,
             "--sessions" => wanted.sessions = true,
@@ -119,7 +119,7 @@ fn main() -> ExitCode {
         () if wanted.standby => run_standby_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.lock_out => run_lock_out_seed,
-() if wanted.sleep => pgstead_sim::sleep::run_sleep_seed,
+        () if wanted.sleep => pgstead_sim::sleep::run_sleep_seed,
         () if wanted.pending => run_pending_seed,
         () if wanted.hooks => run_hooks_seed,
         () if wanted.sessions => run_sessions_seed,
@@ -167,7 +167,7 @@ fn main() -> ExitCode {
         || wanted.moving
         || wanted.lost
         || wanted.lock_out
-|| wanted.sleep
+        || wanted.sleep
         || wanted.pending
         || wanted.hooks
         || wanted.sessions

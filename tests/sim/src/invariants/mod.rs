@@ -83,7 +83,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         enough_copies::note(world);
         rpo_zero_is_true::check(world)?;
         seal_is_final::check(world)?;
-sleep_keeps_every_row::check(world)?;
+        sleep_keeps_every_row::check(world)?;
         world.spring_traps();
     }
     never_streams_older_epoch::check(world)?;

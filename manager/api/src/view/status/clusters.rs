@@ -25,7 +25,9 @@ pub(super) fn row(
     let members: Vec<MemberView> =
         cluster.members.values().map(|member| MemberView::new(world, cluster, member)).collect();
     let (health, why) = judge(world, cluster, &members);
-    let rests = cluster.sleeps() && health == Health::Healthy && findings.iter().all(|finding| finding.severity == Severity::Info);
+    let rests = cluster.sleeps()
+        && health == Health::Healthy
+        && findings.iter().all(|finding| finding.severity == Severity::Info);
     let inactive = why_inactive(cluster, health).or(rests.then_some(ASLEEP));
     let impacts = match inactive {
         None => forecasts.add(world, cluster, &members),

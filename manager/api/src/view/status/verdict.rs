@@ -81,7 +81,9 @@ fn of_writers(writers: u32, counts: &StatusCounts, clusters: &[&StatusClusterVie
     let first = clusters.iter().find(|cluster| !cluster.standby).map_or("", |cluster| cluster.name.as_str());
     match (writers, counts.clusters_taking_writes.map(|taking| writers - taking)) {
         (0, _) if counts.clusters_inactive == 0 => "There are no clusters yet.".to_string(),
-(0, _) if clusters.iter().any(|cluster| cluster.reason == super::clusters::ASLEEP) => "No cluster is awake.".to_string(),
+        (0, _) if clusters.iter().any(|cluster| cluster.reason == super::clusters::ASLEEP) => {
+            "No cluster is awake.".to_string()
+        }
         (0, _) => "No cluster is in service.".to_string(),
         (1, None) => format!("The state of {first} is unknown."),
         (all, None) => format!("The state of {all} clusters is unknown."),

@@ -63,7 +63,7 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
             format!("{name} is a standby cluster.")
         }
         (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Sealed => format!("{name} is demoted."),
-(Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Asleep => format!("{name} is asleep."),
+        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Asleep => format!("{name} is asleep."),
         (Health::NoLeader, _) if cluster.phase == Phase::Sealed => format!("{name} pauses for its upgrade."),
         (Health::Healthy | Health::Degraded, Some(leader))
             if change.and_then(LeaderChange::old_leader) == Some(leader) =>
@@ -109,7 +109,7 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
         Health::Healthy if cluster.phase == Phase::Sealed && cluster.kept_aside_by.is_none() => {
             say(Tone::Info, "Check that its successor is promoted.")
         }
-Health::Healthy if cluster.phase == Phase::Asleep => say(Tone::Good, "The next login wakes it."),
+        Health::Healthy if cluster.phase == Phase::Asleep => say(Tone::Good, "The next login wakes it."),
         Health::Healthy => say(Tone::Good, "No action is needed."),
         Health::Creating => say(Tone::Info, "No action is needed."),
         Health::Degraded => say(Tone::Warn, "It is degraded."),

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 fn all_report(world: World, rest: &RestSeen) -> World {
     let (revision, rest) = (world.record.revision, RestSeen { attempts: world.record.sleep.attempts, ..rest.clone() });
-    ["a", "b", "c"].into_iter().fold(world, |world, name| world.report(name, |report| (report.revision, report.rest) = (revision, Some(rest.clone()))))
+    ["a", "b", "c"].into_iter().fold(world, |world, name| {
+        world.report(name, |report| (report.revision, report.rest) = (revision, Some(rest.clone())))
+    })
 }
 
 fn idle() -> World {
@@ -95,7 +97,10 @@ fn each_step_waits_until_every_standby_has_the_wal_and_gives_up_in_time() {
 #[test]
 fn a_crash_during_the_stop_opens_an_election() {
     let world = wakes_because(stopped(120).down("a", None), "did not stop cleanly");
-    assert_eq!(world.record.leadership, Leadership::Electing { reason: EpochReason::Woken, preferred: Some(member("a")) });
+    assert_eq!(
+        world.record.leadership,
+        Leadership::Electing { reason: EpochReason::Woken, preferred: Some(member("a")) }
+    );
 }
 
 #[test]
@@ -119,8 +124,23 @@ fn two_thousand_wakes_leave_a_bounded_history() {
         let (leader, sync_set) = (incarnation("a", 1), set(&["b", "c"], 1));
         for change in [
             sleep(SleepStep::Wake { at: WallTime(0), why: "a client has connected".into() }),
-            ClusterChange::Choose { epoch, leader, timeline, start, sync_set, rebuild: Vec::new(), possible_loss: None },
-            ClusterChange::NotePromotion { epoch, timeline, parent, fork_lsn: start.lsn, end_of_recovery: start.lsn, system_identifier },
+            ClusterChange::Choose {
+                epoch,
+                leader,
+                timeline,
+                start,
+                sync_set,
+                rebuild: Vec::new(),
+                possible_loss: None,
+            },
+            ClusterChange::NotePromotion {
+                epoch,
+                timeline,
+                parent,
+                fork_lsn: start.lsn,
+                end_of_recovery: start.lsn,
+                system_identifier,
+            },
             ClusterChange::Confirm { epoch },
             sleep(SleepStep::Close),
             sleep(SleepStep::Stop),

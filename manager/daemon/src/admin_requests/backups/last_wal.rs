@@ -17,7 +17,9 @@ pub async fn send(backend: &NodeBackend, cluster: ClusterId) -> Vec<BackupNote> 
     // Send no final WAL for a cluster that has never had a primary: it has no commits of its own to save before its deletion.
     let held = record.clusters.get(&cluster).filter(|held| held.check_active().is_ok() && !held.begins());
     // A sleeping cluster has sent its last commit before it stopped.
-    let Some(names) = held.filter(|held| !held.is_asleep()).map(|held| &held.spec.repositories) else { return Vec::new() };
+    let Some(names) = held.filter(|held| !held.is_asleep()).map(|held| &held.spec.repositories) else {
+        return Vec::new();
+    };
     let flushes = names.iter().map(|name| backend.backups.nodes.flush(cluster, name, SEND_TIME_MAX));
     let flushed = futures::future::join_all(flushes).await;
     let all = backend.controller.view().map(|view| reported(&record, &view.observed, Tick::now())).unwrap_or_default();

@@ -204,7 +204,11 @@ impl Executor<'_> {
             }
             Action::Relay { epoch, admitted } => Ok(self.instance.relay(*epoch, admitted).await?),
             // A session that is still open keeps the cluster awake, and notices nothing.
-            Action::HoldClients { by: None } if self.cluster.sleep.stage == Some(pgstead_types::sleep::SleepStage::Closing) => Ok(self.instance.reject_new_clients().await?),
+            Action::HoldClients { by: None }
+                if self.cluster.sleep.stage == Some(pgstead_types::sleep::SleepStage::Closing) =>
+            {
+                Ok(self.instance.reject_new_clients().await?)
+            }
             Action::HoldClients { by } => {
                 self.note(|noted| noted.set_by = noted.set_by.max(*by))?;
                 self.await_listeners().await;

@@ -45,7 +45,8 @@ impl RestWatch {
         seen: &MemberReport,
         changed: Arc<Notify>,
     ) -> Option<RestSeen> {
-        let access = seen.as_primary().map(|primary| primary.access).or(seen.as_standby().map(|standby| standby.access));
+        let access =
+            seen.as_primary().map(|primary| primary.access).or(seen.as_standby().map(|standby| standby.access));
         // One unanswered probe does not start the idle time again.
         let runs = cluster.is_confirmed() && !matches!(seen.postgres, PostgresSeen::Down { .. });
         let job = match cluster.sleep.stage {
@@ -75,7 +76,11 @@ impl RestWatch {
 }
 
 /// Ends the guard of a member that has stopped for sleep. The next start makes a new one.
-async fn ensure_no_process(instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport) -> Result<(), InstanceError> {
+async fn ensure_no_process(
+    instance: &Instance,
+    cluster: &ClusterRecord,
+    seen: &MemberReport,
+) -> Result<(), InstanceError> {
     if let (Leadership::Asleep { checkpoint, .. }, PostgresSeen::Down { .. }) = (&cluster.leadership, &seen.postgres)
         && seen.promised == cluster.epoch
         && seen.identity().is_some()
@@ -90,7 +95,8 @@ async fn ensure_no_process(instance: &Instance, cluster: &ClusterRecord, seen: &
 /// A reason from the record outside the cluster's own entry. Each node looks for its own members, so the controller needs no search.
 fn recorded_reason(context: &NodeContext, cluster: ClusterId) -> Option<AwakeReason> {
     let record = context.consensus.record();
-    let is_draining = record.nodes.get(&context.consensus.node()).is_some_and(|node| node.service == NodeService::Draining);
+    let is_draining =
+        record.nodes.get(&context.consensus.node()).is_some_and(|node| node.service == NodeService::Draining);
     let has_link = record.links_of(cluster).next().is_some();
     let is_copied = record.running_upgrade_of(cluster).is_some() || record.pending_rollback_of(cluster).is_some();
     let all = [(is_draining, AwakeReason::Drain), (has_link, AwakeReason::Link), (is_copied, AwakeReason::Copy)];
@@ -177,7 +183,8 @@ impl Sampler {
                 unused_samples += 1;
             }
             // Only a session can change unlogged tables, so a search that finds none need not be repeated.
-            if unused_samples == SAMPLES_PER_SEARCH || (unlogged.is_some() && unused_samples % SAMPLES_PER_SEARCH == 1) {
+            if unused_samples == SAMPLES_PER_SEARCH || (unlogged.is_some() && unused_samples % SAMPLES_PER_SEARCH == 1)
+            {
                 unlogged = self.unlogged().await;
             }
             reasons.extend(unlogged);
@@ -204,7 +211,14 @@ impl Sampler {
     async fn close(&self) -> Result<Lsn, AwakeReason> {
         let until = Tick::now() + CLOSING_PATIENCE;
         while let Some(reason) = self.obstacle().await {
-            let may_pass = matches!(reason, AwakeReason::Sessions | AwakeReason::Vacuum | AwakeReason::Backup | AwakeReason::WalUnsent | AwakeReason::Unchecked);
+            let may_pass = matches!(
+                reason,
+                AwakeReason::Sessions
+                    | AwakeReason::Vacuum
+                    | AwakeReason::Backup
+                    | AwakeReason::WalUnsent
+                    | AwakeReason::Unchecked
+            );
             if !may_pass || Tick::now() >= until {
                 return Err(reason);
             }

@@ -215,6 +215,33 @@ fn an_edge_serves_across_a_failover_without_the_controller_and_holds_no_secret()
 }
 
 #[test]
+fn a_login_on_each_port_of_an_edge_wakes_a_sleeping_cluster() -> anyhow::Result<()> {
+    const EDGE: usize = 2;
+    in_prepared_regions("ax", async |mut bed, _| {
+        bed.found().await?;
+        let mut spec = spec_with_consent(1);
+        (spec.gateway.shared_port, spec.tls.names) = (true, vec!["app.example".to_string()]);
+        bed.create_cluster(&spec).await?;
+        bed.run_command("shared-port enable --port 5439").await?;
+        configure_as_edge(&bed, EDGE)?;
+        bed.join_with(EDGE, &edge_token(&bed).await?).await?;
+        bed.start_daemon(EDGE)?;
+        wait_for_edge(&bed, EDGE, &[]).await?;
+        let (client, host) = (bed.client()?, &bed.node(EDGE).host);
+        let shared = Target::under_name(&bed.connection("app").await?, "app.example", host.parse()?, 5439)?;
+        for target in targets_at(&bed, host).await?.into_iter().chain([shared]) {
+            drop(session(&target).await?);
+            let sleeps = async || client.sleep_cluster("app").await.map_err(|error| error.to_string());
+            let id = bed.wait_for("the cluster is asleep", SOON, sleeps).await?.id.to_string();
+            wait_for_directory(&bed, EDGE, "the sleep", |directory| directory["clusters"][&id]["sleeps"] == true)
+                .await?;
+            target.connect().await?.batch_execute("SELECT 1").await?;
+        }
+        Ok(())
+    })
+}
+
+#[test]
 fn an_edge_learns_new_nodes_starts_alone_and_moves_with_a_new_token() -> anyhow::Result<()> {
     const EDGE: usize = 3;
     in_prepared_regions("abx", async |mut bed, wan| {
