@@ -20,18 +20,18 @@ pub fn enter(group: &Path, pid: i32) -> io::Result<bool> {
     }
 }
 
-/// Moves a guard and all its descendants into the cgroup. The guard moves last, so a guard inside the cgroup shows that the move is
-/// complete.
-pub fn move_guard_into(group: &Path, guard: ProcessId) -> io::Result<()> {
+/// Moves a guard's descendants into `group`, and the guard into `own_group`. The guard moves last, so a guard that is alone in its cgroup
+/// shows that the move is complete.
+pub fn separate(guard: ProcessId, own_group: &Path, group: &Path) -> io::Result<()> {
     for _ in 0..PASSES_MAX {
-        let inside = processes(group)?;
-        if inside.contains(&guard.pid) || !guard.is_alive() {
+        if processes(own_group)?.into_iter().eq([guard.pid]) || !guard.is_alive() {
             return Ok(());
         }
+        let inside = processes(group)?;
         let there = proc::descendants_of(guard.pid)?;
         let mut outside = there.iter().filter(|stat| stat.state != 'Z' && !inside.contains(&stat.pid)).peekable();
         if outside.peek().is_none() {
-            enter(group, guard.pid)?;
+            return enter(own_group, guard.pid).map(drop);
         }
         for stat in outside {
             enter(group, stat.pid)?;

@@ -2,7 +2,6 @@
 
 use super::GuardPaths;
 use super::protocol::{GuardEvent, GuardStatus, Reply, ReplyLine, Request, RequestLine, StopMode};
-use crate::cgroup;
 use crate::proc::ProcessId;
 use crate::run;
 use crate::user::RunAs;
@@ -61,7 +60,7 @@ pub struct GuardLaunch {
     pub program: PathBuf,
     /// The arguments before `--run-dir` and `--data-dir`, normally `["guard"]`.
     pub args: Vec<String>,
-    /// The cgroup that the guard enters before it starts Postgres. All processes of that Postgres inherit it.
+    /// The cgroup that the guard enters before it starts Postgres. All processes of that Postgres inherit it. The daemon then moves the guard out.
     pub cgroup: Option<PathBuf>,
 }
 
@@ -149,13 +148,6 @@ impl GuardClient {
         let mut args: Vec<std::ffi::OsString> = launch.args.iter().map(Into::into).collect();
         args.extend(["--run-dir".into(), run_dir.into(), "--data-dir".into(), data_dir.into()]);
         let mut child = run::spawn_lasting(&launch.program, &args, run_as, &paths.own_log).map_err(failed)?;
-        if let (Some(group), Some(pid)) = (&launch.cgroup, child.id())
-            && let Err(error) = cgroup::enter(group, pid.cast_signed())
-        {
-            // Start the guard outside its cgroup, because a member without resource limits is better than no member. The daemon moves the
-            // guard into the cgroup later.
-            tracing::warn!(group = %group.display(), %error, "a guard cannot be moved into its cgroup");
-        }
         let begun = Tick::now();
         loop {
             match Self::connect(run_dir, events.clone()).await {

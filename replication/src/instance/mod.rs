@@ -31,6 +31,7 @@ pub use config::reserved_connections::ClientConnections;
 pub use config::settings_check::{SettingsChecked, SettingsRefused, SettingsTrial, extract_error_text};
 pub(crate) use connection::local_sql::Sql as LocalSql;
 pub use connection::own_logins::OwnLogins;
+pub use connection::process_titles::is_replication as is_replication_title;
 pub use connection::process_titles::is_client as is_client_title;
 pub use copy::adopt_fork::{Isolation, Seeded};
 pub use copy::backup_session::{BackupEnd, BackupSession};

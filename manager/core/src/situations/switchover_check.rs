@@ -278,8 +278,8 @@ fn target(
 /// Whether a finding from the target's node makes it a worse leader than the present one, whose findings are `of_leader`.
 fn speaks_against_target(finding: &Finding, of_leader: &[Finding]) -> bool {
     match finding.code.as_str() {
-        // Findings about the spec's memory limit do not keep a switchover's target from leading.
-        "memory_limit_not_applied" | "memory_exhausted" => false,
+        // Findings about the spec's memory and CPU limits do not keep a switchover's target from leading.
+        "memory_limit_not_applied" | "memory_exhausted" | "cpu_limit_not_applied" => false,
         "collation_changed" => !of_leader.iter().any(|other| other.code == finding.code),
         _ => finding.severity >= Severity::Warning,
     }

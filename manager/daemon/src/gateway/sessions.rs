@@ -6,7 +6,7 @@ use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use pgstead_gateway::processes::{self, SessionPage, Slot};
 use pgstead_types::routes::session_list::SessionCounters;
-use pgstead_types::{ClusterId, MemberId};
+use pgstead_types::{Bytes, ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,6 +79,14 @@ impl GatewayHealth {
         let ask = |slot| within(ANSWER_TIME, processes::cancel_backend(&self.state_dir, slot, cluster, member, pid));
         let asking = Vec::from_iter(Slot::all().map(ask));
         any_found(asking).await
+    }
+
+    /// Sets the clusters' byte rates, and returns the bytes that each process has relayed. A process that does not answer is left out.
+    pub async fn limit_bytes(&self, per_second: &BTreeMap<ClusterId, Bytes>) -> BTreeMap<Slot, BTreeMap<ClusterId, Bytes>> {
+        let ask = |slot| async move {
+            Some((slot, within(COUNTERS_TIME, processes::limit_bytes(&self.state_dir, slot, per_second.clone())).await.ok()??))
+        };
+        join_all(Slot::all().map(ask)).await.into_iter().flatten().collect()
     }
 
     /// The counters of each process that answers.

@@ -3,9 +3,12 @@
 //!
 //! The parent is the cgroup that the configuration names. Otherwise, for a systemd service that runs as root, it is a cgroup outside the
 //! service. Otherwise it is the parent of the daemon's own cgroup, if that cgroup is named `daemon`.
+//!
+//! A member has `pgstead-<id>` with the children `sessions` and `replication`, and `guard-<id>` beside it.
 
 use super::io_max::{self, IoMax};
 use crate::error_chain::chain;
+use pgstead_replication::cgroup;
 use pgstead_types::{Bytes, MemberId};
 use std::collections::BTreeSet;
 use std::fs::{self, OpenOptions};
@@ -15,11 +18,14 @@ use std::sync::Arc;
 
 /// The cgroup controllers that write limits need. Without `memory`, the kernel cannot attribute the writeback of a page to a cgroup.
 const CONTROLLERS: [&str; 2] = ["io", "memory"];
-/// The cgroup controllers that are enabled if possible, although no I/O or memory limit needs them. With `cpu`, busy members get equal
+/// The cgroup controllers that are enabled if possible, although no I/O or memory limit needs them. With `cpu`, busy members get their
 /// shares of CPU time, however many sessions each has.
 const OPTIONAL_CONTROLLERS: [&str; 2] = ["cpu", "pids"];
 const OWN_NAME: &str = "daemon";
 const PREFIX: &str = "pgstead-";
+const GUARD_PREFIX: &str = "guard-";
+const SESSIONS: &str = "sessions";
+const REPLICATION: &str = "replication";
 
 #[derive(Debug, thiserror::Error)]
 pub enum GroupError {
@@ -91,15 +97,31 @@ impl Groups {
         Ok(Group { path: top.path.join(format!("{PREFIX}{member}")), top })
     }
 
+    pub fn exist(&self) -> bool {
+        self.0.is_ok()
+    }
+
+    /// Protects this much memory of all members together, because no cgroup is better protected than its parent. Returns false if the
+    /// parent has not been made yet.
+    pub fn ensure_protected(&self, total: Bytes) -> Result<bool, GroupError> {
+        match &self.0 {
+            Ok(top) if top.is_ours => Group { path: top.path.clone(), top: top.clone() }.ensure_protected(total),
+            _ => Ok(true),
+        }
+    }
+
     /// Removes the cgroups of all members that are not in `known`. A cgroup that still has processes stays.
     pub fn sweep(&self, known: &BTreeSet<MemberId>) {
         let Ok(entries) = self.0.as_ref().map(|top| fs::read_dir(&top.path)) else { return };
         for entry in entries.into_iter().flatten().flatten() {
             let name = entry.file_name();
-            let member = name.to_str().and_then(|name| name.strip_prefix(PREFIX)).and_then(|id| id.parse().ok());
+            let id = name.to_str().and_then(|name| name.strip_prefix(PREFIX).or(name.strip_prefix(GUARD_PREFIX)));
+let member = id.and_then(|id| id.parse().ok());
             if member.is_some_and(|member| !known.contains(&member)) {
                 // Ignore errors: a busy cgroup is tried again at the next change of the record.
-                let _ = fs::remove_dir(entry.path());
+                for path in [entry.path().join(SESSIONS), entry.path().join(REPLICATION), entry.path()] {
+let _ = fs::remove_dir(path);
+}
             }
         }
     }
@@ -153,7 +175,7 @@ fn disable_controllers(service: &Path) -> Result<(), GroupError> {
     Ok(())
 }
 
-/// The cgroup of one member.
+/// The cgroup of one member, or one of the cgroups that belong to it.
 #[derive(Clone, Debug)]
 pub struct Group {
     path: PathBuf,
@@ -166,6 +188,23 @@ impl Group {
     }
     pub fn into_path(self) -> PathBuf {
         self.path
+    }
+
+    /// The child that holds the postmaster, and all that it starts except replication.
+    pub fn sessions(&self) -> Self {
+        Self { path: self.path.join(SESSIONS), top: self.top.clone() }
+    }
+    pub fn replication(&self) -> Self {
+        Self { path: self.path.join(REPLICATION), top: self.top.clone() }
+    }
+    /// The guard's cgroup. It has no limits, so the guard ends a lease on time while the kernel throttles the member.
+    pub fn of_guard(&self) -> Self {
+        let name = self.path.file_name().unwrap_or_default().to_string_lossy().replacen(PREFIX, GUARD_PREFIX, 1);
+        Self { path: self.path.with_file_name(name), top: self.top.clone() }
+    }
+    /// The cgroup of the daemon and the gateway, if it is a sibling of the members'.
+    pub fn of_daemon(&self) -> Option<Self> {
+        (!self.top.is_ours).then(|| Self { path: self.top.path.join(OWN_NAME), top: self.top.clone() })
     }
 
     #[cfg(test)]
@@ -195,7 +234,33 @@ impl Group {
                 tracing::debug!(error = %chain(&error), "members may not get equal shares of the CPU");
             }
         }
-        ensure_dir(&self.path)
+        [self, &self.sessions(), &self.replication(), &self.of_guard()].iter().try_for_each(|group| ensure_dir(&group.path))
+    }
+
+    /// Enables the controllers for the member's children. Earlier builds kept the processes in the member's cgroup itself, which the
+    /// kernel does not allow then.
+    pub fn ensure_divided(&self) -> Result<(), GroupError> {
+        let sessions = self.sessions().path;
+        for pid in cgroup::processes(&self.path).unwrap_or_default() {
+            cgroup::enter(&sessions, pid).map_err(cannot("move a process into", &sessions))?;
+        }
+        enable(&self.path)?;
+        enable_optional(&self.path)
+    }
+
+    /// Writes an interface file unless it has the value. Returns false if the file is missing, as it is without its controller.
+    pub fn ensure_value(&self, file: &str, wanted: &str) -> Result<bool, GroupError> {
+        let path = self.path.join(file);
+        match fs::read_to_string(&path) {
+            Ok(held) if held.trim() == wanted => Ok(true),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            _ => write(&path, wanted).map(|()| true).map_err(cannot("write", &path)),
+        }
+    }
+
+    /// Sets `memory.low` in whole MiB. The kernel would round another value to pages, and it would never compare as equal.
+    pub fn ensure_protected(&self, Bytes(bytes): Bytes) -> Result<bool, GroupError> {
+        self.ensure_value("memory.low", &(bytes - bytes % (1 << 20)).to_string())
     }
 
     /// Sets the memory limit in `memory.high`, which throttles but never kills. If the kernel killed Postgres, the cluster would fail over.
@@ -215,7 +280,7 @@ impl Group {
         let lines = io_max::changes(&io_max::parse(&read(&path)?), wanted);
         for line in &lines {
             write(&path, line).map_err(cannot("set limits by", &path))?;
-            tracing::info!(group = %self.path.display(), %line, "set the I/O limits");
+            tracing::debug!(group = %self.path.display(), %line, "set the I/O limits");
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ impl MemoryKeeper {
             let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
             let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));
             self.status.note_cgroup(limit, checked, Tick::now());
-            // The memory limit per session is set through the guard, which the kernel may throttle too. So a separate task sets it, and
+            // The memory limit per session is set on processes that the kernel may throttle. So a separate task sets it, and
             // this loop never waits for that task.
             let mut is_removed = false;
             if let Some((applied, task)) = sessions.take_if(|(_, task)| task.is_finished()) {

@@ -31,7 +31,7 @@ pub fn ensure(group: &Group, limit: Option<Bytes>) -> Result<Pressure, GroupErro
     if !is_exhausted {
         return Ok(Pressure::Fits);
     }
-    let processes = cgroup::processes(group.path()).unwrap_or_default();
+    let processes = cgroup::processes(group.sessions().path()).unwrap_or_default();
     let sessions = processes.into_iter().filter_map(client_session);
     if let Some((bytes, session)) =
         sessions.filter(|(bytes, _)| *bytes >= SESSION_BYTES_MIN).max_by_key(|found| found.0)
@@ -104,7 +104,8 @@ mod tests {
             process("walsender pgstead_replication 127.0.0.1(50002) streaming 0/3000000", 60),
             process("checkpointer", 60),
         ];
-        put("cgroup.procs", &processes.iter().map(|process| format!("{}\n", process.id())).collect::<String>());
+        std::fs::create_dir(group.sessions().path()).unwrap();
+        put("sessions/cgroup.procs", &processes.iter().map(|process| format!("{}\n", process.id())).collect::<String>());
         let limited = (Pressure::Fits, (256 * MIB).to_string());
         assert_eq!(check(300, 100), limited, "the kernel can reclaim the page cache");
         assert_eq!(check(270, 2), (Pressure::Exhausted, "max".to_string()));

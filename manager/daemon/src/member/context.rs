@@ -33,6 +33,8 @@ pub struct NodeContext {
     pub run_as: Option<RunAs>,
     /// The cgroups of the members.
     pub groups: Groups,
+    /// The latest division of the host.
+    pub shares: tokio::sync::watch::Receiver<pgstead_agent::fair_shares::Shares>,
     pub instances: Instances,
     /// The path of the `pgstead` binary, from which guards are started.
     pub binary: PathBuf,

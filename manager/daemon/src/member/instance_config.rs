@@ -3,7 +3,6 @@
 use super::context::NodeContext;
 use super::killpoint::{self, When};
 use crate::host::kept_postgres;
-use crate::io_limits::Group;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
@@ -65,7 +64,7 @@ pub fn instance_config(
         guard: GuardLaunch {
             program: context.binary.clone(),
             args: vec!["guard".to_string()],
-            cgroup: context.groups.of(member.id).ok().map(Group::into_path),
+            cgroup: context.groups.of(member.id).ok().map(|group| group.sessions().into_path()),
         },
     })
 }

@@ -12,7 +12,7 @@ use super::upkeep::refused_sessions::RefusedSessions;
 use super::upkeep::{certificates, replication_slots, roles_and_databases, volume_growth};
 use super::{context, instance_config};
 use crate::error_chain::chain;
-use crate::io_limits::{Limiter, MemoryStatus, Wanted};
+use crate::io_limits::{Limiter, MemoryStatus, Share, Wanted};
 use crate::lease;
 use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
@@ -193,14 +193,16 @@ impl MemberTask {
         }
     }
 
-    /// Applies the spec's I/O limits. This runs before each step, so that the limits are in force when Postgres starts.
+    /// Applies the spec's limits and the member's share. This runs before each step, so that the limits are in force when Postgres starts.
     async fn ensure_limited(&mut self, cluster: &ClusterRecord) {
         let guard = self.instance.guard_if_any().await.map(|guard| guard.process());
         let limits = cluster.spec.io_limits;
         let volume = self.volume.as_ref();
         let folders = volume.map(|volume| volume.path.clone()).into_iter();
         let wal = volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone());
-        self.limiter.look(Wanted { limits, folders: folders.chain(wal).collect(), guard }).await;
+        let grant = self.context.shares.borrow().grants.get(&self.cluster).copied();
+        let share = Share::new(cluster, self.member, grant, &self.instance.config().settings);
+        self.limiter.look(Wanted { limits, share, folders: folders.chain(wal).collect(), guard }).await;
     }
 
     /// Opens the member's volume if necessary, and updates the instance's configuration from the record.
@@ -339,7 +341,7 @@ impl MemberTask {
                     .chain(no_wal)
                     .chain(self.collations.finding(&member.name))
                     .chain(refused_symlinks::finding(&self.instance, &member.name))
-                    .chain(self.limiter.finding(cluster.spec.io_limits, &member.name))
+                    .chain(self.limiter.findings(&cluster.spec, &member.name))
                     .chain(self.memory.findings(&member.name, Tick::now()))
                     .chain(self.slots.connections.finding(&cluster.spec.name, &member.name))
                     .chain(self.slots.prepared.finding())
@@ -489,7 +491,10 @@ impl MemberTask {
         let step = action.step();
         let attempt = self.backoff.attempt(step);
         match step {
-            Step::StartStandby => self.watch.note_start(),
+            Step::StartStandby => {
+self.watch.note_start();
+self.limiter.on_postgres_start();
+}
             Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta => self.watch.note_planned_stop(),
             _ => {}
         }

@@ -1,6 +1,8 @@
 //! Classifies Postgres processes by their titles, above all to find logins in progress, which no view lists before Postgres 18. Each login
 //! occupies a connection slot, even one reserved for superusers, for up to a minute if its client stays silent.
 
+use super::role_names::REPLICATION_ROLE;
+use pgstead_types::followers::FOLLOWER_ROLE;
 use crate::instance::InstanceConfig;
 use crate::proc::{self, ProcessId};
 use pgstead_types::Incarnation;
@@ -30,6 +32,17 @@ pub fn is_client(title: &str) -> bool {
     activity.starts_with("parallel worker ") || (has_peer && !activity.starts_with("walsender "))
 }
 
+/// Whether the process receives or replays WAL, or sends it to a member or follower.
+pub fn is_replication(title: &str) -> bool {
+    let Some(activity) = activity(title).filter(|_| !is_client(title)) else { return false };
+    let mut words = activity.split_whitespace();
+    match words.next() {
+        Some("walreceiver" | "startup") => true,
+        Some("walsender") => words.next().is_some_and(|role| [REPLICATION_ROLE, FOLLOWER_ROLE].contains(&role)),
+        _ => false,
+    }
+}
+
 pub fn title_of(pid: i32) -> String {
     proc::command_line(pid).into_iter().next().unwrap_or_default()
 }
@@ -57,6 +70,21 @@ pub fn end_stalled(config: &InstanceConfig, before: &[ProcessId]) -> io::Result<
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn replication_is_distinguished_from_a_client_with_a_similar_name() {
+        let incarnation = Incarnation { member: pgstead_types::MemberId::from_u128(7), number: 1 };
+        for (activity, expected) in [
+            ("walreceiver streaming 0/3000000", true),
+            ("startup recovering 000000010000000000000003", true),
+            ("walsender pgstead_replication 10.0.0.8(41022) streaming 0/3000000", true),
+            ("startup app 10.0.0.7(41022) SELECT", false),
+            ("walsender app [local] SELECT", false),
+            ("checkpointer ", false),
+        ] {
+            assert_eq!(is_replication(&format!("postgres: {incarnation}: {activity}")), expected, "{activity}");
+        }
+    }
 
     #[test]
     fn a_login_is_distinguished_from_an_unlisted_worker() {

@@ -101,6 +101,12 @@ impl Instance {
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
+        if let Some(group) = &config.guard.cgroup
+            && let Err(error) = crate::cgroup::enter(group, guard.process().pid)
+        {
+            // A member without resource limits is better than no member. The daemon moves Postgres into the cgroup later.
+            tracing::warn!(group = %group.display(), %error, "Postgres starts outside its cgroup");
+        }
         let postmaster = config.programs().start_postmaster(&guard, args).await?;
         // The postmaster starts with the files just written, so they are in effect without a reload.
         self.note_seen(applied.generation)?;
