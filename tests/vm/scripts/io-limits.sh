@@ -41,8 +41,8 @@ device() { findmnt -n -o MAJ:MIN --target "$data" | tr -d " "; }
 # The only member's group below $1 says so.
 limited() { grep -qx "$(device) rbps=max wbps=$2 riops=max wiops=$3" "$1"/pgstead-*/io.max || { cat "$1"/pgstead-*/io.max; false; }; }
 unlimited() { [ -z "$(cat "$1"/pgstead-*/io.max)" ] || { cat "$1"/pgstead-*/io.max; false; }; }
-# Guard and postmaster are in it.
-inside() { grep -qx "$(guard)" "$1"/pgstead-*/cgroup.procs && grep -qx "$(postmaster)" "$1"/pgstead-*/cgroup.procs; }
+# The postmaster is in it, and the guard beside it.
+inside() { grep -qx "$(guard)" "$1"/guard-*/cgroup.procs && grep -qx "$(postmaster)" "$1"/pgstead-*/sessions/cgroup.procs; }
 export -f guard postmaster device limited unlimited inside
 
 pgstead pool create nvme --device /dev/vdc --yes
@@ -125,7 +125,7 @@ say "limits hold for the next guard's Postgres"
 
 kill_group "$unit"
 kill_group "$members"
-rmdir "$members"/pgstead-* "$members" "$unit"/daemon
+rmdir "$members"/pgstead-*/*/ "$members"/*/ "$members" "$unit"/daemon
 umount /var/lib/pgstead/volumes/nvme/*
 vgchange -q -an nvme
 start_daemon
@@ -139,8 +139,8 @@ before=$(postmaster)
 old=$unit/$(basename "$members"/pgstead-*)
 mkdir "$old"
 for group in /sys/fs/cgroup "$(dirname "$unit")" "$unit"; do echo "+io +memory" >"$group/cgroup.subtree_control"; done
-until [ -z "$(cat "$members"/pgstead-*/cgroup.procs)" ]; do
-    for pid in $(cat "$members"/pgstead-*/cgroup.procs); do echo "$pid" >"$old/cgroup.procs" || true; done
+until [ -z "$(cat "$members"/{guard-*,pgstead-*/*}/cgroup.procs)" ]; do
+    for pid in $(cat "$members"/{guard-*,pgstead-*/*}/cgroup.procs); do echo "$pid" >"$old/cgroup.procs" || true; done
 done
 ! bash -c "echo \$\$ >$unit/cgroup.procs" 2>/dev/null || fail "the kernel would take a process here, so this shows nothing"
 stop_post
@@ -150,6 +150,17 @@ start_daemon
 within 60 bash -c "inside $members && limited $members 4194304 max"
 [ "$(postmaster)" = "$before" ] || fail "Postgres was started anew"
 say "a daemon starts where an earlier build has left members in its unit, and moves them out of it"
+
+# As another earlier build has left it: the guard and Postgres are in the member's cgroup, which has no children.
+kill_daemon
+member=$(echo "$members"/pgstead-*)
+for name in $(cat "$member/cgroup.subtree_control"); do echo "-$name" >"$member/cgroup.subtree_control"; done
+for pid in $(cat "$members"/{guard-*,pgstead-*/*}/cgroup.procs); do echo "$pid" >"$member/cgroup.procs" || true; done
+within 20 rmdir "$member"/*/ "$members"/guard-*
+start_daemon
+within 60 bash -c "inside $members && grep -w cpu $member/cgroup.subtree_control"
+[ "$(postmaster)" = "$before" ] || fail "Postgres was restarted"
+say "the cgroup of a running member is divided"
 
 # A daemon that was started all the same, as systemd 254 to 257 do, leaves the unit as the next start needs it.
 kill_daemon
@@ -181,6 +192,6 @@ within 60 pgstead psql app -- -At -c "SELECT 1"
 timeout 60 pgstead cluster delete app --now --yes || fail "the cluster is not deleted"
 kill_daemon
 start_daemon
-within 30 bash -c "! ls -d $members/pgstead-*"
+within 30 bash -c "! ls -d $members/*/"
 say "nothing is left of a member that is gone"
 kill_group "$unit"

@@ -15,11 +15,13 @@ const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
-const SCRIPTS: [(&str, usize, u64); 9] = [
+const SCRIPTS: [(&str, usize, u64); 11] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
     ("pool-repair.sh", 3, 6),
     ("io-limits.sh", 2, 8),
+    ("cpu-shares.sh", 1, 8),
+    ("disk-shares.sh", 2, 8),
     ("encrypted-pool.sh", 2, 6),
     ("wal-volume.sh", 2, 6),
     ("backups.sh", 2, 6),
