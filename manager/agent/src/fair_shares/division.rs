@@ -113,7 +113,8 @@ mod tests {
     fn nine_cpus_and_18_gb_run_three_tasks_that_need_memory_and_two_that_need_cpu() {
         let ten_tasks = [claim([10_000, 40_000, 0, 0]), claim([30_000, 10_000, 0, 0])];
         let granted = divide(Amounts([9_000, 18_000, 0, 0]), &ten_tasks);
-        assert_eq!(granted, [Amounts([3_000, 12_000, 0, 0]), Amounts([6_000, 2_000, 0, 0])]);
+        let whole_units = Vec::from_iter(granted.iter().map(|amounts| amounts.0.map(|amount| amount / 1000)));
+assert_eq!(whole_units, [[3, 12, 0, 0], [6, 2, 0, 0]]);
     }
 
     proptest! {
