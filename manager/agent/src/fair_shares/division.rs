@@ -114,7 +114,7 @@ mod tests {
         let ten_tasks = [claim([10_000, 40_000, 0, 0]), claim([30_000, 10_000, 0, 0])];
         let granted = divide(Amounts([9_000, 18_000, 0, 0]), &ten_tasks);
         let whole_units = Vec::from_iter(granted.iter().map(|amounts| amounts.0.map(|amount| amount / 1000)));
-assert_eq!(whole_units, [[3, 12, 0, 0], [6, 2, 0, 0]]);
+        assert_eq!(whole_units, [[3, 12, 0, 0], [6, 2, 0, 0]]);
     }
 
     proptest! {

@@ -82,9 +82,17 @@ impl GatewayHealth {
     }
 
     /// Sets the clusters' byte rates, and returns the bytes that each process has relayed. A process that does not answer is left out.
-    pub async fn limit_bytes(&self, per_second: &BTreeMap<ClusterId, Bytes>) -> BTreeMap<Slot, BTreeMap<ClusterId, Bytes>> {
+    pub async fn limit_bytes(
+        &self,
+        per_second: &BTreeMap<ClusterId, Bytes>,
+    ) -> BTreeMap<Slot, BTreeMap<ClusterId, Bytes>> {
         let ask = |slot| async move {
-            Some((slot, within(COUNTERS_TIME, processes::limit_bytes(&self.state_dir, slot, per_second.clone())).await.ok()??))
+            Some((
+                slot,
+                within(COUNTERS_TIME, processes::limit_bytes(&self.state_dir, slot, per_second.clone()))
+                    .await
+                    .ok()??,
+            ))
         };
         join_all(Slot::all().map(ask)).await.into_iter().flatten().collect()
     }

@@ -9,5 +9,6 @@ pub mod hooks_config;
 pub mod identity;
 pub mod kept_postgres;
 pub mod mesh_config;
+pub mod pace;
 pub mod resources_config;
 pub mod saved_keys;

@@ -116,12 +116,12 @@ impl Groups {
         for entry in entries.into_iter().flatten().flatten() {
             let name = entry.file_name();
             let id = name.to_str().and_then(|name| name.strip_prefix(PREFIX).or(name.strip_prefix(GUARD_PREFIX)));
-let member = id.and_then(|id| id.parse().ok());
+            let member = id.and_then(|id| id.parse().ok());
             if member.is_some_and(|member| !known.contains(&member)) {
                 // Ignore errors: a busy cgroup is tried again at the next change of the record.
                 for path in [entry.path().join(SESSIONS), entry.path().join(REPLICATION), entry.path()] {
-let _ = fs::remove_dir(path);
-}
+                    let _ = fs::remove_dir(path);
+                }
             }
         }
     }
@@ -234,7 +234,9 @@ impl Group {
                 tracing::debug!(error = %chain(&error), "members may not get equal shares of the CPU");
             }
         }
-        [self, &self.sessions(), &self.replication(), &self.of_guard()].iter().try_for_each(|group| ensure_dir(&group.path))
+        [self, &self.sessions(), &self.replication(), &self.of_guard()]
+            .iter()
+            .try_for_each(|group| ensure_dir(&group.path))
     }
 
     /// Enables the controllers for the member's children. Earlier builds kept the processes in the member's cgroup itself, which the

@@ -52,7 +52,9 @@ impl Divider {
                 let groups = self.groups.clone();
                 match tokio::task::spawn_blocking(move || groups.ensure_protected(total)).await {
                     Ok(Ok(true)) => protected = total,
-                    Ok(Err(error)) => tracing::debug!(error = %chain(&error), "the members' page cache is not protected"),
+                    Ok(Err(error)) => {
+                        tracing::debug!(error = %chain(&error), "the members' page cache is not protected")
+                    }
                     // The first member may not have made the parent cgroup yet.
                     Ok(Ok(false)) | Err(_) => {}
                 }

@@ -105,7 +105,10 @@ mod tests {
             process("checkpointer", 60),
         ];
         std::fs::create_dir(group.sessions().path()).unwrap();
-        put("sessions/cgroup.procs", &processes.iter().map(|process| format!("{}\n", process.id())).collect::<String>());
+        put(
+            "sessions/cgroup.procs",
+            &processes.iter().map(|process| format!("{}\n", process.id())).collect::<String>(),
+        );
         let limited = (Pressure::Fits, (256 * MIB).to_string());
         assert_eq!(check(300, 100), limited, "the kernel can reclaim the page cache");
         assert_eq!(check(270, 2), (Pressure::Exhausted, "max".to_string()));

@@ -16,8 +16,8 @@ mod traffic;
 
 pub use cgroups::{Group, Groups};
 pub use divider::Divider;
-pub use share::Share;
 pub use memory::{MemoryKeeper, MemoryStatus};
+pub use share::Share;
 
 use crate::error_chain::chain;
 use cgroups::GroupError;

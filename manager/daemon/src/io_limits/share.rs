@@ -6,10 +6,10 @@ use super::io_max::IoMax;
 use pgstead_agent::fair_shares::Grant;
 use pgstead_replication::instance::is_replication_title;
 use pgstead_replication::{cgroup, proc};
+use pgstead_types::MemberId;
 use pgstead_types::io_limits::{IoLimits, IoRate};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::resources::Cpus;
-use pgstead_types::MemberId;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -41,7 +41,12 @@ pub(super) fn may_throttle(cluster: &ClusterRecord) -> bool {
 }
 
 impl Share {
-    pub fn new(cluster: &ClusterRecord, member: MemberId, grant: Option<Grant>, settings: &BTreeMap<String, String>) -> Self {
+    pub fn new(
+        cluster: &ClusterRecord,
+        member: MemberId,
+        grant: Option<Grant>,
+        settings: &BTreeMap<String, String>,
+    ) -> Self {
         let in_force = grant.filter(|_| may_throttle(cluster));
         // The grant may be older than the member's role.
         let leads = cluster.leadership.leader() == Some(member);
@@ -69,7 +74,8 @@ impl Share {
         let (sessions, replication) = (member.sessions(), member.replication());
         // Replication leaves before the caps come.
         move_replication(&sessions, &replication);
-        let disks = folders.iter().filter(|_| !self.rates.is_none()).filter_map(|folder| device::disk_below(folder).ok());
+        let disks =
+            folders.iter().filter(|_| !self.rates.is_none()).filter_map(|folder| device::disk_below(folder).ok());
         sessions.ensure_limits(&disks.map(|disk| (disk, self.rates)).collect::<IoMax>())?;
         if let Some(grant) = self.grant {
             member.ensure_value("cpu.weight", &grant.cpu_weight.to_string())?;

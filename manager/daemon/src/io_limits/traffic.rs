@@ -29,7 +29,8 @@ impl Traffic {
         for (slot, clusters) in &counters {
             let Some(before) = self.counters.get(slot) else { continue };
             for (cluster, Bytes(total)) in clusters {
-                *moved.entry(*cluster).or_default() += total.saturating_sub(before.get(cluster).map_or(0, |bytes| bytes.0));
+                *moved.entry(*cluster).or_default() +=
+                    total.saturating_sub(before.get(cluster).map_or(0, |bytes| bytes.0));
                 self.rates.entry(*cluster).or_default();
             }
         }
@@ -40,7 +41,8 @@ impl Traffic {
                 let sum = u128::from(held) * window_ms.saturating_sub(elapsed_ms) + bytes * 1000;
                 u64::try_from(sum / window_ms.max(elapsed_ms)).unwrap_or(u64::MAX)
             };
-            *rates = Rates { recent: average(rates.recent, RECENT_MS), sustained: average(rates.sustained, SUSTAINED_MS) };
+            *rates =
+                Rates { recent: average(rates.recent, RECENT_MS), sustained: average(rates.sustained, SUSTAINED_MS) };
             rates.sustained > 0
         });
         (self.counters, self.read_at) = (counters, now);
@@ -55,7 +57,8 @@ mod tests {
     fn a_restart_of_the_daemon_or_the_gateway_is_no_spike() {
         let (mut traffic, cluster) = (Traffic::default(), ClusterId::from_u128(1));
         let mut note = |second: u64, total: u64| {
-            traffic.note([(Slot::default(), [(cluster, Bytes(total))].into())].into(), Tick::from_millis(second * 1000));
+            traffic
+                .note([(Slot::default(), [(cluster, Bytes(total))].into())].into(), Tick::from_millis(second * 1000));
             traffic.rates.get(&cluster).map(|rates| rates.recent)
         };
         assert_eq!(note(0, 1 << 40), None);

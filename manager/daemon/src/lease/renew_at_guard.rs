@@ -59,7 +59,7 @@ impl LeaseKeeper {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = held.changed() => if changed.is_err() { return },
                 changed = record.wait_until(|next| next.revision != revision) => if changed.is_err() { return },
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = crate::host::pace::next_beat(CHECK_EVERY) => {}
             }
         }
     }

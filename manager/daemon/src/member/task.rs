@@ -492,9 +492,9 @@ impl MemberTask {
         let attempt = self.backoff.attempt(step);
         match step {
             Step::StartStandby => {
-self.watch.note_start();
-self.limiter.on_postgres_start();
-}
+                self.watch.note_start();
+                self.limiter.on_postgres_start();
+            }
             Step::Fence | Step::StopCleanly | Step::Convert | Step::TakeDelta => self.watch.note_planned_stop(),
             _ => {}
         }

@@ -75,7 +75,7 @@ impl Watched {
             let (watched, now) = (self.clone(), clock.now());
             let reload = async {
                 let _ = tokio::task::spawn_blocking(move || watched.reload(now)).await;
-                tokio::time::sleep(READ_EVERY).await;
+                crate::host::pace::next_beat(READ_EVERY).await;
             };
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,

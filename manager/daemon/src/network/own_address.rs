@@ -49,7 +49,7 @@ impl OwnAddress {
             logged_reason = why;
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = crate::host::pace::next_beat(CHECK_EVERY) => {}
             }
         }
     }

@@ -76,7 +76,7 @@ impl OwnTrust {
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = changes.wait_until(|next| state(next) != followed) => if changed.is_err() { return },
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = crate::host::pace::next_beat(CHECK_EVERY) => {}
             }
         }
     }

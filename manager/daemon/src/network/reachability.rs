@@ -80,7 +80,7 @@ impl Reachability {
             });
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(CHECK_EVERY) => {}
+                () = crate::host::pace::next_beat(CHECK_EVERY) => {}
             }
         }
     }

@@ -18,7 +18,7 @@ use crate::hooks::Hooks;
 use crate::host::command;
 use crate::host::kept_postgres::KeptPostgres;
 use crate::internal_routes::{self, Internal};
-use crate::io_limits::Groups;
+use crate::io_limits::{Divider, Groups};
 use crate::lease::{Leases, RefusalQueues};
 use crate::member::settings_check::SettingsCheck;
 use crate::member::{NodeContext, supervise};
@@ -340,6 +340,7 @@ impl<'a> Services<'a> {
     /// Starts the pools' maintenance, the sampling, and the supervisor that starts a task for each member. Returns the supervisor's task.
     pub fn start_pools_and_members(&self, session: u64, stop: &Stop) -> anyhow::Result<JoinHandle<()>> {
         let LocalHost { config, layout, identity, .. } = self.host;
+        let shares = watch::Sender::default();
         let context = NodeContext {
             config: config.clone(),
             layout: layout.clone(),
@@ -349,6 +350,7 @@ impl<'a> Services<'a> {
             postgres: self.host.postgres.clone(),
             run_as: self.host.run_as,
             groups: Groups::find(config.cgroup.as_deref()),
+            shares: shares.subscribe(),
             instances: self.instances.clone(),
             binary: command::own_binary().context("cannot find this binary's path")?,
             peers: self.peers.clone(),
@@ -370,6 +372,15 @@ impl<'a> Services<'a> {
             peaks_directory: layout.peaks(),
         };
         tokio::spawn(measuring.run(stop.clone()));
+        let divider = Divider {
+            consensus: self.consensus.clone(),
+            usage: self.usage.watch(),
+            gateway: self.gateway.clone(),
+            storage: self.storage.clone(),
+            groups: context.groups.clone(),
+            shares,
+        };
+        tokio::spawn(divider.run(stop.clone()));
         let sampler = Sampler {
             usage: self.usage.clone(),
             history: self.history.clone(),

@@ -2,10 +2,10 @@
 //! occupies a connection slot, even one reserved for superusers, for up to a minute if its client stays silent.
 
 use super::role_names::REPLICATION_ROLE;
-use pgstead_types::followers::FOLLOWER_ROLE;
 use crate::instance::InstanceConfig;
 use crate::proc::{self, ProcessId};
 use pgstead_types::Incarnation;
+use pgstead_types::followers::FOLLOWER_ROLE;
 use rustix::process::Signal;
 use std::io;
 

@@ -2,6 +2,7 @@
 
 mod autoscale;
 mod controller;
+mod fair_shares;
 mod follow;
 mod measure;
 mod routes;
