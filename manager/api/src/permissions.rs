@@ -136,6 +136,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("GET", "/v1/addresses", Viewer, Deployment),
     ("PUT", "/v1/addresses/{address}", Admin, Deployment),
     ("DELETE", "/v1/addresses/{address}", Admin, Deployment),
+    // The clusters' ports.
+    ("GET", "/v1/ports", Viewer, Deployment),
+    ("POST", "/v1/ports", Admin, Deployment),
     // The shared port.
     ("GET", "/v1/shared-port", Viewer, Deployment),
     ("PUT", "/v1/shared-port", Admin, Deployment),

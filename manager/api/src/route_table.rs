@@ -21,6 +21,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::clients::routes())
         .merge(routes::dns::routes())
         .merge(routes::sessions::routes())
+        .merge(routes::ports::routes())
         .merge(routes::shared_port::routes())
         .merge(routes::certificates::routes())
         .merge(routes::maintenance::routes())

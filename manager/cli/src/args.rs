@@ -24,6 +24,7 @@ mod lock_out;
 mod mesh;
 mod objects;
 mod placement;
+mod ports;
 mod project;
 mod queries;
 mod replay;
@@ -60,6 +61,7 @@ pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
+pub use ports::PortsCommands;
 pub use project::ProjectCommands;
 pub use queries::{CancelArgs, QueriesArgs, QueriesCommands};
 pub use replay::ReplayCommands;
@@ -106,6 +108,9 @@ pub enum Commands {
     /// Give clusters names under a domain, and show the nodes that answer DNS queries
     #[command(subcommand)]
     Dns(DnsCommands),
+    /// Show or widen the ranges from which clusters get their ports
+    #[command(subcommand)]
+    Ports(PortsCommands),
     /// Serve all clusters on one port, chosen by the host name that a client dials
     #[command(subcommand)]
     SharedPort(SharedPortCommands),

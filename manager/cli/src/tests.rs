@@ -24,6 +24,7 @@ mod findings;
 mod gateway_keys;
 mod history;
 mod lines;
+mod ports;
 mod projects;
 mod queries;
 mod sessions;

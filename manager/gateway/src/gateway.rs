@@ -53,6 +53,7 @@ impl Gateway {
             pools: Pools::new(routes.subscribe(), catalogs.clone()),
             replicas: Replicas::new(routes.subscribe()),
             routes,
+            watches: Default::default(),
             registry: Registry::start(stopping.subscribe()),
             rate_limits: RateLimits::default(),
             byte_rates: Default::default(),

@@ -7,10 +7,10 @@ use crate::session;
 use crate::shared::Shared;
 use std::collections::BTreeMap;
 use std::os::fd::{AsFd, OwnedFd};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 use tokio::net::TcpListener;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::task::JoinHandle;
 
 /// How often a taken address is tried again: seldom enough to cost nothing.
@@ -29,6 +29,8 @@ pub struct Listeners {
     /// The sockets of the previous gateway process, until the next `ensure`.
     inherited: BTreeMap<String, TcpListener>,
     tasks: BTreeMap<String, Accepting>,
+    /// The table whose addresses `tasks` has.
+    ensured: RouteTable,
     status: watch::Sender<Listening>,
     /// Each client connection holds a receiver. It changes when this process stops accepting.
     connections: watch::Sender<()>,
@@ -57,6 +59,7 @@ impl Listeners {
             is_open: false,
             inherited: BTreeMap::new(),
             tasks: BTreeMap::new(),
+            ensured: RouteTable::default(),
             status: watch::Sender::default(),
             connections: watch::Sender::default(),
         }
@@ -87,16 +90,17 @@ impl Listeners {
         if !self.is_open {
             return;
         }
-        let wanted = calc_sockets(table);
+        let before = std::mem::replace(&mut self.ensured, table.clone());
+        let mut changed = table.ports.changed_since(&before.ports);
+        if !table.network.shared_hosts().eq(before.network.shared_hosts()) {
+            changed.extend(table.ports.changed_since(&Default::default()));
+        }
+        let wanted = calc_sockets(table, &changed);
         let mut inherited = std::mem::take(&mut self.inherited);
         inherited.retain(|address, _| wanted.contains_key(address));
-        let unwanted: Vec<String> = self
-            .tasks
-            .iter()
-            .filter(|(address, accepting)| wanted.get(*address) != Some(&accepting.to))
-            .map(|(address, _)| address.clone())
-            .collect();
-        for address in unwanted {
+        let unwanted =
+            calc_sockets(&before, &changed).into_iter().filter(|(address, to)| wanted.get(address) != Some(to));
+        for (address, _) in Vec::from_iter(unwanted) {
             if let Some(accepting) = self.tasks.remove(&address) {
                 accepting.stop().await;
             }
@@ -119,12 +123,26 @@ impl Listeners {
     /// Stops accepting. Sessions go on.
     pub async fn close(&mut self) {
         self.is_open = false;
+        self.ensured = RouteTable::default();
         for accepting in std::mem::take(&mut self.tasks).into_values() {
             accepting.stop().await;
         }
         self.status.send_modify(Listening::clear);
         self.connections.send_replace(());
     }
+}
+
+/// The clusters' ports may take a third of the process's open files. A handover needs as many again, and the rest is for sessions.
+fn take_file(service: &Service) -> std::io::Result<Option<SemaphorePermit<'static>>> {
+    static FILES: LazyLock<Semaphore> = LazyLock::new(|| {
+        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
+        Semaphore::new((limit / 3).min(Semaphore::MAX_PERMITS))
+    });
+    let file = matches!(service, Service::Cluster(..)).then(|| FILES.try_acquire());
+    file.transpose().map_err(|_| {
+        std::io::Error::other("the clusters' ports have used up their third of the limit of open files (LimitNOFILE)")
+    })
 }
 
 async fn listen(
@@ -138,10 +156,11 @@ async fn listen(
 ) {
     let service = &served.service;
     let mut tried = Some(tried);
-    let listener = loop {
-        let result = match socket.get() {
-            Some(inherited) => Ok(inherited),
-            None => served.bind().await.map(|bound| socket.get_or_init(|| bound)),
+    let (listener, _file) = loop {
+        let result = match (socket.get(), take_file(service)) {
+            (Some(inherited), file) => Ok((inherited, file.ok().flatten())),
+            (None, Ok(file)) => Box::pin(served.bind()).await.map(|bound| (socket.get_or_init(|| bound), file)),
+            (None, Err(why)) => Err(why),
         };
         let state = result.as_ref().map(|_| ()).map_err(ToString::to_string);
         status.send_if_modified(|status| {

@@ -1,14 +1,17 @@
-//! Receives the routes from the daemon, as one JSON line at every change. Without the daemon, the last routes stay in force.
+//! Receives the routes from the daemon, as lines of JSON: all routes, then changes. Without the daemon, the last routes stay in force.
 //! It reports back the applied revision and trust serial, the process's stage, the sessions during a planned change, and problems.
 
 use crate::addresses;
 use crate::handover::{Succession, TakeOverError, answer_all};
 use crate::listener::Listening;
 use crate::processes::{AddressError, ComputedNames, Hello, HiddenState, Stage, Status, socket_for_retired};
+use crate::routing_table::RouteTable;
+use crate::saved_routes::save_each;
 use crate::shared::{Shared, Stopping};
 use crate::state_dir::{StateDir, StateDirError};
 use pgstead_types::Tick;
-use pgstead_types::routes::{GatewayReport, Routes};
+use pgstead_types::routes::GatewayReport;
+use pgstead_types::routes::changes::RouteSet;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,17 +28,23 @@ const SAY_DEADLINE: Duration = Duration::from_secs(5);
 /// Distrusting clients cause at most one line to the daemon in this time.
 const DISTRUST_PAUSE: Duration = Duration::from_secs(1);
 
-/// The most pools, and the most databases, that a status names for findings.
+/// The most pools, databases, addresses and certificates that a status names, of each kind.
 const FINDINGS_MAX: usize = 20;
+/// A longer line is read on another thread, so that its certificates do not hold up the sessions.
+const SHORT_LINE_BYTES_MAX: usize = 64 << 10;
 
 pub struct RoutesFeed {
     shared: Arc<Shared>,
     succession: Arc<Succession>,
-    /// The last accepted line, to be written by a task of its own: a stalled disk must not delay the next routes.
-    save: watch::Sender<Vec<u8>>,
-    /// The routes in that line, without the lines between hosts. A change of those alone is not saved.
-    saved: Option<Routes>,
-    certificate_errors: Vec<AddressError>,
+    save: watch::Sender<Option<RouteSet>>,
+    /// Whether the previous line of this connection is in force. A change builds on that line.
+    has_base: bool,
+}
+
+/// The first addresses that accept connections, and the first that do not.
+struct Ports {
+    listening: Vec<String>,
+    taken: Vec<AddressError>,
 }
 
 impl RoutesFeed {
@@ -43,10 +52,7 @@ impl RoutesFeed {
     pub fn new(shared: Arc<Shared>, state_dir: StateDir) -> Result<(Self, UnixListener), StateDirError> {
         let requests = state_dir.listen()?;
         let succession = Arc::new(Succession::new(shared.clone(), state_dir));
-        Ok((
-            Self { shared, succession, save: watch::Sender::default(), saved: None, certificate_errors: Vec::new() },
-            requests,
-        ))
+        Ok((Self { shared, succession, save: watch::Sender::default(), has_base: false }, requests))
     }
 
     fn stage(&self) -> Stage {
@@ -60,9 +66,12 @@ impl RoutesFeed {
         {
             // A line that was down when the routes were saved may have healed since.
             routes.network.lines = Default::default();
-            match self.apply(&routes).await {
-                Ok(()) => tracing::info!(revision = routes.revision, "serving from saved routes"),
-                Err(why) => tracing::warn!(why = %why.why, "the saved routes cannot be used; waiting for the daemon"),
+            match RouteTable::default().try_next(routes) {
+                Ok(table) => {
+                    self.apply(&table).await;
+                    tracing::info!(revision = table.revision, "serving from saved routes");
+                }
+                Err(why) => tracing::warn!(%why, "the saved routes cannot be used; waiting for the daemon"),
             }
         }
     }
@@ -142,44 +151,50 @@ impl RoutesFeed {
             stage: self.stage(),
             hold_ms: u64::try_from(self.shared.options.hold.as_millis()).unwrap_or(u64::MAX),
             connections_max: self.shared.options.connections_max,
+            takes_changes: true,
         };
         if let Err(why) = say(&mut writes, &hello).await {
             return why;
         }
         let mut distrusting = self.shared.distrusting.subscribe();
         let (mut refused, mut said_at) = (None, Tick::now());
+        let mut ports = self.sum_up(&listening.borrow_and_update());
+        self.has_base = false;
         loop {
             let distrust_changed = async {
                 tokio::time::sleep(DISTRUST_PAUSE.saturating_sub(Tick::now().since(said_at))).await;
                 distrusting.changed().await
             };
             tokio::select! {
-                           line = lines.next_segment() => match line {
-                               Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
-                               Err(why) => return why,
-                               Ok(Some(line)) => refused = self.on_line(line).await.err(),
-                           },
-                           _ = distrust_changed => {}
-                           Ok(()) = dns.changed() => {}
-                           Ok(()) = parking.changed() => {}
-                           Ok(()) = wakes.changed() => {}
-                           Ok(()) = addresses.changed() => {}
-                           Ok(()) = hidden_state.changed() => {}
-                           Ok(()) = computed_names.changed() => {}
-                           // A process that has just taken over saves the routes that it got before.
-                           Ok(()) = stage.changed() => {
-            self.save.send_if_modified(|line| !line.is_empty());
+                line = lines.next_segment() => match line {
+                    Ok(None) => return std::io::ErrorKind::UnexpectedEof.into(),
+                    Err(why) => return why,
+                    Ok(Some(line)) => refused = self.on_line(line).await.err(),
+                },
+                _ = distrust_changed => {}
+                Ok(()) = dns.changed() => {}
+                Ok(()) = parking.changed() => {}
+                Ok(()) = wakes.changed() => {}
+                Ok(()) = addresses.changed() => {}
+                Ok(()) = hidden_state.changed() => {}
+                Ok(()) = computed_names.changed() => {}
+                // A process that has just taken over saves the routes that it got before.
+                Ok(()) = stage.changed() => {
+                    self.save.send_if_modified(|routes| routes.is_some());
+                }
+                changed = listening.changed() => {
+                    if changed.is_err() {
+                        return std::io::ErrorKind::UnexpectedEof.into();
+                    }
+                    listening.mark_changed();
+                }
             }
-                           changed = listening.changed() => {
-                               if changed.is_err() {
-                                   return std::io::ErrorKind::UnexpectedEof.into();
-                               }
-                           }
-                       }
-            let state = listening.borrow_and_update().clone();
+            if listening.has_changed().unwrap_or(false) {
+                ports = self.sum_up(&listening.borrow_and_update());
+            }
             distrusting.mark_unchanged();
             parking.mark_unchanged();
-            if let Err(why) = say(&mut writes, &self.status(&state, refused.clone())).await {
+            if let Err(why) = say(&mut writes, &self.status(&ports, refused.clone())).await {
                 return why;
             }
             said_at = Tick::now();
@@ -187,48 +202,48 @@ impl RoutesFeed {
     }
 
     async fn on_line(&mut self, line: Vec<u8>) -> Result<(), AddressError> {
-        let whole = |why: String| AddressError { address: String::new(), why };
-        let mut routes: Routes = serde_json::from_slice(&line).map_err(|why| {
-            tracing::error!(%why, "the daemon sent invalid routes; the previous routes stay in force");
-            whole(format!("not routes: {why}"))
+        let (current, is_short) = (self.shared.routes.borrow().clone(), line.len() <= SHORT_LINE_BYTES_MAX);
+        let has_base = std::mem::take(&mut self.has_base);
+        let build = move || {
+            let routes = RouteSet::read_line(&line, has_base.then_some(&current.source));
+            drop(line);
+            current.try_next(routes.map_err(|why| format!("not routes: {why}"))?).map_err(|why| why.to_string())
+        };
+        let built = match is_short {
+            true => build(),
+            false => tokio::task::spawn_blocking(build).await.unwrap_or_else(|ended| Err(ended.to_string())),
+        };
+        let next = built.map_err(|why| {
+            tracing::error!(%why, "the last routes stay in force");
+            AddressError { address: String::new(), why }
         })?;
-        self.apply(&routes)
-            .await
-            .inspect_err(|why| tracing::error!(why = %why.why, "the last routes stay in force"))?;
-        routes.network.lines = Default::default();
-        if self.saved.as_ref() != Some(&routes) {
-            self.saved = Some(routes);
-            self.save.send_replace(line);
-        }
+        self.apply(&next).await;
+        self.has_base = true;
+        self.save.send_replace(Some(next.source));
         Ok(())
     }
 
-    /// Puts routes in force: sessions of deposed leaders end and waiting ones go on at the very send below.
-    async fn apply(&mut self, routes: &Routes) -> Result<(), AddressError> {
-        let current = self.shared.routes.borrow().clone();
-        let (next, errors) =
-            current.try_next(routes).map_err(|why| AddressError { address: String::new(), why: why.to_string() })?;
-        for (address, why) in &errors {
-            tracing::error!(%address, %why, "cannot use a certificate");
-        }
-        self.certificate_errors =
-            errors.into_iter().map(|(address, why)| AddressError { address, why: why.to_string() }).collect();
-        let next = Arc::new(next);
-        self.shared.put_routes(next.clone());
-        if current.clusters.keys().any(|id| !next.clusters.contains_key(id)) {
-            self.shared.retain_clusters(&next);
-        }
-        self.succession.listeners.lock().await.ensure(&next).await;
-        Ok(())
+    /// Puts routes in force. Sessions of deposed leaders end, and waiting ones go on, before any port is opened.
+    async fn apply(&self, next: &RouteTable) {
+        self.shared.put_routes(next);
+        self.succession.listeners.lock().await.ensure(next).await;
     }
 
-    fn status(&self, state: &Listening, refused: Option<AddressError>) -> Status {
-        let table = self.shared.routes.borrow().clone();
-        // A shared address that cannot be bound has a report of its own, and does not make the gateway unhealthy.
-        let own = state.iter().filter(|(address, _)| table.network.on_shared_host(address).is_none());
-        let taken = own.filter_map(|(address, state)| {
-            state.as_ref().err().map(|why| AddressError { address: address.clone(), why: why.clone() })
+    fn sum_up(&self, state: &Listening) -> Ports {
+        let network = self.shared.routes.borrow().network.clone();
+        let taken = state.iter().filter_map(|(address, state)| {
+            // A shared address that cannot be bound has a report of its own, and does not make the gateway unhealthy.
+            let why = state.as_ref().err().filter(|_| network.on_shared_host(address).is_none())?;
+            Some(AddressError { address: address.clone(), why: why.clone() })
         });
+        let listening = state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone());
+        Ports { listening: listening.take(FINDINGS_MAX).collect(), taken: taken.take(FINDINGS_MAX).collect() }
+    }
+
+    fn status(&self, ports: &Ports, refused: Option<AddressError>) -> Status {
+        let table = self.shared.routes.borrow().clone();
+        let unusable = table.unusable.values().flatten().take(FINDINGS_MAX).cloned();
+        let unusable = unusable.map(|(address, why)| AddressError { address, why });
         let distrusting = self.shared.distrusting.borrow().clone();
         let parking = self.shared.registry.reports().borrow().clone();
         let hidden_state = self.shared.pools.hidden_state().borrow().clone();
@@ -255,20 +270,8 @@ impl RoutesFeed {
                 wakes: self.shared.wakes.wanted(),
                 addresses: self.shared.addresses.seen.borrow().clone(),
             },
-            listening: state.iter().filter(|(_, state)| state.is_ok()).map(|(address, _)| address.clone()).collect(),
-            errors: taken.chain(self.certificate_errors.iter().cloned()).chain(refused).collect(),
-        }
-    }
-}
-
-/// Saves the newest routes whenever there are newer ones, and the last ones before it ends.
-async fn save_each(state_dir: Arc<StateDir>, mut lines: watch::Receiver<Vec<u8>>) {
-    while lines.changed().await.is_ok() {
-        let line = lines.borrow_and_update().clone();
-        let state_dir = state_dir.clone();
-        if let Ok(Err(why)) = tokio::task::spawn_blocking(move || state_dir.save(&line)).await {
-            let cause = std::error::Error::source(&why).map(ToString::to_string);
-            tracing::error!(%why, cause, "cannot save the routes; a restart without the daemon would serve older routes");
+            listening: ports.listening.clone(),
+            errors: ports.taken.iter().cloned().chain(unusable).chain(refused).collect(),
         }
     }
 }

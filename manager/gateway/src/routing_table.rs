@@ -1,18 +1,23 @@
-//! The current routes of all clusters, and what they say about a session's member. Each change replaces the whole table.
+//! The current routes of all clusters, and what they say about a session's member. Each change makes a new table, which shares
+//! the unchanged clusters with the previous one.
 
 use crate::connections::cuts::{CutOff, Cuts};
 use crate::connections::leader_opening::Opening;
 use crate::connections::member::Member;
+use crate::port_map::PortMap;
+pub use crate::port_map::{Access, Service};
 use crate::tls::cluster::{ClusterTls, is_same_tls};
 use crate::tls::pem::TlsError;
 use crate::tls::signer::Signer;
+use pgstead_types::routes::changes::RouteSet;
 use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::LeaderPhase;
-use pgstead_types::routes::{ClusterRoute, Endpoint, Routes};
+use pgstead_types::routes::{ClusterRoute, Endpoint};
+use pgstead_types::shared_map::SharedMap;
 use pgstead_types::trust::cluster::TrustStage;
-use pgstead_types::{ClusterId, Epoch, RecoveryId, Tick};
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use pgstead_types::{ClusterId, Epoch, Tick};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 /// The newest version of `Routes` that this gateway understands.
@@ -22,43 +27,31 @@ pub const ROUTES_VERSION_MAX: u32 = 1;
 const PARKING_MAX: Duration = Duration::from_secs(2);
 const LISTENERS_FIRST_MAX: Duration = Duration::from_secs(1);
 
-/// The two addresses of a cluster.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Access {
-    ReadWrite,
-    ReadOnly,
-}
-
-/// What the gateway serves on a listening TCP address.
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Service {
-    Cluster(ClusterId, Access),
-    SharedPort,
-    /// HTTP requests, for the replay with this name.
-    Replay(String),
-}
-
 #[derive(Clone, Default)]
 pub struct RouteTable {
     pub revision: u64,
-    recovery: Option<RecoveryId>,
-    directory_revision: u64,
-    pub clusters: BTreeMap<ClusterId, Arc<Cluster>>,
+    /// The routes from which the table was built.
+    pub source: RouteSet,
+    /// The clusters whose clients this gateway logs in.
+    pub clusters: SharedMap<ClusterId, Arc<Cluster>>,
+    pub ports: PortMap,
+    /// The certificates that cannot be used, each with its cluster's address. `None` stands for the gateway's signer.
+    pub unusable: BTreeMap<Option<ClusterId>, Vec<(String, String)>>,
     /// The trust serial of the newest routes whose certificates could all be loaded.
     pub trust_serial: u64,
     pub network: Arc<RouteNetwork>,
     /// The gateway's own findings. They change without new routes.
     pub cuts: Arc<Cuts>,
     signer: Option<Arc<Signer>>,
+    hosts: Hosts,
 }
 
-#[derive(Clone)]
+/// The network and the cuts of the table in force. All clusters share the cell, so that a join or a broken line rebuilds none of them.
+type Hosts = Arc<RwLock<(Arc<RouteNetwork>, Arc<Cuts>)>>;
+
 pub struct Cluster {
-    pub route: ClusterRoute,
-    /// The other hosts and the lines to them, from the same routes.
-    pub network: Arc<RouteNetwork>,
-    pub cuts: Arc<Cuts>,
-    cut_off: CutOff,
+    pub route: Arc<ClusterRoute>,
+    hosts: Hosts,
     /// `None` when the certificate in the routes cannot be used and there was none before.
     pub tls: Option<ClusterTls>,
     /// Whether the leader in these routes has begun to accept clients.
@@ -83,92 +76,99 @@ pub enum Refusal {
 }
 
 impl RouteTable {
-    /// Builds the next table from `routes`, and lists the addresses with invalid certificates.
+    /// Builds the next table from `routes`. Only the clusters whose route differs are built again.
     /// The same revision is accepted again, because routes also change without the record, when a standby stops streaming.
-    pub fn try_next(&self, routes: &Routes) -> Result<(Self, Vec<(String, TlsError)>), Refusal> {
+    pub fn try_next(&self, mut routes: RouteSet) -> Result<Self, Refusal> {
         if routes.version > ROUTES_VERSION_MAX {
             return Err(Refusal::NewerVersion(routes.version));
         }
-        self.check_order(routes)?;
-        let mut errors = Vec::new();
-        let signer = routes.signer.as_ref().and_then(|source| match &self.signer {
-            Some(signer) if signer.is_from(source) => Some(signer.clone()),
-            before => match Signer::new(source) {
-                Ok(signer) => Some(Arc::new(signer)),
-                Err(why) => {
-                    errors.push((String::new(), TlsError { what: "the gateway's signing certificate".into(), why }));
-                    before.clone()
-                }
-            },
-        });
+        self.check_order(&routes)?;
+        routes.network.directory.update_index();
         let network = Arc::new(routes.network.clone());
         let cuts = Arc::new(self.cuts.still_down(&network));
-        let mut clusters = BTreeMap::new();
-        for route in &routes.clusters {
-            let before = self.clusters.get(&route.cluster);
-            let (tls, unusable) = match before {
-                Some(cluster) if cluster.is_loaded && is_same_tls(&cluster.route, route) => {
-                    (cluster.tls.clone(), Vec::new())
-                }
-                _ => ClusterTls::load(route, before.and_then(|cluster| cluster.tls.as_ref())),
-            };
-            let is_loaded = unusable.is_empty();
-            errors.extend(unusable.into_iter().map(|why| (route.read_write.clone(), why)));
-            let opening = match before {
-                Some(cluster) if cluster.route.epoch == route.epoch && cluster.route.leader == route.leader => {
-                    cluster.opening.clone()
-                }
-                _ => Arc::default(),
-            };
-            let phase_of =
-                |route: &ClusterRoute| route.sessions.change.as_ref().map(|change| (change.step, change.leader));
-            let phase_began = match before {
-                Some(cluster) if phase_of(&cluster.route) == phase_of(route) => cluster.phase_began,
-                _ => Tick::now(),
-            };
-            let cluster = Cluster {
-                route: route.clone(),
-                network: network.clone(),
-                cuts: cuts.clone(),
-                cut_off: cuts.calc_cut_off(route, &network),
-                tls,
-                opening,
-                phase_began,
-                is_loaded,
-                signer: signer.clone(),
-            };
-            clusters.insert(route.cluster, Arc::new(cluster));
+        let mut next = Self { revision: routes.revision, source: routes, network, cuts, ..self.clone() };
+        let mut changed: BTreeSet<ClusterId> = next.source.clusters.changed_since(&self.source.clusters).collect();
+        if next.source.signer != self.source.signer {
+            next.load_signer();
+            changed.extend(next.source.clusters.keys());
         }
-        let trust_serial = if errors.is_empty() { routes.trust_serial } else { self.trust_serial };
-        let (recovery, directory_revision) = (routes.recovery, routes.directory_revision.max(routes.revision));
-        Ok((
-            Self {
-                revision: routes.revision,
-                recovery,
-                directory_revision,
-                clusters,
-                trust_serial,
-                network,
-                cuts,
-                signer,
-            },
-            errors,
-        ))
+        changed.into_iter().for_each(|id| next.load_cluster(id));
+        next.ports.follow(&self.source, &next.source);
+        if next.unusable.is_empty() {
+            next.trust_serial = next.source.trust_serial;
+        }
+        Ok(next)
+    }
+
+    fn load_signer(&mut self) {
+        let errors = match self.source.signer.as_ref().map(Signer::new).transpose() {
+            Ok(signer) => {
+                self.signer = signer.map(Arc::new);
+                Vec::new()
+            }
+            Err(why) => vec![TlsError { what: "the gateway's signing certificate".into(), why }],
+        };
+        self.note_unusable(None, "", &errors);
+    }
+
+    fn load_cluster(&mut self, id: ClusterId) {
+        let Some(route) = self.source.clusters.get_shared(&id).cloned() else {
+            self.clusters.remove(&id);
+            self.unusable.remove(&Some(id));
+            return;
+        };
+        let before = self.clusters.get(&id);
+        let (tls, unusable) = match before {
+            Some(cluster) if cluster.is_loaded && is_same_tls(&cluster.route, &route) => {
+                (cluster.tls.clone(), Vec::new())
+            }
+            _ => ClusterTls::load(&route, before.and_then(|cluster| cluster.tls.as_ref())),
+        };
+        let opening = match before {
+            Some(cluster) if cluster.route.epoch == route.epoch && cluster.route.leader == route.leader => {
+                cluster.opening.clone()
+            }
+            _ => Arc::default(),
+        };
+        let phase_of = |route: &ClusterRoute| route.sessions.change.as_ref().map(|change| (change.step, change.leader));
+        let phase_began = match before {
+            Some(cluster) if phase_of(&cluster.route) == phase_of(&route) => cluster.phase_began,
+            _ => Tick::now(),
+        };
+        let (hosts, signer, is_loaded) = (self.hosts.clone(), self.signer.clone(), unusable.is_empty());
+        let cluster = Cluster { route, hosts, tls, opening, phase_began, is_loaded, signer };
+        self.note_unusable(Some(id), cluster.address(Access::ReadWrite), &unusable);
+        self.clusters.insert(id, Arc::new(cluster));
+    }
+
+    fn note_unusable(&mut self, owner: Option<ClusterId>, address: &str, errors: &[TlsError]) {
+        self.unusable.remove(&owner);
+        for why in errors {
+            tracing::error!(%address, %why, "cannot use a certificate");
+            self.unusable.entry(owner).or_default().push((address.to_string(), why.to_string()));
+        }
     }
 
     /// The same routes with other findings about the lines.
     pub fn with_cuts(&self, cuts: &Cuts) -> Self {
-        let mut next = Self { cuts: Arc::new(cuts.still_down(&self.network)), ..self.clone() };
-        for cluster in next.clusters.values_mut().map(Arc::make_mut) {
-            cluster.cut_off = next.cuts.calc_cut_off(&cluster.route, &cluster.network);
-            cluster.cuts = next.cuts.clone();
-        }
-        next
+        Self { cuts: Arc::new(cuts.still_down(&self.network)), ..self.clone() }
     }
 
-    /// Whether both tables have the same hosts and cuts. Sessions depend on these, beside their cluster's route.
-    pub fn has_same_hosts(&self, other: &Self) -> bool {
-        self.cuts == other.cuts && self.network.directory.nodes.keys().eq(other.network.directory.nodes.keys())
+    /// Shows this table's network and cuts to all clusters. Call it when the table comes into force.
+    pub fn publish_hosts(&self) {
+        *self.hosts.write().unwrap_or_else(PoisonError::into_inner) = (self.network.clone(), self.cuts.clone());
+    }
+
+    /// Whether this table has the cuts and all hosts of `before`. Sessions depend on these, beside their cluster's route.
+    pub fn keeps_hosts_of(&self, before: &Self) -> bool {
+        let hosts = &self.network.directory.nodes;
+        self.cuts == before.cuts
+            && hosts.changed_since(&before.network.directory.nodes).all(|id| hosts.contains_key(&id))
+    }
+
+    /// The clusters whose route differs from that in `before`.
+    pub fn changed_since(&self, before: &Self) -> Vec<ClusterId> {
+        self.source.clusters.differing_from(&before.source.clusters).collect()
     }
 
     pub fn is_edge(&self) -> bool {
@@ -179,59 +179,37 @@ impl RouteTable {
         self.signer.as_deref()
     }
 
-    /// The shared port, and on an edge the ports of the clusters that consent to edges.
-    fn directory_addresses(&self) -> impl Iterator<Item = (String, Service)> {
-        let directory = &self.network.directory;
-        let on_edge = directory.clusters.iter().filter(|(_, cluster)| cluster.on_edges && self.is_edge());
-        let ports = on_edge.flat_map(|(id, cluster)| {
-            [(cluster.read_write_port, Access::ReadWrite), (cluster.read_only_port, Access::ReadOnly)]
-                .map(|(port, access)| (port, Service::Cluster(*id, access)))
-        });
-        let ports = ports.chain(directory.settings.shared_port.map(|port| (port, Service::SharedPort)));
-        ports.map(|(port, service)| (self.network.listen_address(port), service))
+    /// Whether this gateway may lack the keys of some clusters, and then relays their clients.
+    pub fn relays(&self) -> bool {
+        crate::port_map::relays(&self.network)
+    }
+
+    /// Whether only another gateway can log in a client of this cluster. `None` stands for a client that has not named its cluster yet.
+    pub fn must_relay(&self, cluster: Option<ClusterId>) -> bool {
+        let is_keeper = || self.network.directory.is_keeper(self.network.here);
+        self.relays() && !cluster.map_or_else(is_keeper, |id| self.clusters.contains_key(&id))
     }
 
     /// Routes only go forward within one recovery of the record. A restarted daemon has forgotten its peer's newer directory, and must not
     /// bring the former leader back. A newer record always counts, so that a peer's wrong revision cannot block the routes for good.
-    fn check_order(&self, routes: &Routes) -> Result<(), Refusal> {
+    fn check_order(&self, routes: &RouteSet) -> Result<(), Refusal> {
         let (found, current) = match routes.revision == self.revision {
-            true => (routes.directory_revision.max(routes.revision), self.directory_revision),
+            true => (routes.directory_revision.max(routes.revision), self.source.directory_revision.max(self.revision)),
             false => (routes.revision, self.revision),
         };
-        if routes.recovery == self.recovery && found < current {
+        if routes.recovery == self.source.recovery && found < current {
             Err(Refusal::Stale { found, current })
         } else {
             Ok(())
         }
     }
 
-    /// The addresses to listen on, each with its service.
-    pub fn addresses(&self) -> BTreeMap<String, Service> {
-        let pair = |cluster: &Arc<Cluster>| {
-            let route = &cluster.route;
-            [
-                (route.read_write.clone(), Service::Cluster(route.cluster, Access::ReadWrite)),
-                (route.read_only.clone(), Service::Cluster(route.cluster, Access::ReadOnly)),
-            ]
-        };
-        let network = &self.network;
-        let mut all: BTreeMap<_, _> =
-            self.clusters.values().flat_map(pair).filter(|(address, _)| !address.is_empty()).collect();
-        all.extend(self.directory_addresses());
-        for (name, replay) in network.directory.replays_on(network.here) {
-            all.insert(network.listen_address(replay.port), Service::Replay(name.clone()));
-        }
-        all
-    }
-}
-
-impl RouteTable {
-    /// The cluster whose clients connect to that address.
+    /// The cluster whose clients connect to that [`Cluster::address`].
     pub fn served_at(&self, address: &str) -> Option<ClusterId> {
-        let has = |cluster: &Arc<Cluster>| {
-            [Access::ReadWrite, Access::ReadOnly].map(|access| cluster.address(access) == address)
-        };
-        self.clusters.values().find(|cluster| has(cluster).contains(&true)).map(|cluster| cluster.route.cluster)
+        match self.ports.service_at(address) {
+            Some(Service::Cluster(id, _)) => Some(id),
+            _ => self.network.directory.cluster_named(address).map(|(id, _)| id),
+        }
     }
 }
 
@@ -244,6 +222,20 @@ pub struct Target {
 }
 
 impl Cluster {
+    /// The other hosts and the lines to them, as they are now.
+    pub fn network(&self) -> Arc<RouteNetwork> {
+        self.hosts.read().unwrap_or_else(PoisonError::into_inner).0.clone()
+    }
+
+    pub fn cuts(&self) -> Arc<Cuts> {
+        self.hosts.read().unwrap_or_else(PoisonError::into_inner).1.clone()
+    }
+
+    fn cut_off(&self) -> CutOff {
+        let (network, cuts) = &*self.hosts.read().unwrap_or_else(PoisonError::into_inner);
+        if cuts.0.is_empty() { CutOff::default() } else { cuts.calc_cut_off(&self.route, network) }
+    }
+
     /// The gateway's signer, if the cluster has reached `stage`.
     pub fn signer_from(&self, stage: TrustStage) -> Option<&Signer> {
         self.signer.as_deref().filter(|_| self.route.access.stage >= stage)
@@ -259,8 +251,10 @@ impl Cluster {
             .filter(|_| access == Access::ReadWrite))
     }
 
+    /// The address that leads clients to this cluster, until a rollback gives it to another. Without own ports, it is the cluster's name.
     pub fn address(&self, access: Access) -> &str {
         match access {
+            _ if self.route.read_write.is_empty() => &self.route.name,
             Access::ReadWrite => &self.route.read_write,
             Access::ReadOnly => &self.route.read_only,
         }
@@ -315,12 +309,12 @@ impl Cluster {
 
     /// Whether the member's line is down, and its sessions have another way.
     pub fn is_cut_off(&self, target: &Target) -> bool {
-        self.cut_off.members.contains(&target.member.endpoint.member)
+        self.cut_off().members.contains(&target.member.endpoint.member)
     }
 
     /// Whether only another gateway can serve this access.
     pub fn needs_detour(&self, access: Access) -> bool {
-        if access == Access::ReadWrite { self.cut_off.leader } else { self.cut_off.all }
+        if access == Access::ReadWrite { self.cut_off().leader } else { self.cut_off().all }
     }
 
     /// Whether a session with this target may go on.

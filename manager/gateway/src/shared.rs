@@ -14,6 +14,7 @@ use crate::pool::{Pools, RateLimits};
 use crate::registry::Registry;
 use crate::relay::ByteRates;
 use crate::replicas::Replicas;
+use crate::route_watches::RouteWatches;
 use crate::routing_table::{Cluster, RouteTable};
 use crate::state::Catalogs;
 use crate::tls::distrust::note_distrust;
@@ -36,6 +37,7 @@ pub enum Stopping {
 pub struct Shared {
     pub options: GatewayOptions,
     pub routes: watch::Sender<Arc<RouteTable>>,
+    pub watches: RouteWatches,
     pub stopping: watch::Sender<Stopping>,
     pub cancels: CancelKeys,
     pub foreign_cancels: CancelForwarder,
@@ -65,21 +67,22 @@ impl Shared {
     pub fn cluster(&self, id: ClusterId) -> Option<Arc<Cluster>> {
         self.routes.borrow().clusters.get(&id).cloned()
     }
-    /// Puts routes in force, and signals the sessions that they concern.
-    pub fn put_routes(&self, next: Arc<RouteTable>) {
-        let before = self.routes.send_replace(next.clone());
-        self.registry.on_routes(&before, &next);
+    /// The routes, for a task that waits for a change of one cluster.
+    pub fn watch_cluster(&self, id: ClusterId) -> watch::Receiver<Arc<RouteTable>> {
+        self.watches.subscribe(&self.routes, Some(id))
     }
-    /// Puts new findings about the lines in force. The table is changed in place, so routes that arrive meanwhile are not lost.
-    pub fn put_cuts(&self, cuts: &Cuts) {
-        let mut tables = None;
-        self.routes.send_modify(|table| {
-            let next = Arc::new(table.with_cuts(cuts));
-            tables = Some((std::mem::replace(table, next.clone()), next));
-        });
-        if let Some((before, next)) = tables {
-            self.registry.on_routes(&before, &next);
+    /// Puts routes in force, and signals the sessions that they concern. Cuts that were found meanwhile stay.
+    pub fn put_routes(&self, next: &RouteTable) {
+        let [before, next] = self.watches.put(&self.routes, |before| next.with_cuts(&before.cuts));
+        self.registry.on_routes(&before, &next);
+        if next.clusters.changed_since(&before.clusters).any(|id| !next.clusters.contains_key(&id)) {
+            self.retain_clusters(&next);
         }
+    }
+    /// Puts new findings about the lines in force.
+    pub fn put_cuts(&self, cuts: &Cuts) {
+        let [before, next] = self.watches.put(&self.routes, |before| before.with_cuts(cuts));
+        self.registry.on_routes(&before, &next);
     }
     pub fn on_distrust(&self, cluster: ClusterId, address: IpAddr) {
         let client = Distrusting { address, last_at: WallTime::now() };

@@ -39,14 +39,17 @@ pub struct Named {
 
 impl<'a> Offered<'a> {
     pub fn clusters(self) -> impl Iterator<Item = (ClusterId, &'a DirectoryCluster)> {
-        let is_open = self.directory.settings.shared_port.is_some();
-        let clusters = self.directory.clusters.iter().map(|(id, cluster)| (*id, cluster));
-        clusters
-            .filter(move |(_, cluster)| is_open && cluster.on_shared_port && (cluster.on_edges || !self.through_edge))
+        self.directory.clusters.iter().map(|(id, cluster)| (*id, cluster)).filter(move |(_, cluster)| self.has(cluster))
+    }
+
+    fn has(self, cluster: &DirectoryCluster) -> bool {
+        self.directory.settings.shared_port.is_some()
+            && cluster.on_shared_port
+            && (cluster.on_edges || !self.through_edge)
     }
 
     fn called(self, name: &str) -> Option<ClusterId> {
-        self.clusters().find(|(_, cluster)| cluster.name == name).map(|(id, _)| id)
+        self.directory.cluster_named(name).filter(|(_, cluster)| self.has(cluster)).map(|(id, _)| id)
     }
 
     pub fn by_server_name(self, name: &str) -> Option<Named> {
@@ -67,8 +70,13 @@ impl<'a> Offered<'a> {
             let is_wildcard = matches.map(|own| own.starts_with('*')).min()?;
             Some(((is_wildcard, cluster.is_aside || cluster.closed.is_some()), id))
         };
-        let mut ranked: Vec<_> = self.clusters().filter_map(rank).collect();
+        let mut found = self.directory.clusters_called(name);
+        if let Some((_, domain)) = name.split_once('.') {
+            found.extend(self.directory.clusters_called(&format!("*.{domain}")));
+        }
+        let mut ranked: Vec<_> = found.into_iter().filter(|(_, cluster)| self.has(cluster)).filter_map(rank).collect();
         ranked.sort_unstable();
+        ranked.dedup();
         match ranked.as_slice() {
             [(best, _), (next, _), ..] if best == next => None,
             ranked => ranked.first().map(|(_, id)| *id),

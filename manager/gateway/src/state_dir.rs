@@ -2,7 +2,7 @@
 //! It also has the last routes, so that the gateway serves after a restart without the daemon.
 
 use crate::processes::Slot;
-use pgstead_types::routes::Routes;
+use pgstead_types::routes::changes::RouteSet;
 use rustix::fs::FlockOperation;
 use std::fs::{DirBuilder, File, OpenOptions, Permissions};
 use std::io::Write;
@@ -97,7 +97,7 @@ impl StateDir {
     }
 
     /// Loads the last saved routes. An unreadable file counts as none, because the daemon sends the routes again.
-    pub fn load(&self) -> Option<Routes> {
+    pub fn load(&self) -> Option<RouteSet> {
         let bytes = match std::fs::read(&self.routes) {
             Ok(bytes) => bytes,
             Err(why) if why.kind() == std::io::ErrorKind::NotFound => return None,
@@ -106,16 +106,25 @@ impl StateDir {
                 return None;
             }
         };
-        serde_json::from_slice(&bytes)
-            .inspect_err(|why| tracing::warn!(path = ?self.routes, %why, "the saved routes are not valid; waiting for the daemon"))
-            .ok()
+        let mut routes = None;
+        for line in bytes.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {
+            match RouteSet::read_line(line, routes.as_ref()) {
+                Ok(next) => routes = Some(next),
+                // A crash may have cut the last change short. The lines before it are routes that were in force.
+                Err(why) => {
+                    tracing::warn!(path = ?self.routes, %why, "a line of the saved routes is not valid; the daemon sends them again");
+                    break;
+                }
+            }
+        }
+        routes
     }
 
     /// Replaces the saved routes; after a crash there are the old ones or the new ones. `json` holds keys.
-    /// Only the process with the lock saves.
-    pub fn save(&self, json: &[u8]) -> Result<(), StateDirError> {
+    /// Only the process with the lock saves. It gets the file back, for [`Self::append`].
+    pub fn save(&self, json: &[u8]) -> Result<Option<File>, StateDirError> {
         if !self.is_locked() {
-            return Ok(());
+            return Ok(None);
         }
         let failed = |source| StateDirError::Write { path: self.routes.clone(), source };
         let next = self.routes.with_extension(format!("json.{}", self.slot));
@@ -125,7 +134,13 @@ impl StateDir {
         file.sync_all().map_err(failed)?;
         // After a handover during the write, the new process may have saved newer routes.
         let done = if self.is_locked() { std::fs::rename(&next, &self.routes) } else { std::fs::remove_file(&next) };
-        done.map_err(failed)
+        done.map(|()| Some(file)).map_err(failed)
+    }
+
+    /// Adds a change to a file from [`Self::save`]. The next process saves into a new file, so two processes never write to one.
+    pub fn append(&self, file: &mut File, line: &[u8]) -> Result<(), StateDirError> {
+        let written = file.write_all(line).and_then(|()| file.sync_data());
+        written.map_err(|source| StateDirError::Write { path: self.routes.clone(), source })
     }
 }
 
@@ -145,7 +160,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let state = StateDir::open(&dir.path().join("gateway")).unwrap();
         assert_eq!(state.load(), None);
-        let routes = Routes { version: 1, revision: 7, ..Routes::default() };
+        let routes = RouteSet { version: 1, revision: 7, ..RouteSet::default() };
         state.save(&serde_json::to_vec(&routes).unwrap()).unwrap();
         assert_eq!(state.load(), Some(routes));
         let mode = std::fs::metadata(&state.routes).unwrap().permissions().mode();

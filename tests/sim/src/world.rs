@@ -528,6 +528,7 @@ fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command>
         admin_token_sha256: String::new(),
         port_first: 6000,
         port_last: 6999,
+        more_ports: Vec::new(),
         lease_ms: 10_000,
     };
     let mut commands = vec![Command::Found { at, deployment, node: node(0) }];

@@ -27,6 +27,7 @@ mod lock_outs;
 mod maintenance;
 mod mesh;
 mod minor_upgrade;
+mod ports;
 mod profile;
 mod projects;
 mod queries;

@@ -34,6 +34,7 @@ pub fn record() -> Record {
         admin_token_sha256: Presented::of(TOKEN).sha256,
         port_first: 6000,
         port_last: 6999,
+        more_ports: Vec::new(),
         lease_ms: 10_000,
     };
     let host = |n: u128| NodeRecord {

@@ -37,6 +37,7 @@ pub mod nodes;
 pub mod objects;
 pub mod operations;
 pub mod placement;
+pub mod ports;
 pub mod projects;
 pub mod queries;
 pub mod removals;

@@ -157,7 +157,7 @@ impl ConnectionView {
         };
         let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
-        let others = record.accepted_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
+        let others = record.keeper_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).chain(entry.edges(record, cluster)).collect();
         let (members, gateways) = (entry.sort(record, members), entry.sort(record, gateways));
         let end = |hosts: &[String], port, more: &str| {
@@ -168,7 +168,12 @@ impl ConnectionView {
             let hosts: Vec<String> = hosts.iter().filter(named).take(HOSTS_MAX).cloned().collect();
             Endpoints { url: url(login, &hosts, port, CA_FILE, more), hosts, port }
         };
-        let read_write = end(&gateways, cluster.ports.read_write, THROUGH_GATEWAYS);
+        let [read_write, read_only] = match entry.shared_only(record, cluster) {
+            Some(names) => names.map(|(name, port)| end(&[name], port, THROUGH_GATEWAYS)),
+            None => {
+                [cluster.ports.read_write, cluster.ports.read_only].map(|port| end(&gateways, port, THROUGH_GATEWAYS))
+            }
+        };
         Self {
             database: login.database.to_string(),
             user: login.user.to_string(),
@@ -177,7 +182,7 @@ impl ConnectionView {
             consumer: consumer(cluster, login.database, &read_write, CA_FILE),
             named: by_name(record, cluster, login, entry),
             read_write,
-            read_only: end(&gateways, cluster.ports.read_only, THROUGH_GATEWAYS),
+            read_only,
             direct: match login.method {
                 Some(Method::Cert) => Endpoints { url: String::new(), hosts: Vec::new(), port: cluster.ports.postgres },
                 _ => end(&members, cluster.ports.postgres, "&target_session_attrs=read-write"),
@@ -196,15 +201,16 @@ fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>, entry: &
     let presented = own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) });
     let ca_pem = presented.is_none_or(|own| own.root_pem.is_some()).then(|| cluster.client_bundle());
     let ca = if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS };
-    let end = |(host, port): (String, u16)| {
+    let for_reads = if read_only == read_write { "&options=--pgstead.access%3Dread-only" } else { "" };
+    let end = |(host, port): (String, u16), more: &str| {
         let hosts = vec![host];
-        Endpoints { url: url(login, &hosts, port, ca, THROUGH_GATEWAYS), hosts, port }
+        Endpoints { url: url(login, &hosts, port, ca, &format!("{THROUGH_GATEWAYS}{more}")), hosts, port }
     };
-    let read_write = end(read_write);
+    let read_write = end(read_write, "");
     Some(NamedView {
         consumer_url: consumer(cluster, login.database, &read_write, ca).map(|consumer| consumer.url),
         read_write,
-        read_only: end(read_only),
+        read_only: end(read_only, for_reads),
         ca_pem,
         without_sni: own.is_some_and(|own| own.without_sni),
     })

@@ -43,6 +43,15 @@ impl<'a> Entry<'a> {
         Ok(Self { name, near })
     }
 
+    /// The two names under the domain, on the shared port, if the cluster has no ports of its own.
+    pub(super) fn shared_only(&self, record: &Record, cluster: &ClusterRecord) -> Option<Named> {
+        let port = record.network.shared_port.filter(|_| !cluster.spec.gateway.own_ports)?;
+        let near = self.near.and_then(|(region, _)| under_domain(record, cluster, Some(region)));
+        let name = near.or_else(|| under_domain(record, cluster, None))?;
+        let read_only = read_only_name(record, cluster, &name)?;
+        Some([(name, port), (read_only, port)])
+    }
+
     /// A name under the domain uses the shared port if the cluster allows it. The name then also tells the two kinds of session apart.
     pub(super) fn named(&self, record: &Record, cluster: &ClusterRecord) -> Option<Named> {
         let name = self.name.clone()?;
@@ -53,6 +62,12 @@ impl<'a> Entry<'a> {
         let read_only = read_only.filter(|other| covered.contains(other) == covered.contains(&name));
         Some(match shared_port.zip(read_only) {
             Some((port, read_only)) => [(name, port), (read_only, port)],
+            // Only a server name chooses a cluster on the shared port, and clients send none for an address.
+            None if !cluster.spec.gateway.own_ports => {
+                let chooses = cluster.spec.tls.names.contains(&name) && name.parse::<std::net::IpAddr>().is_err();
+                let port = shared_port.filter(|_| chooses)?;
+                [(name.clone(), port), (name, port)]
+            }
             None => [(name.clone(), cluster.ports.read_write), (name, cluster.ports.read_only)],
         })
     }
@@ -67,7 +82,7 @@ impl<'a> Entry<'a> {
     /// Puts near hosts first. Hosts at the same distance keep their order.
     pub(super) fn sort(&self, record: &Record, hosts: Vec<String>) -> Vec<String> {
         let Some((from, lines)) = self.near else { return hosts };
-        let directory = record.directory();
+        let directory = record.directory_of(&[]);
         let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         for host in hosts {
@@ -106,7 +121,7 @@ fn quoted(text: &str) -> String {
 }
 
 fn check_region<'a>(record: &Record, region: &'a str) -> Result<&'a str, String> {
-    let regions: BTreeSet<String> = record.directory().nodes.into_values().map(|node| node.region).collect();
+    let regions: BTreeSet<String> = record.directory_of(&[]).nodes.into_values().map(|node| node.region).collect();
     if regions.contains(region) {
         return Ok(region);
     }
@@ -117,8 +132,8 @@ fn check_region<'a>(record: &Record, region: &'a str) -> Result<&'a str, String>
 fn check_name(record: &Record, cluster: &ClusterRecord, asked: &str) -> Result<String, String> {
     let name = asked.strip_suffix('.').unwrap_or(asked).to_ascii_lowercase();
     let name = name.parse::<std::net::IpAddr>().map_or(name, |address| address.to_string());
-    let directory = record.directory();
-    let own_hosts = record.accepted_nodes().map(|node| node.host.clone());
+    let directory = record.directory_of(&[cluster]);
+    let own_hosts = record.keeper_nodes().map(|node| node.host.clone());
     let mut certified = directory.gateway_names(cluster.id).into_iter().chain(own_hosts);
     match meaning(record, cluster, &name) {
         Some(Meaning::ReadWrite { region }) => {

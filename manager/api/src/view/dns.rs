@@ -53,7 +53,7 @@ impl DnsView {
 
 fn hidden_host(record: &Record, domain: &str) -> Option<String> {
     let below = format!(".{domain}");
-    let mut nodes = record.directory().nodes.into_values();
+    let mut nodes = record.directory_of(&[]).nodes.into_values();
     let node = nodes.find(|node| format!(".{}", node.host.to_ascii_lowercase()).ends_with(&below))?;
     Some(format!(
         "{}, the host of {}, lies under {domain}, and pgstead answers only for clusters. A resolver that forwards the domain will not \

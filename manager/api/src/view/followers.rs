@@ -126,11 +126,12 @@ impl FollowerCredentials {
         follower: String,
         (certificate_pem, key_pem): (String, Secret),
     ) -> Self {
+        let gateways = ConnectionView::of_owner(record, cluster).read_write;
         Self {
             follower,
             cluster: cluster.spec.name.clone(),
-            hosts: ConnectionView::of_owner(record, cluster).read_write.hosts,
-            port: cluster.ports.read_write,
+            hosts: gateways.hosts,
+            port: gateways.port,
             ca_pem: cluster.client_bundle(),
             certificate_pem,
             key_pem,

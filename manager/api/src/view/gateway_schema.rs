@@ -46,6 +46,10 @@ pub struct GatewaySchema {
     /// Whether clients may reach the cluster on the deployment's shared port. Default `false`.
     #[schema(required = false)]
     shared_port: bool,
+    /// If `false`, clients use only the shared port, and the cluster's `read_write` and `read_only` ports are 0. It is fixed when the
+    /// cluster is created. Default `true`.
+    #[schema(required = false)]
+    own_ports: bool,
     /// Whether clients may reach the cluster through edges. Default `false`.
     #[schema(required = false)]
     edges: bool,

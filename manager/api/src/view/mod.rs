@@ -31,6 +31,7 @@ mod mesh;
 mod node;
 mod objects;
 mod placement;
+mod port_ranges;
 mod project;
 mod queries;
 mod remedies;
@@ -92,6 +93,7 @@ pub use objects::{
     ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
 };
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
+pub use port_ranges::{PortRangeView, PortRangesView};
 pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasSchema, QuotasView, UsageView};
 pub(crate) use queries::explain_obstacle;
 pub use queries::{CancelCheckView, QueriesView, QueryView, StatementView, StatementsView};

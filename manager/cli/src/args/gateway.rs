@@ -49,6 +49,7 @@ fn key_and_value(text: &str) -> Result<(String, Option<Value>), String> {
         read_max_lag: "0".parse().ok(),
         reads: Some(Reads::Nearest),
         shared_port: true,
+        own_ports: false,
         edges: true,
         ..GatewaySpec::default()
     });

@@ -33,6 +33,7 @@ pub mod node;
 mod objects;
 mod operation;
 mod placement;
+mod ports;
 mod project;
 mod promote;
 mod psql;
@@ -91,6 +92,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Exposure(command) => lock_out::exposure(command, client, screen).await,
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Mesh(command) => mesh::run(command, client, screen).await,
+        Commands::Ports(command) => ports::run(command, client, screen).await,
         Commands::SharedPort(command) => shared_port::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,

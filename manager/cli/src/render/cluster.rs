@@ -92,10 +92,15 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         ("rpo now", view.rpo.text.clone()),
         (
             "postgres",
-            format!(
-                "{}; ports {} read-write, {} read-only, {} members",
-                view.postgres_major, view.ports.read_write, view.ports.read_only, view.ports.postgres
-            ),
+            match view.ports.read_write {
+                0 => {
+                    format!("{}; the shared port for clients, {} for members", view.postgres_major, view.ports.postgres)
+                }
+                port => format!(
+                    "{}; ports {port} read-write, {} read-only, {} members",
+                    view.postgres_major, view.ports.read_only, view.ports.postgres
+                ),
+            },
         ),
         ("created", format!("{}, revision {}", view.created_at, view.revision)),
     ];

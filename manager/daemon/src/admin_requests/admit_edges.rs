@@ -42,7 +42,7 @@ impl NodeBackend {
             deployment: record.deployment.as_ref().map(|deployment| deployment.id).unwrap_or_default(),
             ca_pem: record.authorities().map(|cas| cas.bundle()).unwrap_or_default(),
             cert_pem: String::new(),
-            peers: record.accepted_nodes().map(peer).collect(),
+            peers: record.keeper_nodes().map(peer).collect(),
             recovery: self.consensus.recovery(),
             keys: record.listed_keys(),
             endorsements: Vec::new(),

@@ -52,7 +52,7 @@ impl NodeBackend {
         let record = self.consensus.record();
         let cluster = record.clusters.values().find(|cluster| cluster.members.contains_key(&member));
         let Some(cluster) = cluster.map(|cluster| cluster.id) else { return Ok(false) };
-        let nodes = record.nodes.keys().copied().filter(|node| !record.is_locked_out(*node));
+        let nodes = record.serving_nodes(cluster).into_iter();
         let asking = Vec::from_iter(nodes.map(|node| self.cancel_at(node, cluster, member, pid)));
         any_found(asking).await
     }
@@ -62,7 +62,7 @@ impl NodeBackend {
 impl SessionService for NodeBackend {
     async fn list_sessions(&self, cluster: ClusterId) -> GatewaySessions {
         let record = self.consensus.record();
-        let nodes: Vec<NodeId> = record.nodes.keys().copied().filter(|node| !record.is_locked_out(*node)).collect();
+        let nodes: Vec<NodeId> = record.serving_nodes(cluster).into_iter().collect();
         let answers = futures::future::join_all(nodes.iter().map(|node| self.sessions_at(*node, cluster))).await;
         let mut all = GatewaySessions::default();
         for (node, NodeSessions { page, incomplete }) in nodes.into_iter().zip(answers) {

@@ -1,33 +1,12 @@
-//! The ports and secrets of a new cluster.
+//! The secrets of a new cluster.
 
 use crate::controller::certificates::server_hosts;
 use crate::pki;
-use pgstead_api::backend::Rejected;
-use pgstead_types::record::{ClusterPorts, ClusterSecrets, Record, RolePasswords};
+use pgstead_types::record::{ClusterSecrets, Record, RolePasswords};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::trust::cluster::{ClusterTrust, TrustStage};
 use pgstead_types::{Secret, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
-
-/// Finds three consecutive ports that no cluster uses.
-pub(crate) fn free_ports(record: &Record) -> Result<ClusterPorts, Rejected> {
-    let deployment =
-        record.deployment.as_ref().ok_or(Rejected::Internal { why: "no deployment is recorded".into() })?;
-    let taken: BTreeSet<u16> = record
-        .clusters
-        .values()
-        .flat_map(|cluster| [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only])
-        .collect();
-    let (first, last) = (u32::from(deployment.port_first), u32::from(deployment.port_last));
-    (first..=last.saturating_sub(2))
-        .step_by(3)
-        .map(|port| port as u16)
-        .find(|port| (*port..*port + 3).all(|port| !taken.contains(&port)))
-        .map(|port| ClusterPorts { read_write: port, read_only: port + 1, postgres: port + 2 })
-        .ok_or_else(|| Rejected::Conflict {
-            why: format!("no three ports are left between {first} and {last}; delete a cluster to free its ports"),
-        })
-}
 
 /// A new cluster's CA and passwords. It gets a shared server certificate only while some node or gateway may need one.
 pub(crate) fn make_secrets(

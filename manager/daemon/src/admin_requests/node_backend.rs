@@ -5,7 +5,7 @@ use super::in_progress::drills::Drills;
 use super::in_progress::forks::Forks;
 use super::in_progress::rollbacks::PendingRollbacks;
 use super::in_progress::sources::SourceFindings;
-use super::new_cluster::{free_ports, make_secrets};
+use super::new_cluster::make_secrets;
 use crate::audit::Audit;
 use crate::backups::Backups;
 use crate::controller::ControllerHandle;
@@ -213,6 +213,10 @@ impl NodeBackend {
             self.check_known(pgstead_types::record::SESSIONS, what)?;
             self.check_gateways_know(pgstead_types::record::SESSIONS, what)?;
         }
+        if !spec.gateway.own_ports {
+            self.check_knows_fleet("a spec with gateway.own_ports")?;
+            self.check_gateways_know(pgstead_types::record::FLEET, "a spec with gateway.own_ports")?;
+        }
         if spec.project.is_some() {
             self.check_knows_console("a spec with project")?;
         }
@@ -309,7 +313,7 @@ impl NodeBackend {
             return Err(Rejected::Conflict { why });
         }
         let (nodes, postgres_major) = placed.nodes().map_err(|error| Rejected::Conflict { why: error.to_string() })?;
-        let ports = free_ports(&record)?;
+        let ports = record.free_ports(&spec)?;
         let member = |(index, node): (usize, NodeId)| MemberRecord {
             id: MemberId::from_uuid(Uuid::now_v7()),
             name: format!("{}-{}", spec.name, index + 1),

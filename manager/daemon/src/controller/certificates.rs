@@ -71,7 +71,7 @@ fn has_other_names(next: &Record, before: &Record) -> bool {
 /// renewal of the certificate is not.
 pub fn missing(record: &Record, cluster: &ClusterRecord) -> BTreeSet<String> {
     // The gateways' wildcard also covers the members' names under the domain.
-    let wanted = server_hosts(record).into_iter().chain(record.directory().gateway_names(cluster.id));
+    let wanted = server_hosts(record).into_iter().chain(record.directory_of(&[cluster]).gateway_names(cluster.id));
     wanted.filter(|name| !cluster.secrets.server_hosts.contains(name)).collect()
 }
 

@@ -4,14 +4,16 @@ use crate::host::files;
 use crate::network::key_list::KeyList;
 use crate::network::lines::LineWatch;
 use anyhow::Context;
-use pgstead_types::NodeId;
 use pgstead_types::network::directory::{Directory, DirectoryVersion, IssuedDirectory};
+use pgstead_types::{NodeId, Tick};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// The pause after a failed write, as on a full disk.
 const SAVE_AGAIN: Duration = Duration::from_secs(5);
+/// The pause after a write grows with the file. The gateway saves its own routes at once, so only a restarted daemon reads older ones.
+const SAVE_PAUSE_PER_CLUSTER: Duration = Duration::from_millis(3);
 
 pub struct SavedDirectory {
     me: NodeId,
@@ -42,14 +44,21 @@ impl SavedDirectory {
     /// Returns when a directory no longer has this edge.
     pub async fn follow_until_removed(mut self) {
         let (mut directories, mut has_failed) = (self.lines.directory(), false);
+        let (mut nodes, mut save_at) = (None, Tick::now());
         loop {
             let newest = directories.borrow_and_update().clone();
             if !newest.directory.nodes.contains_key(&self.me) {
                 return;
             }
             // The keys come first. A full disk must not delay the removal of a node.
-            self.keys.replace(roots_of_nodes(&newest.directory));
-            if newest.version != self.on_disk {
+            if nodes.replace(newest.directory.nodes.clone()) != nodes {
+                self.keys.replace(roots_of_nodes(&newest.directory));
+                save_at = Tick::now();
+            }
+            let pause = (newest.version != self.on_disk).then(|| save_at.since(Tick::now()));
+            if pause == Some(Duration::ZERO) {
+                let clusters = u32::try_from(newest.directory.clusters.len()).unwrap_or(u32::MAX);
+                save_at = Tick::now() + SAVE_PAUSE_PER_CLUSTER * clusters;
                 let (path, version) = (self.path.clone(), newest.version);
                 let written = tokio::task::spawn_blocking(move || files::write_json(&path, &*newest)).await;
                 match written.unwrap_or_else(|ended| Err(ended.into())) {
@@ -62,8 +71,11 @@ impl SavedDirectory {
                 }
             }
             // The wait cannot fail, because `self` holds the sender.
-            let _ =
-                tokio::time::timeout(if has_failed { SAVE_AGAIN } else { Duration::MAX }, directories.changed()).await;
+            let _ = tokio::time::timeout(
+                if has_failed { SAVE_AGAIN } else { pause.unwrap_or(Duration::MAX) },
+                directories.changed(),
+            )
+            .await;
         }
     }
 }

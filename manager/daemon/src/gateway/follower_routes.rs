@@ -43,5 +43,8 @@ pub(super) fn why_no_writes(cluster: &ClusterRecord, listed: &DirectoryCluster) 
         Some(successor) => format!("has handed its writes to {successor}"),
         None => cluster.source().map(|_| "is a standby cluster, and takes no writes".to_string())?,
     };
-    Some(format!("{why}; its read-only port is {}", cluster.ports.read_only))
+    Some(match cluster.ports.read_only {
+        0 => format!("{why}; use its read-only connection string"),
+        port => format!("{why}; its read-only port is {port}"),
+    })
 }

@@ -1,48 +1,82 @@
-//! The gateway's server certificates, one for each cluster. They are kept between routing tables, so that the routes change only when a
-//! leaf is due. A restarted daemon signs new ones.
+//! Signs the gateway's server certificates, one for each cluster. The routes hold them; this file remembers when each one is due.
+//! A restarted daemon signs new ones.
 
-use crate::pki::cluster::{Leaf, LeafWanted};
-use pgstead_types::network::directory::Directory;
-use pgstead_types::record::Record;
+use crate::pki::cluster::{Leaf, LeafWanted, RENEW_AFTER_MS};
 use pgstead_types::{ClusterId, WallTime};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::RandomState;
+
+/// The most leaves that one round replaces, which takes a few milliseconds. A new leader never waits for thousands of signatures.
+const REPLACED_MAX: usize = 16;
 
 #[derive(Default)]
 pub struct Leaves {
-    held: BTreeMap<ClusterId, Leaf>,
-    /// True if a leaf that is due could not be signed. The cluster keeps its previous leaf.
-    failed: bool,
+    /// The stamp of each leaf's inputs, and the time of its signature.
+    signed: BTreeMap<ClusterId, (u64, WallTime)>,
+    hasher: RandomState,
+    /// The clusters whose leaf waits for a later round. Each keeps its previous leaf meanwhile.
+    due: BTreeSet<ClusterId>,
+    /// The clusters whose leaf could not be signed. They too keep their previous leaf.
+    failed: BTreeSet<ClusterId>,
+    replaced: usize,
+}
+
+fn is_old(signed_at: WallTime, now: WallTime) -> bool {
+    now.0.abs_diff(signed_at.0) >= RENEW_AFTER_MS
 }
 
 impl Leaves {
-    /// Signs the leaves that are missing or due, and drops those of removed clusters. `hosts` are this node's own names.
-    pub fn renew(&mut self, record: &Record, directory: &Directory, hosts: [&String; 2], now: WallTime) {
-        self.held.retain(|cluster, _| record.clusters.contains_key(cluster));
-        self.failed = false;
-        for cluster in record.clusters.values().filter(|cluster| cluster.secrets.trust.stage.has_own_leaves()) {
-            let dialled = directory.gateway_names(cluster.id);
-            let wanted = LeafWanted::of(cluster, hosts.into_iter().chain(&dialled));
-            if self.of(cluster.id).is_some_and(|leaf| leaf.is_current(&wanted, now)) {
-                continue;
+    /// Returns the waiting clusters whose turn it is.
+    pub fn begin_round(&mut self) -> Vec<ClusterId> {
+        self.replaced = 0;
+        self.due.iter().copied().take(REPLACED_MAX).collect()
+    }
+
+    /// Makes the leaves due that are a day old, that a wrong clock dated a day ahead, or whose signing has failed.
+    pub fn check_dates(&mut self, now: WallTime) {
+        self.due.extend(self.signed.iter().filter(|(_, (_, at))| is_old(*at, now)).map(|(id, _)| *id));
+        self.due.append(&mut self.failed);
+    }
+
+    /// Returns a new leaf if the cluster has none, or if its leaf is due and this round has time for it.
+    pub fn renew(&mut self, cluster: ClusterId, wanted: &LeafWanted<'_>, now: WallTime) -> Option<Leaf> {
+        self.due.remove(&cluster);
+        self.failed.remove(&cluster);
+        let stamp = wanted.stamp(&self.hasher);
+        match self.signed.get(&cluster) {
+            Some((held, at)) if *held == stamp && !is_old(*at, now) => return None,
+            Some(_) if self.replaced >= REPLACED_MAX => {
+                self.due.insert(cluster);
+                return None;
             }
-            // The gateway gets a key and its certificate in one message, so each leaf can have a new key.
-            match Leaf::sign(&wanted, None, now) {
-                Ok(leaf) => _ = self.held.insert(cluster.id, leaf),
-                Err(error) => {
-                    self.failed = true;
-                    let error = crate::error_chain::chain(&error);
-                    tracing::error!(cluster = %cluster.spec.name, %error, "cannot sign the gateway's certificate");
-                }
+            Some(_) => self.replaced += 1,
+            None => {}
+        }
+        // The gateway gets a key and its certificate in one message, so each leaf can have a new key.
+        match Leaf::sign(wanted, None, now) {
+            Ok(leaf) => {
+                self.signed.insert(cluster, (stamp, now));
+                Some(leaf)
+            }
+            Err(error) => {
+                self.failed.insert(cluster);
+                tracing::error!(%cluster, error = %crate::error_chain::chain(&error), "cannot sign the gateway's certificate");
+                None
             }
         }
     }
 
-    /// `None` while the cluster uses its shared certificate.
-    pub fn of(&self, cluster: ClusterId) -> Option<&Leaf> {
-        self.held.get(&cluster)
+    pub fn forget(&mut self, cluster: ClusterId) {
+        self.signed.remove(&cluster);
+        self.due.remove(&cluster);
+        self.failed.remove(&cluster);
+    }
+
+    pub fn has_due(&self) -> bool {
+        !self.due.is_empty()
     }
 
     pub fn are_current(&self) -> bool {
-        !self.failed
+        self.due.is_empty() && self.failed.is_empty()
     }
 }

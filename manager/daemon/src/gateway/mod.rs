@@ -6,6 +6,7 @@ mod follower_routes;
 pub mod health;
 mod leaves;
 pub mod process;
+mod route_book;
 pub mod routes;
 pub mod sessions;
 mod starter;

@@ -1,16 +1,16 @@
-//! Derives the gateway's routing table. Ports, certificates and rules come from this node's record. Leaders and standbys come from the newest
+//! Derives the route of one cluster. Ports, certificates and rules come from this node's record. Leaders and standbys come from the newest
 //! directory, which is a peer's while this node misses the controller.
 
-use super::leaves::Leaves;
 use crate::host::config::dialled_locally;
 use crate::host::files::Layout;
 use pgstead_api::servers::authority;
 use pgstead_types::network::directory::{Directory, DirectoryCluster, IssuedDirectory};
 use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::routes::changes::RouteSet;
 use pgstead_types::routes::network::RouteNetwork;
 use pgstead_types::routes::sessions::RouteSessions;
-use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess, Routes};
-use pgstead_types::{MemberId, NodeId};
+use pgstead_types::routes::{ClusterRoute, Endpoint, GatewaySigner, RouteAccess};
+use pgstead_types::{MemberId, NodeId, Secret};
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
@@ -18,25 +18,31 @@ use std::path::PathBuf;
 const VERSION: u32 = 1;
 
 /// The host for which routes are made.
-pub(super) struct Here<'a> {
+#[derive(Clone)]
+pub(super) struct Here {
     pub node: NodeId,
-    pub host: &'a str,
+    pub host: String,
     /// The setting from `node.toml`.
     pub listen: Option<IpAddr>,
     pub dns_listen: Option<SocketAddr>,
-    pub signer: &'a GatewaySigner,
-    pub layout: &'a Layout,
+    pub signer: GatewaySigner,
+    pub layout: Layout,
 }
 
-impl Here<'_> {
+impl Here {
     fn listen_host(&self) -> String {
         self.listen.map_or_else(|| self.host.to_string(), |address| address.to_string())
+    }
+
+    /// Empty for a cluster without own ports.
+    fn listen_address(&self, port: u16) -> String {
+        if port == 0 { String::new() } else { authority(&self.listen_host(), port) }
     }
 }
 
 /// The routes of an edge, without the lines. It has no cluster's keys, and so only the directory.
-pub(super) fn of_edge(newest: &IssuedDirectory, here: &Here<'_>) -> Routes {
-    Routes {
+pub(super) fn of_edge(newest: &IssuedDirectory, here: &Here) -> RouteSet {
+    RouteSet {
         version: VERSION,
         revision: newest.version.revision,
         recovery: newest.version.recovery,
@@ -49,20 +55,7 @@ pub(super) fn of_edge(newest: &IssuedDirectory, here: &Here<'_>) -> Routes {
             directory: newest.directory.clone(),
             ..RouteNetwork::default()
         },
-        ..Routes::default()
-    }
-}
-
-/// The routes of a node, without the lines.
-pub(super) fn of_node(record: &Record, newest: &IssuedDirectory, here: &Here<'_>, leaves: &Leaves) -> Routes {
-    let clusters = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
-    Routes {
-        revision: record.revision,
-        clusters: clusters.map(|cluster| route(record, cluster, &newest.directory, here, leaves)).collect(),
-        // The gateway repeats the serial as proof that it has loaded the record's certificates.
-        trust_serial: if leaves.are_current() { record.trust.serial } else { 0 },
-        signer: record.trust.node_keys.contains_key(&here.node).then(|| here.signer.clone()),
-        ..of_edge(newest, here)
+        ..RouteSet::default()
     }
 }
 
@@ -77,12 +70,12 @@ fn listed(cluster: &ClusterRecord, directory: &Directory) -> DirectoryCluster {
     directory.clusters.get(&cluster.id).filter(is_same).cloned().unwrap_or_else(missing)
 }
 
-fn route(
+pub(super) fn route(
     record: &Record,
     cluster: &ClusterRecord,
     directory: &Directory,
-    here: &Here<'_>,
-    leaves: &Leaves,
+    here: &Here,
+    (certificate_pem, key_pem): (String, Secret),
 ) -> ClusterRoute {
     let listed = listed(cluster, directory);
     let endpoint = |member: MemberId| {
@@ -91,20 +84,18 @@ fn route(
         Some(Endpoint { member, host: at.host.clone(), port: listed.postgres_port, local_address })
     };
     let secrets = &cluster.secrets;
-    let shared = (&secrets.server_cert_pem, &secrets.server_key_pem);
-    let (certificate_pem, key_pem) = leaves.of(cluster.id).map_or(shared, |leaf| (&leaf.cert_pem, &leaf.key_pem));
     let names = cluster.names_of_own_certificate(record);
     ClusterRoute {
         cluster: cluster.id,
         name: cluster.spec.name.clone(),
         epoch: listed.epoch,
-        read_write: authority(&here.listen_host(), cluster.ports.read_write),
-        read_only: authority(&here.listen_host(), cluster.ports.read_only),
+        read_write: here.listen_address(cluster.ports.read_write),
+        read_only: here.listen_address(cluster.ports.read_only),
         leader: listed.leader.and_then(endpoint),
         replicas: listed.replicas.iter().copied().filter_map(endpoint).collect(),
         closed: listed.closed.clone(),
-        certificate_pem: certificate_pem.clone(),
-        key_pem: key_pem.clone(),
+        certificate_pem,
+        key_pem,
         ca_pem: secrets.authorities().bundle(),
         access: RouteAccess {
             stage: secrets.trust.stage,
@@ -119,12 +110,7 @@ fn route(
     }
 }
 
-fn sessions(
-    cluster: &ClusterRecord,
-    listed: &DirectoryCluster,
-    directory: &Directory,
-    here: &Here<'_>,
-) -> RouteSessions {
+fn sessions(cluster: &ClusterRecord, listed: &DirectoryCluster, directory: &Directory, here: &Here) -> RouteSessions {
     let region = |node: &NodeId| directory.nodes.get(node).map(|node| &node.region);
     let near = listed.members.iter().filter(|(_, node)| region(node) == region(&here.node));
     RouteSessions {
@@ -140,7 +126,7 @@ fn sessions(
 }
 
 /// The Unix socket of this node's member, if the rules for clients let pools use it. The gateway uses TLS while the member refuses it.
-fn local_socket(cluster: &ClusterRecord, here: &Here<'_>) -> Option<(MemberId, PathBuf)> {
+fn local_socket(cluster: &ClusterRecord, here: &Here) -> Option<(MemberId, PathBuf)> {
     let member = cluster.member_on(here.node).filter(|_| cluster.spec.clients.allows_socket())?;
     let name = format!(".s.PGSQL.{}", cluster.ports.postgres);
     Some((member.id, here.layout.run().join(member.id.short()).join(name)))
@@ -150,20 +136,16 @@ fn local_socket(cluster: &ClusterRecord, here: &Here<'_>) -> Option<(MemberId, P
 mod tests {
     use super::*;
     use pgstead_api::fake::{APP, node, record};
-    use pgstead_types::{Epoch, Secret};
+    use pgstead_types::Epoch;
 
     /// The route of the sample cluster on node 1, if a peer's directory differs from the record by `change`.
     fn route_with(change: impl FnOnce(&mut Directory)) -> ClusterRoute {
         let (record, layout) = (record(), Layout::new(std::path::Path::new("/data")));
         let signer = GatewaySigner { certificate_pem: String::new(), key_pem: Secret::new("") };
-        let here =
-            Here { node: node(1), host: "db1", listen: None, dns_listen: None, signer: &signer, layout: &layout };
-        let mut newest = record.issue_directory(None, node(2));
-        newest.version.revision += 5;
-        change(&mut newest.directory);
-        let mut routes = of_node(&record, &newest, &here, &Leaves::default());
-        assert_eq!((routes.revision, routes.directory_revision), (record.revision, record.revision + 5));
-        routes.clusters.remove(0)
+        let here = Here { node: node(1), host: "db1".into(), listen: None, dns_listen: None, signer, layout };
+        let mut directory = record.directory();
+        change(&mut directory);
+        route(&record, &record.clusters[&APP], &directory, &here, Default::default())
     }
 
     #[test]

@@ -278,6 +278,13 @@ pub enum ConfigError {
 }
 
 impl NodeConfig {
+    /// A new deployment with the default `[ports]` gets a second range, unless this node uses a port of it.
+    pub fn more_ports(&self) -> Vec<pgstead_types::network::ports::PortRange> {
+        let more = pgstead_types::network::ports::MORE_PORTS_DEFAULT;
+        let is_used = more.contains(self.port) || self.dns.listen.is_some_and(|dns| more.contains(dns.port()));
+        Vec::from_iter((self.ports == PortRange::default() && !is_used).then_some(more))
+    }
+
     pub fn load(path: &Path) -> Result<Self, ConfigError> {
         let config = Self::load_for_edge(path)?;
         config.check_for_members().map_err(|why| ConfigError::Check { path: path.to_path_buf(), why })?;

@@ -25,6 +25,8 @@ pub struct Plan {
     pub mtu: u16,
     /// The first and last port of the clusters' range.
     pub cluster_ports: (u16, u16),
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_ports: Vec<pgstead_types::network::ports::PortRange>,
     pub nodes: BTreeMap<NodeId, PlanNode>,
 }
 
@@ -47,6 +49,7 @@ impl IssuedPlan {
             network: mesh.network,
             mtu: mesh.mtu,
             cluster_ports: (deployment.port_first, deployment.port_last),
+            more_ports: deployment.more_ports.clone(),
             nodes: mesh.nodes.into_iter().filter_map(node).collect(),
         });
         Some(Self { recovery, revision: record.revision, plan })
@@ -124,7 +127,13 @@ pub mod testing {
             (id(number), PlanNode { mesh, region: region.to_lowercase().to_string(), daemon_port: 7480 })
         };
         let nodes = regions.chars().zip(1..).map(node).collect();
-        Plan { network: Ipv4Addr::new(10, 77, 0, 0), mtu: 1280, cluster_ports: (6400, 6999), nodes }
+        Plan {
+            network: Ipv4Addr::new(10, 77, 0, 0),
+            mtu: 1280,
+            cluster_ports: (6400, 6999),
+            more_ports: Vec::new(),
+            nodes,
+        }
     }
 }
 

@@ -90,7 +90,9 @@ fn calc_rules(plan: &Plan, device: &str, local: Ipv4Addr) -> Vec<String> {
     }
     let daemons: BTreeSet<String> = plan.nodes.values().map(|node| node.daemon_port.to_string()).collect();
     let (first, last) = plan.cluster_ports;
-    for ports in daemons.into_iter().chain([format!("{first}-{last}")]) {
+    let ranges: BTreeSet<String> =
+        plan.more_ports.iter().map(ToString::to_string).chain([format!("{first}-{last}")]).collect();
+    for ports in daemons.into_iter().chain(ranges) {
         // Peers accept no other source than `local`. A socket that connects has no source yet, and gets `local` from the route.
         for (source, end) in [(local, "sport"), (local, "dport"), (Ipv4Addr::UNSPECIFIED, "dport")] {
             rules.push(format!("pref 7484 from {source}/32 {own_tcp} {end} {ports} lookup {TRAFFIC_TABLE}"));

@@ -25,7 +25,7 @@ pub const CA_NAME: &str = pgstead_types::trust::authority::CLUSTER_CA_PREFIX;
 /// The start of the common name of a gateway's signer. With the node's id it fits the 63 bytes of `pg_stat_ssl.issuer_dn`.
 const GATEWAY_NAME: &str = "pgstead gateway ";
 /// A leaf is renewed daily, so it always has 29 days left when its daemon stops.
-const RENEW_AFTER_MS: u64 = 24 * 3600 * 1000;
+pub const RENEW_AFTER_MS: u64 = 24 * 3600 * 1000;
 
 /// Repeats IP addresses as DNS names for old clients. libpq before 15 compares an address only with DNS names, and older versions of
 /// node-postgres look for `localhost` instead. Other clients ignore these names.
@@ -69,6 +69,11 @@ impl<'a> LeafWanted<'a> {
         names.extend(cluster.spec.tls.names.iter().cloned());
         names.extend(hosts.into_iter().cloned());
         Self { cluster: &cluster.spec.name, signer: cluster.secrets.authorities().signer(), names }
+    }
+
+    /// Stands for the signer and the names, so that a daemon with thousands of leaves need not keep them.
+    pub fn stamp(&self, hasher: &impl std::hash::BuildHasher) -> u64 {
+        hasher.hash_one((self.signer.cert_pem, &self.names))
     }
 }
 

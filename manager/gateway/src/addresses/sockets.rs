@@ -19,13 +19,13 @@ pub struct Served {
     pub shared: Option<SocketAddr>,
 }
 
-/// The table's addresses on the gateway's own host, and each of their ports on every shared address.
-pub fn calc_sockets(table: &RouteTable) -> BTreeMap<String, Served> {
+/// The sockets for some addresses of the gateway's own host: each address that the table has, and its port on every shared address.
+pub fn calc_sockets(table: &RouteTable, own: &[String]) -> BTreeMap<String, Served> {
     let mut sockets = BTreeMap::new();
-    let own = table.addresses().into_iter().filter(|(address, _)| table.network.on_shared_host(address).is_none());
-    for (own_address, service) in own {
+    for own_address in own.iter().filter(|address| table.network.on_shared_host(address).is_none()) {
+        let Some(service) = table.ports.service_at(own_address) else { continue };
         let port = own_address.rsplit_once(':').and_then(|(_, port)| port.parse::<u16>().ok());
-        let served = Served { service, own_address, shared: None };
+        let served = Served { service, own_address: own_address.clone(), shared: None };
         for shared in table.network.shared_hosts().filter_map(|host| Some(SocketAddr::new(host, port?))) {
             sockets.insert(shared.to_string(), Served { shared: Some(shared), ..served.clone() });
         }

@@ -51,7 +51,9 @@ pub async fn keep_resolved(mut routes: watch::Receiver<Arc<RouteTable>>, hosts: 
             });
         }
         let has_names = wanted.iter().any(|host| host.parse::<IpAddr>().is_err());
-        let changed = async { routes.wait_for(|next| hosts_of(next) != wanted).await.is_ok() };
+        let nodes = &table.network.directory.nodes;
+        let has_other_nodes = |next: &Arc<RouteTable>| next.network.directory.nodes != *nodes;
+        let changed = async { routes.wait_for(has_other_nodes).await.is_ok() };
         tokio::select! {
             true = changed => {}
             () = tokio::time::sleep(LOOK_UP_EVERY), if has_names => {}

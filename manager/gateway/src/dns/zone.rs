@@ -57,6 +57,7 @@ fn calc_target<'a>(network: &'a RouteNetwork, name: &ClusterName) -> Option<Targ
             (healthy.into_iter().map(|(_, node)| node).collect(), cluster.postgres_port)
         }
     };
+    let port = if port == 0 { directory.settings.shared_port.unwrap_or(port) } else { port };
     Some(Target { cluster, nodes, port })
 }
 
@@ -70,7 +71,14 @@ fn gateways<'a>(
     if region.is_some_and(|region| directory.nodes.values().all(|node| node.region != region)) {
         return None;
     }
-    let all: Vec<Listed<'a>> = directory.nodes.iter().filter(|(_, node)| !node.is_edge || cluster.on_edges).collect();
+    // Few hosts ping a worker, so the directory stands for its health: it counts while its member leads or serves readers.
+    let active = cluster.last_leader.iter().chain(&cluster.replicas).filter_map(|member| cluster.members.get(member));
+    let active: Vec<&NodeId> = active.collect();
+    let may_be_named = |(id, node): &Listed<'_>| match node.is_edge {
+        true => cluster.on_edges,
+        false => !directory.has_workers() || directory.keepers.present.contains(*id) || active.contains(id),
+    };
+    let all: Vec<Listed<'a>> = directory.nodes.iter().filter(may_be_named).collect();
     let is_healthy = |(id, _): &Listed<'_>| !network.lines.unhealthy_gateways.contains(*id);
     // If no gateway seems healthy, the measurements are more likely wrong than all gateways are down.
     if !all.iter().any(is_healthy) {
@@ -86,6 +94,10 @@ fn gateways<'a>(
         };
         let nearest = chosen.iter().copied().map(|node| node.region.as_str()).min_by_key(rank);
         chosen.retain(|node| Some(node.region.as_str()) == nearest);
+    }
+    if directory.has_workers() {
+        // Otherwise the few keepers would carry most clients of all clusters.
+        chosen = prefer(chosen, |node| node.is_edge || active.iter().any(|id| directory.nodes.get(id) == Some(*node)));
     }
     Some(chosen)
 }

@@ -24,13 +24,13 @@ impl Door {
             return Err(format!("cluster {name} takes no clients on the shared port; set gateway.shared_port = true"));
         }
         let Some(via) = self.via.as_deref() else { return Ok(()) };
-        match cluster.network.directory.nodes.get(via) {
+        match cluster.network().directory.nodes.get(via) {
             None => Err("the host that passed this connection on was removed".to_string()),
             Some(node) if node.is_edge && !spec.edges => {
                 Err(format!("cluster {name} takes no clients through edges; set gateway.edges = true"))
             }
             // The client has connected again by now, and must not wait for the locks of its old transaction.
-            Some(node) if cluster.cuts.is_silent(*via) => Err(format!("the line to {} is down", node.name)),
+            Some(node) if cluster.cuts().is_silent(*via) => Err(format!("the line to {} is down", node.name)),
             Some(_) => Ok(()),
         }
     }

@@ -32,6 +32,8 @@ pub struct Hello {
     pub stage: Stage,
     pub hold_ms: u64,
     pub connections_max: usize,
+    /// If false, the gateway needs all routes at every change.
+    pub takes_changes: bool,
 }
 
 /// Sent after each `Routes`, and whenever one of its fields changes.
@@ -43,6 +45,7 @@ pub struct Status {
     pub stage: Stage,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dns: Option<DnsSeen>,
+    /// The first few addresses that accept connections.
     #[serde(default)]
     pub listening: Vec<String>,
     #[serde(default)]

@@ -28,6 +28,9 @@ use tokio::sync::{mpsc, oneshot, watch};
 /// How long a list waits for the sessions' answers. A probe may take 1 s.
 const LIST_DEADLINE: Duration = Duration::from_secs(2);
 
+/// With more clusters than this, those whose counters are all zero get no series in the metrics.
+const ZEROS_UP_TO: usize = 500;
+
 pub struct LoginUnderWay {
     _under_way: oneshot::Sender<()>,
 }
@@ -83,21 +86,20 @@ impl Registry {
     /// Signals the sessions of every cluster whose route differs between the two tables. `next` must be in force already.
     pub fn on_routes(&self, before: &RouteTable, next: &RouteTable) {
         let mut rosters = self.0.lock();
-        for id in next.clusters.keys() {
-            rosters.entry(*id).or_default();
+        let changed = next.changed_since(before);
+        for id in &changed {
+            let roster = rosters.entry(*id).or_default();
+            roster.on_route(next.source.clusters.get(id));
+            self.0.publish(*id, roster);
+            roster.raise(Signal::Routes);
         }
-        let has_same_hosts = before.has_same_hosts(next);
-        rosters.retain(|id, roster| {
-            let route = next.clusters.get(id).map(|cluster| &cluster.route);
-            if route != before.clusters.get(id).map(|cluster| &cluster.route) {
-                roster.on_route(route);
-                self.0.publish(*id, roster);
-                roster.raise(Signal::Routes);
-            } else if !has_same_hosts {
-                roster.raise(Signal::Routes);
-            }
-            route.is_some() || !roster.is_empty()
-        });
+        if !next.keeps_hosts_of(before) {
+            rosters.values().for_each(|roster| roster.raise(Signal::Routes));
+        }
+        // A removed cluster's roster that still has sessions goes with the next removal.
+        if changed.iter().any(|id| !next.clusters.contains_key(id)) {
+            rosters.retain(|id, roster| next.clusters.contains_key(id) || !roster.is_empty());
+        }
     }
 
     /// The report of each cluster that has a planned change. It changes only with the step, or when a count reaches or leaves zero.
@@ -146,7 +148,9 @@ impl Registry {
     }
 
     pub fn counters(&self) -> BTreeMap<ClusterId, SessionCounters> {
-        self.0.lock().iter().map(|(id, roster)| (*id, roster.counters())).collect()
+        let rosters = self.0.lock();
+        let all = rosters.iter().map(|(id, roster)| (*id, roster.counters()));
+        all.filter(|(_, counters)| rosters.len() <= ZEROS_UP_TO || *counters != SessionCounters::default()).collect()
     }
 
     /// Changes a cluster's counters. The registry itself counts only `clients`.

@@ -49,7 +49,7 @@ pub fn distance(cluster: &Cluster, member: MemberId) -> Duration {
         return Duration::ZERO;
     }
     // Another region is never as near as the own one, however short its line is.
-    let measured = node_of(cluster, member).and_then(|node| cluster.network.round_trip(node));
+    let measured = node_of(cluster, member).and_then(|node| cluster.network().round_trip(node));
     measured.map_or(UNMEASURED, |round_trip| round_trip.max(SAME_DISTANCE + Duration::from_micros(1)))
 }
 
@@ -60,7 +60,7 @@ pub fn leader_round_trip(cluster: &Cluster) -> Duration {
 }
 
 pub fn is_line_down(cluster: &Cluster, member: MemberId) -> bool {
-    node_of(cluster, member).is_some_and(|node| cluster.network.lines.is_down(node))
+    node_of(cluster, member).is_some_and(|node| cluster.network().lines.is_down(node))
 }
 
 pub fn reads(cluster: &Cluster) -> Reads {
@@ -85,7 +85,7 @@ pub fn reads_from_leader(cluster: &Cluster) -> bool {
 }
 
 fn node_of(cluster: &Cluster, member: MemberId) -> Option<NodeId> {
-    cluster.network.directory.clusters.get(&cluster.route.cluster)?.members.get(&member).copied()
+    cluster.network().directory.clusters.get(&cluster.route.cluster)?.members.get(&member).copied()
 }
 
 #[cfg(test)]

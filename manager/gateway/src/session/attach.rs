@@ -83,7 +83,7 @@ impl<'a> Attach<'a> {
         Self {
             login,
             wish,
-            routes: login.shared.routes.subscribe(),
+            routes: login.shared.watch_cluster(login.cluster),
             began: Tick::now(),
             last_round: None,
             pause: RETRY_FIRST,

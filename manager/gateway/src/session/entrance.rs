@@ -13,11 +13,11 @@ use crate::routing_table::{Access, RouteTable};
 use crate::shared::Shared;
 use crate::shared_port::{NAMELESS, Named, Offered, check_options};
 use crate::tls::stream::TlsStream;
-use crate::tunnel::choice::{calc_goal, rank_detours, rank_for_edge};
+use crate::tunnel::choice::{calc_goal, rank_detours, rank_for_edge, rank_serving};
 use crate::tunnel::handshake::{self, Hop};
 use crate::tunnel::header::Header;
 use crate::tunnel::passage::{Passage, dial_first};
-use crate::tunnel::probes::{find_port, host_answers};
+use crate::tunnel::probes::host_answers;
 use pgstead_types::network::directory::DirectoryCluster;
 use pgstead_types::{ClusterId, NodeId};
 use std::net::SocketAddr;
@@ -73,11 +73,11 @@ impl Entrance<'_> {
         }
     }
 
-    /// Serves the client here, unless this is an edge or a line is down.
+    /// Serves the client here, unless this gateway lacks its cluster or a line is down.
     async fn place(&mut self, mut begun: Begun<TcpStream>) -> Result<Outcome, Refused> {
         let door = Door { is_shared_port: self.port.is_none(), via: None };
         let may_pass = |table: &RouteTable| {
-            table.is_edge() || table.network.lines.peers.keys().any(|node| table.network.lines.is_down(*node))
+            table.relays() || table.network.lines.peers.keys().any(|node| table.network.lines.is_down(*node))
         };
         if may_pass(&self.table()) {
             begun = match Box::pin(self.try_pass(begun)).await? {
@@ -92,9 +92,21 @@ impl Entrance<'_> {
     async fn try_pass(&self, mut begun: Begun<TcpStream>) -> Result<Result<Box<Passage>, Begun<TcpStream>>, Refused> {
         let server_name = begun.read_server_name(&self.deadline).await?;
         let table = self.table();
-        let wanted = self.find_wanted(&table, &begun, server_name.as_deref());
+        let (wanted, is_named) = self.find_wanted(&table, &begun, server_name.as_deref());
         let Some(&(id, first, access)) = wanted.first() else { return Ok(Err(begun)) };
-        let gateways = if table.is_edge() {
+        let directory = &table.network.directory;
+        let must_pass = table.must_relay(is_named.then_some(id));
+        let gateways = if directory.has_workers() {
+            let goal = calc_goal(first, access);
+            let is_cut =
+                is_named && !goal.is_empty() && goal.iter().all(|node| table.cuts.avoids(&table.network, *node));
+            if !must_pass && !is_cut {
+                return Ok(Err(begun));
+            }
+            let mut serving = rank_serving(&table.network, &table.cuts, is_named.then_some((first, access)));
+            serving.retain(|node| must_pass || !table.cuts.avoids(&table.network, *node));
+            serving
+        } else if table.is_edge() {
             // The leader stays a good guess while it is being replaced.
             let mut goal = calc_goal(first, access);
             if goal.is_empty() {
@@ -106,13 +118,19 @@ impl Entrance<'_> {
             rank_detours(&table.network, &table.cuts, goals.collect())
         };
         let port = if access == Access::ReadWrite { first.read_write_port } else { first.read_only_port };
+        let port = directory.settings.shared_port.filter(|_| !first.has_own_ports()).unwrap_or(port);
         let hops: Vec<Hop> = gateways.into_iter().map(|node| Hop { node, port }).collect();
-        // An edge does not know the spec. The last gateway applies its limit.
-        let clients_max = table.clusters.get(&id).map_or(u32::MAX, |cluster| cluster.route.sessions.spec.clients_max);
+        // A relaying gateway does not know the spec. The last gateway applies its limit.
+        let clients_max = table
+            .clusters
+            .get(&id)
+            .filter(|_| !must_pass)
+            .map_or(u32::MAX, |cluster| cluster.route.sessions.spec.clients_max);
         let why = match self.shared.admission.try_admit(id, clients_max) {
             Ok(slot) => {
                 let (encryption, on_shared_port) = (begun.encryption(), self.port.is_none());
-                let header = Header::Client { address: self.from, encryption, on_shared_port };
+                let cluster = (is_named && directory.has_workers()).then_some(id);
+                let header = Header::Client { address: self.from, encryption, on_shared_port, cluster };
                 if let Some((last_gateway, tunnel)) = dial_first(&table, &hops, &header, begun.first_bytes()).await {
                     tracing::debug!(from = %self.from, node = %last_gateway, "passed a client to another gateway");
                     return Ok(Ok(Box::new(Passage {
@@ -122,33 +140,40 @@ impl Entrance<'_> {
                         _slot: slot,
                     })));
                 }
-                Fatal::new("57P03", "this edge reaches no gateway of the cluster; try again, or use another host")
+                let host = if table.is_edge() { "edge" } else { "node" };
+                Fatal::new(
+                    "57P03",
+                    format!("this {host} reaches no gateway of the cluster; try again, or use another host"),
+                )
             }
             Err(why) => Fatal::new("53300", why.to_string()),
         };
-        if table.is_edge() { Err(begun.refuse(why).await) } else { Ok(Err(begun)) }
+        if must_pass { Err(begun.refuse(why).await) } else { Ok(Err(begun)) }
     }
 
-    /// The clusters that the client may want. On the shared port, an option inside TLS can still name any of them.
+    /// The clusters that the client may want, and whether it has named one. On the shared port, an option inside TLS can still name any of them.
     fn find_wanted<'t>(
         &self,
         table: &'t RouteTable,
         begun: &Begun<TcpStream>,
         server_name: Option<&str>,
-    ) -> Vec<(ClusterId, &'t DirectoryCluster, Access)> {
+    ) -> (Vec<(ClusterId, &'t DirectoryCluster, Access)>, bool) {
         let directory = &table.network.directory;
         let offered = Offered { directory, through_edge: table.is_edge() };
         let known = self.port.or_else(|| match begun.startup() {
             Some(startup) => offered.choose(None, &startup.options).ok(),
             None => offered.by_server_name(server_name?).map(|Named { cluster, access }| (cluster, access)),
         });
-        match known {
+        // With workers, such a client goes to a keeper, and one cluster is enough to name a port there.
+        let count = if directory.has_workers() { 1 } else { usize::MAX };
+        let wanted = match known {
             Some((id, access)) => {
                 directory.clusters.get(&id).map(|cluster| (id, cluster, access)).into_iter().collect()
             }
             None if begun.startup().is_some() => Vec::new(),
-            None => offered.clusters().map(|(id, cluster)| (id, cluster, Access::ReadWrite)).collect(),
-        }
+            None => offered.clusters().map(|(id, cluster)| (id, cluster, Access::ReadWrite)).take(count).collect(),
+        };
+        (wanted, known.is_some())
     }
 
     async fn take_tunnel(&mut self, caller: NodeId, stream: TcpStream) -> Result<Outcome, Refused> {
@@ -156,7 +181,11 @@ impl Entrance<'_> {
         let answered = tokio::time::timeout(self.deadline.left(), handshake::answer(&table, stream, caller)).await;
         let (mut tunnel, header) = answered.map_err(|_| Refused::SlowHandshake)?.map_err(Refused::Tunnel)?;
         match header {
-            Header::Client { address, encryption, on_shared_port } => {
+            Header::Client { address, encryption, on_shared_port, cluster } => {
+                let wanted = self.port.filter(|_| !on_shared_port).map(|(id, _)| id).or(cluster);
+                if table.must_relay(wanted) {
+                    return Err(Refused::Tunnel(std::io::Error::other("this worker has no member of the cluster")));
+                }
                 drop(table);
                 handshake::confirm(&mut tunnel).await?;
                 (self.from, self.port) = (address, self.port.filter(|_| !on_shared_port));
@@ -181,23 +210,14 @@ impl Entrance<'_> {
     /// Delivers a client's cancel on this node, and at the other nodes that may have issued its key.
     pub async fn cancel(&self, key: CancelKey) {
         let table = self.table();
-        let elsewhere = async {
-            if let Some(port) = self.cluster_port(&table) {
-                self.shared.foreign_cancels.forward(&table, port, &key).await;
-            }
-        };
+        let dialled = self.port.and_then(|(id, _)| table.network.directory.clusters.get(&id));
+        let elsewhere = self.shared.foreign_cancels.forward(&table, dialled, &key);
         if self.shared.cancels.has(&key) {
             self.shared.cancels.forward(key.clone()).await;
         } else {
             // An older process on this node may have the session, whatever the key's tag says.
             tokio::join!(self.shared.cancels.forward(key.clone()), elsewhere);
         }
-    }
-
-    /// The port on which to dial other gateways: the dialled cluster's, or else any cluster's.
-    fn cluster_port(&self, table: &RouteTable) -> Option<u16> {
-        let dialled = self.port.and_then(|(id, _)| table.network.directory.clusters.get(&id));
-        dialled.map(|cluster| cluster.read_write_port).or_else(|| find_port(table))
     }
 
     /// Ends the client's TLS here, and reads its start-up packet.

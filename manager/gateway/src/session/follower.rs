@@ -82,7 +82,7 @@ fn judge(visitor: &Visitor, cluster: &Cluster) -> Result<(), Fatal> {
 }
 
 async fn connect(shared: &Shared, id: ClusterId, visitor: &Visitor) -> Result<(Endpoint, Greeted), Fatal> {
-    let (began, mut routes) = (Tick::now(), shared.routes.subscribe());
+    let (began, mut routes) = (Tick::now(), shared.watch_cluster(id));
     let mut why = "no member may send WAL to followers now".to_string();
     loop {
         let cluster = routes.borrow_and_update().clusters.get(&id).cloned().ok_or_else(gone)?;

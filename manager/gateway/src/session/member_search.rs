@@ -63,7 +63,7 @@ pub async fn search(
     reader: Option<Reader>,
 ) -> Result<Found, NoMember> {
     let began = Tick::now();
-    let mut routes = shared.routes.subscribe();
+    let mut routes = shared.watch_cluster(id);
     let mut pause = RETRY_FIRST;
     let mut last_error = None;
     let mut waking;
@@ -185,7 +185,7 @@ pub async fn search(
 
 /// Returns when a planned change should no longer wait for a login at this member.
 fn login_patience(shared: &Shared, id: ClusterId, target: Target) -> impl Future<Output = ()> + use<> {
-    let mut routes = shared.routes.subscribe();
+    let mut routes = shared.watch_cluster(id);
     let parked = async move {
         let holds = |cluster: &Arc<Cluster>| cluster.holds(&target, Tick::now());
         let _ = routes.wait_for(|table| table.clusters.get(&id).is_some_and(holds)).await;
@@ -244,7 +244,7 @@ async fn until_deposed(shared: &Shared, id: ClusterId, target: &Target) {
 
 /// Returns when the cluster is gone, or its routes do not meet the condition any more.
 pub async fn until_not(shared: &Shared, id: ClusterId, mut holds: impl FnMut(&Cluster) -> bool) {
-    let mut routes = shared.routes.subscribe();
+    let mut routes = shared.watch_cluster(id);
     let deposed = routes.wait_for(|table| !table.clusters.get(&id).is_some_and(|cluster| holds(cluster)));
     let ended = deposed.await.is_err();
     if ended {

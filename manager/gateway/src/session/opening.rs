@@ -170,7 +170,7 @@ impl Arrival {
         let (user, database) = (&visitor.startup.user, &visitor.startup.database);
         tracing::debug!(cluster = %cluster.route.name, %from, user, database, "a session begins");
         let signals = Arc::new(Signals::default());
-        let key = shared.cancels.issue(cluster.network.here, secret_bytes, signals.clone());
+        let key = shared.cancels.issue(cluster.network().here, secret_bytes, signals.clone());
         let mut relay = Relay::new(signals.clone(), &early);
         if !visitor.startup.is_replication {
             relay.set_meter(shared.byte_rates.meter(cluster.route.cluster));

@@ -32,7 +32,6 @@ pub enum Subject {
 }
 
 pub struct Signer {
-    source: GatewaySigner,
     issuer: Issuer<'static, KeyPair>,
     /// The signer's own certificate. Members know only the node's root.
     chain: Vec<CertificateDer<'static>>,
@@ -49,11 +48,7 @@ impl Signer {
         let issuer = Issuer::from_ca_cert_der(certified.end_entity_cert()?, signing_key)?;
         let key = KeyPair::generate()?;
         let tls_key = PROVIDER.key_provider.load_private_key(PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
-        Ok(Self { source: source.clone(), issuer, chain: certified.cert, key, tls_key, signed: Mutex::default() })
-    }
-
-    pub fn is_from(&self, source: &GatewaySigner) -> bool {
-        self.source == *source
+        Ok(Self { issuer, chain: certified.cert, key, tls_key, signed: Mutex::default() })
     }
 
     fn signed(&self) -> std::sync::MutexGuard<'_, HashMap<Subject, Arc<CertifiedKey>>> {

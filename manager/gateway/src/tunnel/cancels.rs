@@ -4,10 +4,12 @@
 use super::choice::other_gateways;
 use super::handshake::{Hop, dial};
 use super::header::Header;
+use super::probes::find_port;
 use crate::connections::cancel::{NodeTag, SESSION_DEADLINE};
 use crate::protocol::startup::CancelKey;
 use crate::routing_table::RouteTable;
 use pgstead_types::Tick;
+use pgstead_types::network::directory::DirectoryCluster;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -45,10 +47,16 @@ impl CancelForwarder {
     }
 
     /// Returns when the other gateways have dealt with the cancel, because its client may then send the next statement.
-    pub async fn forward(&self, table: &RouteTable, port: u16, key: &CancelKey) {
+    /// `dialled` is the cluster whose port the client has dialled.
+    pub async fn forward(&self, table: &RouteTable, dialled: Option<&DirectoryCluster>, key: &CancelKey) {
         let header = &Header::Cancel { id: key.pid, secret: key.secret.clone() };
         let issuers = other_gateways(&table.network).filter(|node| NodeTag::of(*node) == NodeTag::of_session(key.pid));
-        let forwards: Vec<_> = issuers.map(|node| self.forward_to(table, Hop { node, port }, header)).collect();
+        let port_at = |node| match dialled {
+            Some(cluster) => table.network.directory.serves(node, cluster).then_some(cluster.read_write_port),
+            None => find_port(table, node),
+        };
+        let hops = issuers.filter_map(|node| Some(Hop { node, port: port_at(node)? }));
+        let forwards: Vec<_> = hops.map(|hop| self.forward_to(table, hop, header)).collect();
         futures::future::join_all(forwards).await;
     }
 

@@ -79,6 +79,32 @@ pub fn rank_for_edge(network: &RouteNetwork, cuts: &Cuts, goal: &[NodeId], acces
     ranked
 }
 
+/// The gateways for a relayed client in a deployment with workers, best first. Without a cluster, only keepers can serve the client.
+/// Most lines to workers are not measured, so the members' roles and regions decide.
+pub fn rank_serving(network: &RouteNetwork, cuts: &Cuts, wanted: Option<(&DirectoryCluster, Access)>) -> Vec<NodeId> {
+    let directory = &network.directory;
+    let goal = wanted.map(|(cluster, access)| calc_goal(cluster, access)).unwrap_or_default();
+    // During a change of leader, the last leader's host may be dead. Every other gateway holds the client just as well.
+    let deposed = wanted.and_then(|(cluster, _)| {
+        cluster.members.get(&cluster.last_leader.filter(|_| cluster.leader.is_none() && !cluster.sleeps)?)
+    });
+    let members = wanted.into_iter().flat_map(|(cluster, _)| cluster.members.values());
+    let rank = |gateway: &NodeId| {
+        let node = directory.nodes.get(gateway).filter(|node| node.root_pem.is_some() && *gateway != network.here)?;
+        let is_doubtful = cuts.avoids(network, *gateway) || network.lines.unhealthy_gateways.contains(gateway);
+        let distance = match network.own_node() {
+            Some(own) if own.region == node.region => Duration::ZERO,
+            _ => network.round_trip(*gateway).unwrap_or(Duration::MAX),
+        };
+        // Each relaying host orders equal gateways differently, which spreads the clients.
+        let spread = gateway.as_uuid().as_u64_pair().1 ^ network.here.as_uuid().as_u64_pair().1;
+        let doubts = (is_doubtful, deposed == Some(gateway));
+        Some((doubts, !goal.contains(gateway), distance, directory.is_keeper(*gateway), spread, *gateway))
+    };
+    let ranked: std::collections::BTreeSet<_> = members.chain(&directory.keepers.present).filter_map(rank).collect();
+    ranked.into_iter().map(|(.., gateway)| gateway).take(ATTEMPTS_MAX).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -138,6 +164,20 @@ mod tests {
         assert_eq!(rank(&network, &[A], Access::ReadWrite), [A, C, B]);
         network.lines = Default::default();
         assert_eq!(rank(&network, &[C], Access::ReadWrite), [C, A, B], "without measurements, the leader's is first");
+    }
+
+    #[test]
+    fn a_worker_relays_only_to_members_and_keepers_and_avoids_a_deposed_leader() {
+        let mut network = network(&[(HERE, A, 10), (HERE, B, 10), (HERE, C, 10)]);
+        network.directory.keepers.present = [C].into();
+        let leader = MemberId::from_u128(1);
+        let (members, last_leader) = ([(leader, B)].into(), Some(leader));
+        let electing = DirectoryCluster { members, last_leader, ..Default::default() };
+        let led = DirectoryCluster { leader: last_leader, ..electing.clone() };
+        let rank = |cluster: Option<&DirectoryCluster>| {
+            rank_serving(&network, &Cuts::default(), cluster.zip(Some(Access::ReadWrite)))
+        };
+        assert_eq!([rank(Some(&led)), rank(Some(&electing)), rank(None)], [vec![B, C], vec![C, B], vec![C]]);
     }
 
     proptest! {

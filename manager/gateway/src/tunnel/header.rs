@@ -1,7 +1,7 @@
 //! The first message in a tunnel: JSON after its length. Gateways of different builds read it, so it only ever gains fields and variants.
 
 use crate::connections::client::Encryption;
-use pgstead_types::NodeId;
+use pgstead_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::net::SocketAddr;
@@ -16,7 +16,14 @@ const BYTES_MAX: usize = 4096;
 #[serde(rename_all = "snake_case")]
 pub enum Header {
     /// The client's bytes follow. The caller has answered the client's requests for encryption.
-    Client { address: SocketAddr, encryption: Encryption, on_shared_port: bool },
+    Client {
+        address: SocketAddr,
+        encryption: Encryption,
+        on_shared_port: bool,
+        /// Set in a deployment with workers. A worker refuses a cluster that it does not serve, and the caller tries its next gateway.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cluster: Option<ClusterId>,
+    },
     /// Confirmed after the cancel is delivered. It is not forwarded again.
     Cancel { id: u32, secret: Vec<u8> },
     /// Confirmed if that node's host answers the last gateway.
@@ -57,7 +64,7 @@ mod tests {
 
     fn client() -> Header {
         let address = "[fd00::7]:50000".parse().unwrap();
-        Header::Client { address, encryption: Encryption::DirectTls, on_shared_port: true }
+        Header::Client { address, encryption: Encryption::DirectTls, on_shared_port: true, cluster: None }
     }
 
     #[test]

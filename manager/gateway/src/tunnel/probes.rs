@@ -1,7 +1,7 @@
 //! Probes the hosts whose line is down, directly and through another gateway. Nothing runs while all lines are up.
 //! The daemon's word that a peer reaches the host is up to a second old, so it cannot tell a broken line from a host that has just died.
 
-use super::choice::{other_gateways, rank_bypasses};
+use super::choice::{other_gateways, rank_bypasses, rank_serving};
 use super::handshake::{Hop, dial, round_trip};
 use super::header::Header;
 use crate::connections::cuts::{Cuts, Verdict};
@@ -36,7 +36,9 @@ pub async fn follow(mut routes: Routes, publish: impl Fn(&Cuts)) {
     loop {
         let table = routes.borrow_and_update().clone();
         let network = &table.network;
-        let down: BTreeSet<NodeId> = other_gateways(network).filter(|node| network.lines.is_down(*node)).collect();
+        let is_down =
+            |node: &NodeId| network.lines.is_down(*node) && other_gateways(network).any(|other| other == *node);
+        let down: BTreeSet<NodeId> = network.lines.peers.keys().copied().filter(is_down).collect();
         probing.retain(|node, task| {
             if !down.contains(node) {
                 task.abort();
@@ -81,8 +83,8 @@ async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>
         let table = routes.borrow().clone();
         let has_mesh = table.network.directory.settings.has_mesh() && !table.is_edge();
         let waits_for_mesh = has_mesh && Tick::now().since(began) < MESH_GRACE;
-        if let Some(port) = find_port(&table).filter(|_| !waits_for_mesh) {
-            let verdict = steady.judge(probe(&table, node, port).await);
+        if !waits_for_mesh && find_needed_port(&table, node).is_some() {
+            let verdict = steady.judge(probe(&table, node).await);
             if found.send_if_modified(|cuts| cuts.0.insert(node, verdict) != Some(verdict)) {
                 let node = table.network.directory.nodes.get(&node).map(|node| node.name.as_str());
                 tracing::info!(node, ?verdict, "probed a host whose line is down");
@@ -93,19 +95,28 @@ async fn probe_for_ever(routes: Routes, node: NodeId, found: watch::Sender<Cuts>
     }
 }
 
-/// A port on which the other gateways listen, and which the firewalls let this one reach.
-pub fn find_port(table: &RouteTable) -> Option<u16> {
-    let mut clusters = table.network.directory.clusters.values();
-    clusters.find(|cluster| cluster.on_edges || !table.is_edge()).map(|cluster| cluster.read_write_port)
+/// A port on which the gateway of `node` listens, and which the firewalls let this one reach.
+pub fn find_port(table: &RouteTable, node: NodeId) -> Option<u16> {
+    let (directory, is_edge) = (&table.network.directory, table.is_edge());
+    let mut clusters =
+        directory.clusters.values().filter(|cluster| cluster.has_own_ports() && (cluster.on_edges || !is_edge));
+    let own = clusters.find(|cluster| directory.listens_for(node, cluster)).map(|cluster| cluster.read_write_port);
+    own.or(directory.settings.shared_port)
 }
 
-/// `port` is the one on which other gateways take tunnels.
-async fn probe(table: &RouteTable, node: NodeId, port: u16) -> Verdict {
+async fn probe(table: &RouteTable, node: NodeId) -> Verdict {
     let through_another = async {
         // An edge has no sessions of its own, so it needs no bypass.
-        let gateways = if table.is_edge() { Vec::new() } else { rank_bypasses(&table.network, &[vec![node]]) };
+        let gateways = match table.network.directory.has_workers() {
+            _ if table.is_edge() => Vec::new(),
+            true => {
+                rank_serving(&table.network, &table.cuts, None).into_iter().filter(|keeper| *keeper != node).collect()
+            }
+            false => rank_bypasses(&table.network, &[vec![node]]),
+        };
         let header = Header::Probe { node };
         for gateway in gateways {
+            let Some(port) = find_port(table, gateway) else { continue };
             if dial(table, Hop { node: gateway, port }, &header, &[], ONWARD_MAX).await.is_ok() {
                 return Verdict::Bypassed;
             }
@@ -120,7 +131,7 @@ async fn probe(table: &RouteTable, node: NodeId, port: u16) -> Verdict {
 fn find_needed_port(table: &RouteTable, node: NodeId) -> Option<u16> {
     let mut clusters = table.network.directory.clusters.values().filter(|_| !table.is_edge());
     let with_member = clusters.find(|cluster| cluster.members.values().any(|host| *host == node));
-    with_member.map(|cluster| cluster.postgres_port).or_else(|| find_port(table))
+    with_member.map(|cluster| cluster.postgres_port).or_else(|| find_port(table, node))
 }
 
 /// Whether the host's kernel accepts or refuses a connection in time.

@@ -17,7 +17,9 @@ async fn only_nearest_any_prefers_a_near_leader_and_it_stays_read_only() {
     let (leader, standby) = (pair.leader.endpoint().member, pair.standby.endpoint().member);
     let (id, node, network) =
         (pair.world.routes.clusters[0].cluster, NodeId::from_u128(9), &mut pair.world.routes.network);
-    network.directory.clusters.entry(id).or_default().members.insert(standby, node);
+    let mut listed = network.directory.clusters.remove(&id).unwrap_or_default();
+    listed.members.insert(standby, node);
+    network.directory.clusters.insert(id, listed);
     network.lines.peers.insert(node, PeerLine { round_trip_us: Some(200), ..PeerLine::default() });
     pair.world
         .push(|route| (route.sessions.near, route.sessions.spec.reads) = ([leader].into(), Some(Reads::Nearest)))

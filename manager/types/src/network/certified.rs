@@ -6,11 +6,11 @@ use crate::ids::ClusterId;
 use std::collections::BTreeSet;
 
 impl Directory {
-    /// Whether certificates name the hosts of all nodes. Only then may a gateway pass its client to another node's gateway.
+    /// Whether certificates name all hosts that a cluster's clients dial. Only then may a gateway pass its client to another node's gateway.
     pub fn certifies_all_hosts(&self) -> bool {
         let mut regions = self.nodes.values().map(|node| &node.region);
         let first = regions.next();
-        regions.any(|region| Some(region) != first) || !self.settings.is_unused()
+        self.has_workers() || regions.any(|region| Some(region) != first) || !self.settings.is_unused()
     }
 
     /// The hosts and names that a client may have dialled before its TLS handshake reaches a gateway of this cluster.
@@ -19,7 +19,15 @@ impl Directory {
         let Some(cluster) = self.clusters.get(&cluster).filter(|_| self.certifies_all_hosts()) else {
             return BTreeSet::new();
         };
-        let hosts = self.nodes.values().filter(|node| !node.is_edge || cluster.on_edges);
+        let hosts: Vec<_> = if self.has_workers() {
+            // A worker that joins changes no certificate.
+            let of_all = self.keepers.present.iter().chain(&self.keepers.former).chain(self.settings.edges.keys());
+            let dialled = of_all.chain(cluster.members.values()).chain(&cluster.former_nodes);
+            dialled.filter_map(|id| self.nodes.get(id)).collect()
+        } else {
+            self.nodes.values().collect()
+        };
+        let hosts = hosts.into_iter().filter(|node| !node.is_edge || cluster.on_edges);
         let mut names: BTreeSet<String> = hosts.map(|node| node.host.clone()).collect();
         for shared in self.settings.addresses.values() {
             names.insert(shared.address.to_string());

@@ -3,10 +3,13 @@
 pub mod addresses;
 pub mod certified;
 pub mod directory;
+pub mod directory_delta;
 pub mod dns;
 pub mod edges;
 pub mod lines;
 pub mod mesh;
+pub mod name_index;
 pub mod names;
+pub mod ports;
 pub mod replays;
 pub mod settings;

@@ -48,6 +48,9 @@ pub enum NetworkChange {
         port: Option<u16>,
     },
 
+    /// Gives clusters more ports. It needs the format [`crate::record::FLEET`].
+    AddPorts(super::ports::PortRange),
+
     Mesh(MeshChange),
 
     /// Sets [`crate::record::Keepers::max`]. Needs the format [`crate::record::FLEET`].

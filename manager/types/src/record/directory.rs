@@ -2,23 +2,58 @@
 
 use super::{ClusterRecord, Leadership, Lifecycle, NodeRecord, NodeService, Record};
 use crate::ids::{MemberId, NodeId, RecoveryId};
-use crate::network::directory::{Directory, DirectoryCluster, DirectoryNode, DirectoryVersion, IssuedDirectory};
+use crate::network::directory::{
+    Directory, DirectoryCluster, DirectoryKeepers, DirectoryNode, DirectoryVersion, IssuedDirectory,
+};
 use crate::network::edges::EdgeRecord;
 use std::collections::BTreeSet;
 
 impl Record {
+    /// Reads all clusters. A task that follows the record uses [`Self::directory_after`].
     pub fn directory(&self) -> Directory {
-        let nodes = self.accepted_nodes().map(|node| (node.id, self.directory_node(node)));
-        let edges = self.network.edges.iter().map(|(id, edge)| (*id, directory_edge(edge)));
-        let clusters = match &self.listed {
-            Some(listed) => listed.iter().map(|(id, entry)| (*id, entry.clone())).collect(),
-            None => self
-                .clusters
-                .values()
-                .filter_map(|cluster| Some((cluster.id, self.directory_entry(cluster)?)))
-                .collect(),
-        };
-        Directory { nodes: nodes.chain(edges).collect(), clusters, settings: self.network.clone() }
+        self.directory_after(&Self::default(), &Directory::default())
+    }
+
+    /// The directory with all hosts, and with only the given clusters.
+    pub fn directory_of(&self, clusters: &[&ClusterRecord]) -> Directory {
+        let entries = clusters.iter().filter_map(|cluster| Some((cluster.id, self.directory_entry(cluster)?)));
+        Directory { clusters: entries.collect(), ..self.hosts_after(&Self::default(), &Directory::default()) }
+    }
+
+    /// Derives only the entries that may differ from `before`, which is the directory of `old`.
+    pub fn directory_after(&self, old: &Self, before: &Directory) -> Directory {
+        let mut next = self.hosts_after(old, before);
+        if let Some(listed) = &self.listed {
+            return Directory { clusters: listed.clone(), ..next };
+        }
+        let mut changed: BTreeSet<_> = self.clusters.changed_since(&old.clusters).collect();
+        changed.extend(old.listed.iter().flat_map(|listed| listed.keys()));
+        for node in self.nodes.changed_since(&old.nodes).filter(|node| old.nodes.contains_key(node)) {
+            changed.extend(self.clusters_on(node).map(|(cluster, _)| cluster.id));
+        }
+        for id in changed {
+            next.clusters.ensure(id, self.clusters.get(&id).and_then(|cluster| self.directory_entry(cluster)));
+        }
+        next
+    }
+
+    /// Brings everything but the clusters up to date.
+    fn hosts_after(&self, old: &Self, before: &Directory) -> Directory {
+        let keepers = DirectoryKeepers { present: self.keepers.chosen.clone(), former: self.keepers.former.clone() };
+        let mut next = Directory { settings: self.network.clone(), keepers, ..before.clone() };
+        let mut changed: BTreeSet<NodeId> = self.nodes.changed_since(&old.nodes).collect();
+        if (self.trust.serial, self.removed_nodes.len()) != (old.trust.serial, old.removed_nodes.len()) {
+            changed.extend(self.nodes.keys());
+        }
+        if self.network.edges != old.network.edges {
+            changed.extend(self.network.edges.keys().chain(old.network.edges.keys()));
+        }
+        for id in changed {
+            let node = self.nodes.get(&id).filter(|_| !self.removed_nodes.contains(&id));
+            let edge = self.network.edges.get(&id).map(directory_edge);
+            next.nodes.ensure(id, edge.or(node.map(|node| self.directory_node(node))));
+        }
+        next
     }
 
     /// The cluster's entry in the directory. It depends only on the cluster and on the nodes of its members.
@@ -85,6 +120,7 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
         read_write_port: cluster.ports.read_write,
         read_only_port: cluster.ports.read_only,
         members: cluster.members.values().map(|member| (member.id, member.node)).collect(),
+        former_nodes: cluster.secrets.trust.former_nodes.clone(),
         leader: published(cluster).filter(|_| takes_clients),
         last_leader: cluster.configs.last().map(|config| config.leader.member),
         replicas: if takes_clients { readers } else { BTreeSet::new() },

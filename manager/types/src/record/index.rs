@@ -19,6 +19,7 @@ pub(super) enum Key {
     /// A current or departed member.
     Member(MemberId),
     Name(String),
+    Port(u16),
     Survives(Survive),
     /// The cluster replaces, was replaced by, follows or feeds another one.
     Paired,
@@ -28,6 +29,7 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
     let members = cluster.members.values().chain(cluster.departed.values().map(|departed| &departed.member));
     let mut keys: BTreeSet<Key> = members.flat_map(|member| [Key::Node(member.node), Key::Member(member.id)]).collect();
     keys.extend([Key::Name(cluster.spec.name.clone()), Key::Survives(cluster.spec.survive)]);
+    keys.extend(cluster.ports.all().map(Key::Port));
     let is_in_rollback = cluster.takes_place.is_some() || cluster.aside.is_some();
     if is_in_rollback || cluster.following.is_some() || !cluster.guests.is_empty() {
         keys.insert(Key::Paired);

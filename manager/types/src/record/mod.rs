@@ -182,6 +182,9 @@ pub struct Deployment {
     pub port_first: u16,
     /// The last port of the range from which clusters get their ports.
     pub port_last: u16,
+    /// Further ranges for clusters. [`Record::port_ranges`] gives all of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub more_ports: Vec<crate::network::ports::PortRange>,
     /// How long a node may run primaries after its last answered report, in milliseconds.
     /// All controllers use the same value, because a new controller must wait out the leases that its predecessors granted.
     #[serde(default = "lease_ms")]

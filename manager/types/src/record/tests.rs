@@ -16,6 +16,7 @@ mod home;
 mod index;
 mod lock_out;
 mod node_keys;
+mod ports;
 mod projects;
 mod readers;
 mod recovered;

@@ -1,5 +1,6 @@
-//! The routes that a daemon sends to its gateway. They are sent in full at each change, and the gateway saves them on disk.
+//! The routes that a daemon sends to its gateway. A connection begins with all routes, and `changes` follow. The gateway saves them on disk.
 
+pub mod changes;
 pub mod network;
 pub mod session_list;
 pub mod sessions;
@@ -94,6 +95,7 @@ pub struct ClusterRoute {
     /// The gateway closes connections that were made in an older epoch.
     pub epoch: Epoch,
     /// The gateway's listen address for read-write connections, as `host:port`. `read_only` has the same form.
+    /// Both are empty if the cluster uses only the shared port.
     pub read_write: String,
     pub read_only: String,
     /// The leader, once its epoch is confirmed. New read-write connections wait while this is `None`.

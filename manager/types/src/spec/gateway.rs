@@ -46,6 +46,9 @@ pub struct GatewaySpec {
     /// Whether clients may reach the cluster on the deployment's shared port. A firewall rule for the cluster's ports does not stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared_port: bool,
+    /// If false, clients use only the shared port, and no gateway opens a port for the cluster. It is fixed when the cluster is created.
+    #[serde(skip_serializing_if = "Clone::clone")]
+    pub own_ports: bool,
     /// Whether clients may reach the cluster through edges. The firewalls of the other hosts do not stop them.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub edges: bool,
@@ -65,6 +68,7 @@ impl Default for GatewaySpec {
             forward_writes: false,
             reads: None,
             shared_port: false,
+            own_ports: true,
             edges: false,
         }
     }
@@ -83,6 +87,10 @@ impl GatewaySpec {
     pub fn check(&self) -> Result<(), SpecError> {
         check_count("gateway.pool_size", self.pool_size, POOL_SIZE_MAX)?;
         check_count("gateway.clients_max", self.clients_max, CLIENTS_MAX)?;
+        if !self.own_ports && !self.shared_port {
+            let why = "false would leave clients no port; set gateway.shared_port = true as well".to_string();
+            return Err(SpecError::OutOfBounds { key: "gateway.own_ports", why });
+        }
         if self.switchover_patience > PATIENCE_MAX {
             let why = format!("{} is too long; expected at most {PATIENCE_MAX}", self.switchover_patience);
             return Err(SpecError::OutOfBounds { key: "gateway.switchover_patience", why });

@@ -46,6 +46,9 @@ pub struct ClusterTrust {
     pub rotation: Option<Rotation>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate: Option<OwnCertificate>,
+    /// The last workers that had a member, oldest first. The gateways' certificates keep their hosts, which connection strings may name.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_nodes: Vec<crate::ids::NodeId>,
 }
 
 impl ClusterTrust {

@@ -34,6 +34,7 @@ pub(super) fn initial_record(bounds: &Bounds) -> Record {
         admin_token_sha256: String::new(),
         port_first: 6000,
         port_last: 6999,
+        more_ports: Vec::new(),
         lease_ms: 10_000,
     };
     let mut apply = |command: Command| {

@@ -60,8 +60,12 @@ fn endpoints(cluster: &ClusterView) -> Markup {
     let hosts = Vec::from_iter(cluster.members.iter().map(|member| member.node.name.as_str())).join(", ");
     Card::new("Ports").body(html! {
         dl.facts.pad {
-            dt { "Read and write" } dd { code { (cluster.ports.read_write) } " on every host; the gateway finds the leader" }
-            dt { "Read only" } dd { code { (cluster.ports.read_only) } " on every host; the gateway picks a standby" }
+            @if cluster.ports.read_write == 0 {
+                dt { "Clients" } dd { "the shared port, by the cluster's name under the domain" }
+            } @else {
+                dt { "Read and write" } dd { code { (cluster.ports.read_write) } " on every host; the gateway finds the leader" }
+                dt { "Read only" } dd { code { (cluster.ports.read_only) } " on every host; the gateway picks a standby" }
+            }
             dt { "Members" } dd { code { (cluster.ports.postgres) } " on " (hosts) }
             dt { "Database" } dd { (cluster.spec.database) }
             dt { "Owner" } dd { (cluster.spec.owner) }

@@ -278,7 +278,7 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         // The server names lead to the source, often through a load balancer that knows only the source's ports.
         tls: Default::default(),
         // No firewall could keep clients from the copy, which may have old data and old passwords.
-        gateway: GatewaySpec { shared_port: false, edges: false, ..source.gateway.clone() },
+        gateway: GatewaySpec { shared_port: !source.gateway.own_ports, edges: false, ..source.gateway.clone() },
         settings,
         ..source.clone()
     }

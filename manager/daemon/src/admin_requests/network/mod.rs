@@ -1,6 +1,7 @@
 //! An operator's changes of the network settings.
 
 mod certified;
+mod ephemeral_ports;
 
 use super::node_backend::NodeBackend;
 use async_trait::async_trait;
@@ -16,6 +17,10 @@ impl NetworkService for NodeBackend {
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected> {
         self.try_begin_format().await;
         self.check_knows_regions("this network feature")?;
+        if let NetworkChange::AddPorts(range) = &change {
+            self.check_knows_fleet("a further range of ports")?;
+            ephemeral_ports::check(*range).map_err(|why| Rejected::Conflict { why })?;
+        }
         self.propose(Command::Network { at: WallTime::now(), change }).await
     }
 

@@ -61,7 +61,7 @@ impl Certificates {
             false => (secrets.server_cert_pem.clone(), secrets.server_key_pem.clone()),
         };
         let ca_pem = secrets.authorities().bundle();
-        let roots = node_roots(context, record);
+        let roots = node_roots(context, record, cluster);
         if let Some(wanted) = &mut self.wanted
             && (wanted.stage, &wanted.tls.ca_pem, &wanted.tls.cert_pem) == (stage, &ca_pem, &cert_pem)
             && wanted
@@ -189,10 +189,11 @@ async fn ensure_upstream_issuer(
 }
 
 /// The roots of the nodes that may log in. The key list may know of a removal that the record has lost in a quorum recovery.
-fn node_roots<'a>(context: &'a NodeContext, record: &'a Record) -> BTreeMap<NodeId, &'a str> {
+fn node_roots<'a>(context: &'a NodeContext, record: &'a Record, cluster: &ClusterRecord) -> BTreeMap<NodeId, &'a str> {
     let keys = context.peers.keys();
-    let listed = record.trust.node_keys.iter().filter(|(node, _)| !keys.is_removed(**node));
-    let mut roots: BTreeMap<NodeId, &str> = listed.map(|(node, key)| (*node, key.root_pem.as_str())).collect();
+    let trusted = record.trusted_nodes(cluster).into_iter().filter(|node| !keys.is_removed(*node));
+    let root_of = |node: NodeId| Some((node, record.trust.node_keys.get(&node)?.root_pem.as_str()));
+    let mut roots: BTreeMap<NodeId, &str> = trusted.filter_map(root_of).collect();
     // Postgres does not start with an empty `ssl_ca_file`.
     roots.entry(context.signer.node()).or_insert(context.signer.root_pem());
     roots

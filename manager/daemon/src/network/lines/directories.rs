@@ -1,11 +1,29 @@
 //! Chooses between a host's own directory and a newer one from a peer, and checks the peer's. Pure.
 
 use pgstead_types::NodeId;
-use pgstead_types::network::directory::{DirectoryVersion, IssuedDirectory};
+use pgstead_types::network::directory::{Directory, DirectoryVersion, IssuedDirectory};
+use pgstead_types::network::directory_delta::DirectoryDelta;
+use serde::{Deserialize, Serialize};
+use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Enough for several thousand clusters.
-const BYTES_MAX: usize = 8 << 20;
+/// Enough for 30,000 clusters.
+const BYTES_MAX: usize = 32 << 20;
+/// A peer that holds one of the last directories gets only the changes. They share their unchanged entries.
+const EARLIER_MAX: usize = 256;
+/// A directory with up to this many clusters is always sent whole, so a small deployment keeps no earlier ones.
+const WHOLE_UP_TO: usize = 20;
+
+/// The answer to a request for the directory. Without `delta`, it has the form of an [`IssuedDirectory`].
+#[derive(Serialize, Deserialize)]
+pub struct Supplied {
+    version: DirectoryVersion,
+    by: NodeId,
+    directory: Directory,
+    /// The changes since the version in the request. `directory` is then empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    delta: Option<DirectoryDelta>,
+}
 
 #[derive(Default)]
 pub struct Directories {
@@ -13,6 +31,8 @@ pub struct Directories {
     own: Arc<IssuedDirectory>,
     /// Newer than `own`.
     fetched: Option<Arc<IssuedDirectory>>,
+    /// The previous values of `own`, newest first.
+    earlier: VecDeque<Arc<IssuedDirectory>>,
 }
 
 /// Why a peer's directory was not taken. The previous directory stays in force.
@@ -41,16 +61,31 @@ impl Directories {
         self.fetched.take_if(|fetched| {
             fetched.version <= own.version || !(is_edge || own.directory.nodes.contains_key(&fetched.by))
         });
-        self.own = Arc::new(own);
+        let supplies = own.directory.clusters.len() > WHOLE_UP_TO && own.directory.is_keeper(me);
+        self.earlier.push_front(std::mem::replace(&mut self.own, Arc::new(own)));
+        self.earlier.truncate(if supplies { EARLIER_MAX } else { 0 });
+    }
+
+    /// The own directory, for a peer that holds the version `held`.
+    pub fn supply(&self, held: Option<DirectoryVersion>) -> Supplied {
+        let IssuedDirectory { version, by, directory } = IssuedDirectory::clone(&self.own);
+        let base = self.earlier.iter().find(|earlier| Some(earlier.version) == held);
+        let delta = base.map(|base| directory.changes_since(&base.directory));
+        Supplied { version, by, directory: if delta.is_some() { Directory::default() } else { directory }, delta }
+    }
+
+    /// The directory to which a peer may send changes. An edge's saved one may come from an earlier build, and lack fields.
+    pub fn base(&self, me: NodeId) -> Option<Arc<IssuedDirectory>> {
+        self.fetched.clone().or_else(|| (!is_edge(&self.own, me)).then(|| self.own.clone()))
     }
 
     /// Whether the host `me` should fetch this version from the peer `from`.
     ///
-    /// A node listens only to nodes of its own record and recovery, as its Raft does. An edge has no record, and follows the latest recovery.
+    /// A node listens only to keepers of its own record and recovery, as its Raft does. An edge has no record, and follows the latest recovery.
     pub fn wants(&self, me: NodeId, from: NodeId, offered: DirectoryVersion) -> bool {
         let is_edge = is_edge(&self.own, me);
         let known = if is_edge { self.newest() } else { &self.own };
-        known.directory.nodes.get(&from).is_some_and(|node| !node.is_edge)
+        known.directory.is_keeper(from)
             && offered > self.newest().version
             && (is_edge || offered.recovery == self.own.version.recovery)
     }
@@ -67,13 +102,20 @@ fn is_edge(issued: &IssuedDirectory, me: NodeId) -> bool {
     issued.directory.nodes.get(&me).is_some_and(|node| node.is_edge)
 }
 
-/// Reads the directory that the node `from` has sent.
-pub fn read(bytes: &[u8], from: NodeId) -> Result<IssuedDirectory, Unusable> {
+/// Reads the directory that the node `from` has sent. `base` is the directory that the request named.
+pub fn read(bytes: &[u8], from: NodeId, base: Option<&IssuedDirectory>) -> Result<IssuedDirectory, Unusable> {
     if bytes.len() > BYTES_MAX {
         return Err(Unusable::TooLarge(bytes.len()));
     }
-    let issued: IssuedDirectory =
+    let Supplied { version, by, mut directory, delta } =
         serde_json::from_slice(bytes).map_err(|error| Unusable::Malformed(error.line(), error.column()))?;
+    if let Some(base) = base {
+        // A whole directory is turned into changes too, so that it shares its unchanged entries with the base.
+        let delta = delta.unwrap_or_else(|| directory.changes_since(&base.directory));
+        directory = base.directory.clone();
+        directory.apply(&delta);
+    }
+    let issued = IssuedDirectory { version, by, directory };
     let (nodes, clusters) = (&issued.directory.nodes, &issued.directory.clusters);
     let why = if issued.by != from || nodes.get(&from).is_none_or(|node| node.is_edge) {
         "it does not name its sender as a node"
@@ -137,8 +179,27 @@ mod tests {
     }
 
     #[test]
+    fn a_peer_with_a_recent_directory_gets_only_the_changes_and_no_worker_supplies_any() {
+        let (mut old, mut held) = (issued(2, None, 7), Directories::default());
+        old.directory.clusters = (0..500).map(|n| (ClusterId::from_u128(n), DirectoryCluster::default())).collect();
+        let mut new = old.clone();
+        (new.version.revision, new.directory.keepers.present) = (8, [id(1), id(2)].into());
+        new.directory.clusters.remove(&ClusterId::from_u128(3));
+        held.set_own(old.clone(), id(2));
+        held.set_own(new.clone(), id(2));
+        let answer =
+            |revision| serde_json::to_vec(&held.supply(Some(DirectoryVersion { recovery: None, revision }))).unwrap();
+        assert!(answer(7).len() < 600);
+        assert_eq!(serde_json::from_slice::<IssuedDirectory>(&answer(6)).unwrap(), new);
+        for revision in [6, 7] {
+            assert_eq!(read(&answer(revision), id(2), Some(&old)).as_ref(), Ok(&new));
+        }
+        assert_eq!([1, 3].map(|from| held.wants(id(2), id(from), issued(1, None, 9).version)), [true, false]);
+    }
+
+    #[test]
     fn huge_malformed_and_inconsistent_directories_are_refused() {
-        let read_as = |issued: &IssuedDirectory, from| read(&serde_json::to_vec(issued).unwrap(), id(from));
+        let read_as = |issued: &IssuedDirectory, from| read(&serde_json::to_vec(issued).unwrap(), id(from), None);
         let good = issued(2, None, 7);
         assert_eq!(read_as(&good, 2).as_ref(), Ok(&good));
         let mut leaderless = good.clone();
@@ -148,13 +209,13 @@ mod tests {
         for (bad, from) in [(&good, 3), (&issued(4, None, 7), 4), (&leaderless, 2), (&empty, 2)] {
             assert!(matches!(read_as(bad, from), Err(Unusable::Inconsistent(_))), "{bad:?}");
         }
-        assert_eq!(read(&vec![b' '; BYTES_MAX + 1], id(2)), Err(Unusable::TooLarge(BYTES_MAX + 1)));
+        assert_eq!(read(&vec![b' '; BYTES_MAX + 1], id(2), None), Err(Unusable::TooLarge(BYTES_MAX + 1)));
         let (bytes, mut dice) = (serde_json::to_vec(&good).unwrap(), Dice(7));
         for _ in 0..2000 {
             let mut damaged = bytes.clone();
             damaged[dice.below(bytes.len())] = dice.below(256) as u8;
-            assert!(read(&damaged, id(2)).ok().is_none_or(|read| read.directory.nodes.contains_key(&id(2))));
-            assert!(read(&bytes[..dice.below(bytes.len())], id(2)).is_err());
+            assert!(read(&damaged, id(2), None).ok().is_none_or(|read| read.directory.nodes.contains_key(&id(2))));
+            assert!(read(&bytes[..dice.below(bytes.len())], id(2), None).is_err());
         }
     }
 }

@@ -48,8 +48,13 @@ impl LineWatch {
         let mut table = self.table();
         change(&mut table);
         // The table's lock keeps the published directories in order.
-        self.directory.send_replace(table.directories.newest().clone());
-        self.news.notify_one();
+        let before = self.directory.send_replace(table.directories.newest().clone());
+        let (old, new) = (&before.directory, table.directory());
+        // With workers, the nodes to ping do not depend on the clusters.
+        if !new.has_workers() || (&new.nodes, &new.keepers, &new.settings) != (&old.nodes, &old.keepers, &old.settings)
+        {
+            self.news.notify_one();
+        }
     }
 
     pub fn set_gateway_serves(&self, serves: bool) {

@@ -4,7 +4,7 @@ use super::directories;
 use super::handle::LineWatch;
 use super::line::{Line, PING_EVERY, Probed, Turn};
 use super::messages::{DIRECTORY_PATH, PING_BYTES_MAX, PING_PATH, Ping};
-use super::targets::{lanes_for_elections, targets};
+use super::targets::{lanes_for_elections, targets, targets_among_workers};
 use crate::network::peers::{Lane, PeerAddress, PeerError};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -71,8 +71,11 @@ impl LineWatch {
     fn publish(&self) -> (BTreeSet<PeerAddress>, bool) {
         let (mut table, now) = (self.table(), Tick::now());
         let (newest, is_pinging) = (table.directories.newest().clone(), table.should_ping(now));
-        let wanted =
-            if is_pinging { targets(&newest.directory, table.me, &table.raft.voters) } else { BTreeSet::new() };
+        let wanted = match is_pinging {
+            true if newest.directory.has_workers() => targets_among_workers(&newest.directory, table.me, &table.raft),
+            true => targets(&newest.directory, table.me, &table.raft.voters),
+            false => BTreeSet::new(),
+        };
         let nodes: BTreeSet<NodeId> = wanted.iter().map(|to| to.node).collect();
         table.pings_since = table.pings_since.or(Some(now)).filter(|_| is_pinging);
         table.heard.retain(|host, _| newest.directory.nodes.contains_key(host));
@@ -230,16 +233,16 @@ impl LineWatch {
     }
 
     async fn fetch(&self, from: &PeerAddress) -> Result<(), String> {
-        let answer = self.peers.post_json(from, Lane::Api, DIRECTORY_PATH, Vec::new(), FETCH_TIMEOUT).await;
+        let me = self.table().me;
+        let base = self.table().directories.base(me);
+        let held = serde_json::to_vec(&base.as_ref().map(|base| base.version)).expect("a version is plain data");
+        let answer = self.peers.post_json(from, Lane::Api, DIRECTORY_PATH, held, FETCH_TIMEOUT).await;
         let answer = answer.map_err(|why| why.to_string())?;
         if !answer.status().is_success() {
             return Err(format!("it answered {}", answer.status()));
         }
-        let issued = directories::read(answer.body(), from.node).map_err(|why| why.to_string())?;
-        self.change_directories(|table| {
-            let me = table.me;
-            table.directories.offer(me, issued);
-        });
+        let issued = directories::read(answer.body(), from.node, base.as_deref()).map_err(|why| why.to_string())?;
+        self.change_directories(|table| table.directories.offer(me, issued));
         Ok(())
     }
 }

@@ -34,7 +34,8 @@ async fn ping(
     Json(table.ping_for(from, now))
 }
 
-async fn directory(State(watch): State<LineWatch>) -> Response {
-    let own = watch.table().directories.own().clone();
-    Json(&*own).into_response()
+/// The body is the version that the caller holds. Hosts of earlier builds send none.
+async fn directory(State(watch): State<LineWatch>, held: bytes::Bytes) -> Response {
+    let supplied = watch.table().directories.supply(serde_json::from_slice(&held).ok());
+    Json(supplied).into_response()
 }

@@ -90,6 +90,11 @@ impl Table {
         if ping.wants_lines {
             self.asked_by_peer = Some(now);
         }
+        // All workers ping the keepers while they miss the controller. A keeper answers them, and keeps none of their notes.
+        if self.directory().has_workers() && !self.lines.contains_key(&from) && !self.is_edge(from) && ping.wants_lines
+        {
+            return self.pings_since.is_none();
+        }
         let heard = self.heard.entry(from).or_default();
         let has_news = ping.note.is_some() || ping.directory != heard.directory;
         (heard.at, heard.holds, heard.directory) = (now, ping.holds, ping.directory);
@@ -116,6 +121,10 @@ impl Table {
 
     /// The reachable node with the newest directory, if this host should fetch that. Nodes in `except` are passed over.
     pub fn best_source(&self, except: &BTreeSet<NodeId>, now: Tick) -> Option<NodeId> {
+        // In a busy fleet some keeper is always a moment ahead, and the node's own record follows anyway.
+        if self.directory().has_workers() && !self.raft.misses_controller && !self.is_edge(self.me) {
+            return None;
+        }
         let peers = self.reachable_notes(now).filter(|(peer, _)| !except.contains(peer));
         let offers = peers.filter_map(|(peer, _)| Some((self.heard.get(&peer)?.directory, peer)));
         offers.filter(|(version, peer)| self.directories.wants(self.me, *peer, *version)).max().map(|(_, peer)| peer)
@@ -134,9 +143,14 @@ impl Table {
         self.lines.iter().map(|(node, line)| (*node, line.seen(now))).collect()
     }
 
+    /// The hosts that this one pings, and the edges.
+    fn watched(&self) -> impl Iterator<Item = NodeId> {
+        let edges = self.directory().nodes.iter().filter(|(_, host)| host.is_edge).map(|(id, _)| id);
+        self.lines.keys().chain(edges).copied()
+    }
+
     fn own_note(&self, now: Tick) -> Note {
-        let gateways =
-            self.directory().nodes.keys().filter_map(|host| Some((*host, self.serves_by_own_word(*host, now)?)));
+        let gateways = self.watched().filter_map(|host| Some((host, self.serves_by_own_word(host, now)?)));
         Note {
             serves: self.serves,
             controller: self.raft.controller,
@@ -169,7 +183,9 @@ impl Table {
                 if *host == self.me { self.serves } else { of_others.chain(self.serves_by_own_word(*host, now)).max() };
             serves == Some(false)
         };
-        self.directory().nodes.keys().copied().filter(is_unhealthy).collect()
+        let told = witnesses.iter().flat_map(|note| note.gateways.keys().copied());
+        let known: BTreeSet<NodeId> = told.chain(self.watched()).chain([self.me]).collect();
+        known.into_iter().filter(|host| self.directory().nodes.contains_key(host)).filter(is_unhealthy).collect()
     }
 
     pub fn matrix(&self, now: Tick) -> LineMatrix {

@@ -28,7 +28,7 @@ pub fn always_pings(directory: &Directory) -> bool {
 
 /// The nodes to ping. Edges are never dialled, because they may be behind NAT.
 ///
-/// In a large deployment, only voters ping every node. Another host pings its own region, three nodes of each other region, the voters,
+/// Above 16 nodes, only voters ping every node. Another host pings its own region, three nodes of each other region, the voters,
 /// and some nodes with a leader.
 pub fn targets(directory: &Directory, me: NodeId, voters: &BTreeSet<NodeId>) -> BTreeSet<PeerAddress> {
     let Some(here) = directory.nodes.get(&me) else { return BTreeSet::new() };
@@ -46,6 +46,29 @@ pub fn targets(directory: &Directory, me: NodeId, voters: &BTreeSet<NodeId>) -> 
     }
     let leading = directory.clusters.values().filter_map(|cluster| cluster.members.get(&cluster.last_leader?));
     chosen.extend(leading.copied().collect::<BTreeSet<NodeId>>().into_iter().take(ALL_UP_TO));
+    addresses(directory, me, chosen)
+}
+
+/// The nodes to ping in a deployment with workers. Their number grows only with the regions, and the workers spare the keepers.
+///
+/// Every host pings three nodes of each region. Keepers and edges also ping the keepers, as does a worker that misses the controller.
+pub fn targets_among_workers(directory: &Directory, me: NodeId, raft: &RaftRole) -> BTreeSet<PeerAddress> {
+    let Some(here) = directory.nodes.get(&me) else { return BTreeSet::new() };
+    let (mut regions, mut place) = (BTreeMap::<&str, Vec<NodeId>>::new(), 0);
+    for (id, node) in directory.nodes.iter().filter(|(_, node)| !node.is_edge) {
+        regions.entry(&node.region).or_default().push(*id);
+        place += usize::from(*id <= me && node.region == here.region);
+    }
+    let next =
+        regions.values().flat_map(|nodes| nodes.iter().cycle().skip(place % nodes.len()).take(OF_EACH_OTHER_REGION));
+    let mut chosen: BTreeSet<NodeId> = next.copied().collect();
+    if here.is_edge || directory.is_keeper(me) || raft.misses_controller {
+        chosen.extend(&directory.keepers.present);
+    }
+    addresses(directory, me, chosen)
+}
+
+fn addresses(directory: &Directory, me: NodeId, chosen: BTreeSet<NodeId>) -> BTreeSet<PeerAddress> {
     let address = |node: NodeId| {
         let at = directory.nodes.get(&node).filter(|at| node != me && !at.is_edge)?;
         Some(PeerAddress { node, host: at.host.clone(), port: at.port })
@@ -54,10 +77,13 @@ pub fn targets(directory: &Directory, me: NodeId, voters: &BTreeSet<NodeId>) -> 
 }
 
 /// The connections to another region that an election needs. They are kept open, because opening one takes two round trips. Any voter may
-/// become the controller. It then sends Raft's messages to every node, and every node reports to it.
+/// become the controller. It then sends Raft's messages to every keeper, and every node reports to it.
 pub fn lanes_for_elections(directory: &Directory, me: NodeId, to: NodeId, voters: &BTreeSet<NodeId>) -> Vec<Lane> {
     let region = |node| directory.nodes.get(&node).map(|node| &node.region);
-    let lanes = [voters.contains(&me).then_some(Lane::Raft), voters.contains(&to).then_some(Lane::Report)];
+    let lanes = [
+        (voters.contains(&me) && directory.is_keeper(to)).then_some(Lane::Raft),
+        voters.contains(&to).then_some(Lane::Report),
+    ];
     lanes.into_iter().flatten().filter(|_| region(me) != region(to)).collect()
 }
 
@@ -84,6 +110,21 @@ mod tests {
         assert_eq!([1, 2, 11].map(|me| pinged(&large, me).len()), [19, 9 + 3, 9 + 3]);
         let heard: BTreeSet<NodeId> = (2..=10).flat_map(|me| pinged(&large, me)).collect();
         assert_eq!(heard.len(), 20);
+    }
+
+    #[test]
+    fn with_workers_no_host_sends_or_gets_more_than_a_few_pings() {
+        let mut large = directory(&"ab".repeat(100));
+        large.keepers.present = [1, 2, 3].map(id).into();
+        let mut received = BTreeMap::<NodeId, usize>::new();
+        for me in (1..=200).map(id) {
+            let pinged = targets_among_workers(&large, me, &RaftRole::default());
+            assert!((6..=8).contains(&pinged.len()));
+            pinged.iter().for_each(|to| *received.entry(to.node).or_default() += 1);
+        }
+        assert!(received.len() == 200 && received.values().all(|count| *count <= 8));
+        let cut_off = RaftRole { misses_controller: true, ..RaftRole::default() };
+        assert_eq!(targets_among_workers(&large, id(100), &cut_off).len(), 9);
     }
 
     #[test]

@@ -202,10 +202,16 @@ pub struct Seed {
 pub struct ClusterPorts {
     /// The port on which the members' Postgres listens.
     pub postgres: u16,
-    /// The gateways' read-write port.
+    /// The gateways' read-write port. It is 0, like `read_only`, if the spec has `gateway.own_ports = false`.
     pub read_write: u16,
     /// The gateways' read-only port.
     pub read_only: u16,
+}
+
+impl ClusterPorts {
+    pub fn all(self) -> impl Iterator<Item = u16> {
+        [self.postgres, self.read_write, self.read_only].into_iter().filter(|port| *port != 0)
+    }
 }
 
 impl ClusterRecord {

@@ -23,6 +23,7 @@ pub(super) fn founded() -> Record {
         admin_token_sha256: Presented::of("first").sha256,
         port_first: 6000,
         port_last: 6999,
+        more_ports: Vec::new(),
         lease_ms: 10_000,
     });
     record

@@ -15,6 +15,7 @@ fn ready() -> Record {
         admin_token_sha256: String::new(),
         port_first: 6000,
         port_last: 6999,
+        more_ports: Vec::new(),
         lease_ms: 10_000,
     });
     let secrets = &mut record.clusters.get_mut(&APP).unwrap().secrets;

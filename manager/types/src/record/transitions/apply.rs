@@ -131,6 +131,7 @@ impl Record {
             Command::ChangeCluster { at, cluster, revision, change } => {
                 self.change_cluster(*at, *cluster, *revision, change)?;
                 self.note_shared_certificate(change);
+                self.note_former_nodes(*cluster);
             }
             Command::ChangeLeader { at, cluster, revision, change, evidence } => {
                 self.change_cluster_with(*at, *cluster, *revision, change, evidence)?;

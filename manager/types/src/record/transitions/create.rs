@@ -51,16 +51,7 @@ impl Record {
         }
         nodes.iter().try_for_each(|node| self.check_not_locked_out(*node))?;
         self.check_members_in(&new.spec, &new.members)?;
-        let taken = |port: u16| {
-            self.clusters.values().any(|cluster| {
-                [cluster.ports.postgres, cluster.ports.read_write, cluster.ports.read_only].contains(&port)
-            })
-        };
-        if let Some(port) =
-            [new.ports.postgres, new.ports.read_write, new.ports.read_only].into_iter().find(|p| taken(*p))
-        {
-            return Err(conflict(format!("port {port} belongs to another cluster")));
-        }
+        let ports = self.grant_ports(new)?;
         let Some(first) = new.members.first() else { return Err(conflict("a cluster needs a member")) };
         let asynchronous = new.spec.is_asynchronous();
         let counted = new.members.iter().skip(1).filter(|_| !asynchronous);
@@ -98,7 +89,7 @@ impl Record {
             revision: 1,
             created_at: at,
             lifecycle: Lifecycle::Active,
-            ports: new.ports,
+            ports,
             postgres_major: new.postgres_major,
             secrets: new.secrets.clone(),
             system_identifier: None,

@@ -39,6 +39,7 @@ mod quotas;
 mod recreated_objects;
 mod rollback;
 mod seal;
+mod serving_nodes;
 mod sessions;
 mod setting_overrides;
 mod settings;

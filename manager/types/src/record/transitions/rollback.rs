@@ -226,7 +226,13 @@ impl Record {
         new.spec.snapshots = std::mem::replace(&mut old.spec.snapshots, SnapshotSchedule::Off);
         new.take_passwords_of(&old)?;
         self.hand_over_trust(&mut old, &mut new);
+        self.hand_over_former_nodes(&old, &mut new);
         hand_over_consent(&old.spec, &mut new.spec);
+        for held in [&mut old, &mut new] {
+            // A backup may come from a cluster with the other kind of ports.
+            held.spec.gateway.own_ports = held.ports.read_write != 0;
+            held.spec.gateway.shared_port |= !held.spec.gateway.own_ports;
+        }
         new.aside = None;
         old.revision += 1;
         new.revision += 1;

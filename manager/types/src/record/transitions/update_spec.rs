@@ -23,6 +23,9 @@ impl ClusterRecord {
     ) -> Result<(), Refusal> {
         self.check_active()?;
         spec.check().map_err(|error| conflict(error.to_string()))?;
+        if spec.gateway.own_ports != self.spec.gateway.own_ports {
+            return Err(conflict("gateway.own_ports is fixed when a cluster is created; keep its value"));
+        }
         let mut kept = spec.clone();
         if added.is_some() {
             kept.members = self.spec.members;

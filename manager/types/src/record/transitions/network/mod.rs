@@ -4,6 +4,7 @@ mod addresses;
 mod domain;
 mod edges;
 mod mesh;
+mod ports;
 mod replays;
 mod shared_port;
 
@@ -20,9 +21,15 @@ impl Record {
 
     pub(super) fn change_network(&mut self, at: WallTime, change: &NetworkChange) -> Result<(), Refusal> {
         match change {
+            NetworkChange::SetSharedPort { port: None } => self.check_all_have_own_ports("the shared port")?,
+            NetworkChange::SetDomain { domain: None } => self.check_all_have_own_ports("the domain")?,
+            _ => {}
+        }
+        match change {
             NetworkChange::Begin => {}
 
             NetworkChange::SetSharedPort { port } => self.set_shared_port(at, *port)?,
+            NetworkChange::AddPorts(range) => self.add_ports(at, *range)?,
 
             NetworkChange::Mesh(change) => self.change_mesh(at, change)?,
 

@@ -21,12 +21,11 @@ impl Record {
 
     /// Refuses a port that pgstead uses for something else.
     pub(super) fn check_port_is_free(&self, port: u16) -> Result<(), Refusal> {
-        let range = self.deployment.as_ref().map(|deployment| deployment.port_first..=deployment.port_last);
         let user = if port == 0 {
             "no port that clients can dial".to_string()
-        } else if let Some(range) = range.filter(|range| range.contains(&port)) {
-            format!("in the clusters' range, {} to {}", range.start(), range.end())
-        } else if let Some(node) = self.directory().nodes.values().find(|node| node.port == port) {
+        } else if let Some(range) = self.port_ranges().into_iter().find(|range| range.contains(port)) {
+            format!("in the clusters' range, {} to {}", range.first, range.last)
+        } else if let Some(node) = self.directory_of(&[]).nodes.values().find(|node| node.port == port) {
             format!("the port of the daemon on {}", node.name)
         } else if let Some((name, _)) = self.network.replays.iter().find(|(_, replay)| replay.port == port) {
             format!("the port of the replay {name}")
