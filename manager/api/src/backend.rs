@@ -146,6 +146,8 @@ pub trait Backend: Send + Sync + 'static {
     -> Result<Accepted, Rejected>;
     /// Cancels a move whose old member has not left yet. With `member`, only that member's move is cancelled.
     async fn cancel_move(&self, cluster: ClusterId, member: Option<MemberId>) -> Result<Accepted, Rejected>;
+    /// A node's last reported capacity and measurements, however old. Only the controller has them.
+    fn usage_of_node(&self, node: NodeId) -> Option<Arc<pgstead_types::resources::NodeUsage>>;
     /// Runs the real placement logic to show where members would go now. Changes nothing.
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected>;
     /// Removes a volume of that node that no member has.

@@ -5,9 +5,11 @@ use crate::page::{LIMIT_MAX, OFFSET_MAX};
 use pgstead_types::backups::REPOSITORIES_MAX;
 use pgstead_types::locale::ENCODINGS;
 use pgstead_types::placement::REGIONS_MAX;
+use pgstead_types::resources::CPUS_MAX;
 use pgstead_types::spec::MEMBERS_MAX;
 use pgstead_types::spec::OBJECTS_MAX;
 use pgstead_types::spec::POSTGRES_MAJORS;
+use pgstead_types::spec::SHARE_WEIGHT_MAX;
 use utoipa::Number;
 use utoipa::openapi::path::{Operation, Parameter, PathItem};
 use utoipa::openapi::schema::{ArrayItems, Object, SchemaFormat};
@@ -78,6 +80,9 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),
         (_, "leader_regions") => Form::Each(NAME.into(), members),
         (_, "members" | "zones_min") => Form::Number(1, members),
+("SpecChange", "cpu" | "cpu_limit") => Form::Number(0, CPUS_MAX.0 as usize / 1000),
+("SpecChange", "weight") => Form::Number(0, SHARE_WEIGHT_MAX.into()),
+("ClusterSpec", "weight") => Form::Number(1, SHARE_WEIGHT_MAX.into()),
         (_, "sync_replicas") => Form::Number(0, members - 1),
         (_, "durability") => Form::Text("(strict|available|asynchronous)".into()),
         (_, "on_leader_crash") => Form::Text("(failover|restart)".into()),

@@ -84,6 +84,7 @@ pub use routes::rollback::RollBackBody;
 pub use routes::settings::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::tokens::NewToken;
+pub use routes::top::TopParams;
 pub use routes::upgrades::UpgradeBody;
 pub use spec_change::SpecChange;
 pub use spec_limits::check_spec_size;

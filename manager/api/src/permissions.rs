@@ -60,6 +60,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     // The whole deployment.
     ("GET", "/v1/status", Viewer, Filtered),
     ("GET", "/v1/findings", Viewer, Filtered),
+    ("GET", "/v1/top", Viewer, Filtered),
     // Webhooks.
     ("GET", "/v1/webhooks", Owner, Filtered),
     ("POST", "/v1/webhooks", Owner, Filtered),

@@ -34,6 +34,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::upgrades::routes())
         .merge(routes::objects::routes())
         .merge(routes::placement::routes())
+        .merge(routes::top::routes())
         .merge(routes::projects::routes())
         .merge(routes::queries::routes())
         .merge(routes::volumes::routes())

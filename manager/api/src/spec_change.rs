@@ -7,6 +7,7 @@ use pgstead_types::memory::MemoryWanted;
 use pgstead_types::objects::{Databases, Roles};
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::replace_after::ReplaceAfter;
+use pgstead_types::resources::Cpus;
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
@@ -150,6 +151,17 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<GatewaySchema>)]
     pub gateway: Option<GatewaySpec>,
+    /// CPUs that each member reserves on its node, such as `2` or `0.5`, with up to three decimals. 0 removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<f64>)]
+    pub cpu: Option<Cpus>,
+    /// The most CPUs that each member may use, even on an idle node. At least `cpu`, and at least 0.1. 0 removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<f64>)]
+    pub cpu_limit: Option<Cpus>,
+    /// The cluster's share of a contended node, 1 to 100; 1 by default. 0 removes it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
     /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
     /// `none` removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,6 +186,13 @@ impl SpecChange {
     /// The number of members that the change asks for, directly or by `members_in`.
     pub fn members_asked(&self) -> Option<u8> {
         self.members.or_else(|| self.members_in.as_ref().and_then(members_of))
+    }
+
+    /// Applies only `cpu`, `cpu_limit` and `weight`.
+    pub fn apply_cpu_to(&self, spec: &mut ClusterSpec) {
+        spec.cpu = self.cpu.map_or(spec.cpu, |cpus| (cpus.0 > 0).then_some(cpus));
+        spec.cpu_limit = self.cpu_limit.map_or(spec.cpu_limit, |cpus| (cpus.0 > 0).then_some(cpus));
+        spec.weight = self.weight.map_or(spec.weight, |weight| (weight > 0).then_some(weight));
     }
 
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
@@ -213,6 +232,7 @@ impl SpecChange {
         spec.tls = self.tls.clone().unwrap_or(spec.tls);
         spec.clients = self.clients.clone().unwrap_or(spec.clients);
         spec.gateway = self.gateway.clone().unwrap_or(spec.gateway);
+        self.apply_cpu_to(&mut spec);
         spec.memory = self.memory.map_or(spec.memory, |MemoryWanted(memory)| memory);
         if let Some(window) = &self.maintenance_window {
             spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");

@@ -28,6 +28,7 @@ mod ports;
 mod project;
 mod queries;
 mod replay;
+mod resources;
 mod sessions;
 mod shared_port;
 mod since;
@@ -65,6 +66,7 @@ pub use ports::PortsCommands;
 pub use project::ProjectCommands;
 pub use queries::{CancelArgs, QueriesArgs, QueriesCommands};
 pub use replay::ReplayCommands;
+pub use resources::TopArgs;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
 pub use upgrade::UpgradeArgs;
@@ -132,6 +134,11 @@ pub enum Commands {
     /// Add, show and check backup repositories
     #[command(subcommand)]
     Repository(RepositoryCommands),
+    /// Show what nodes and clusters reserve, use and wait for
+    #[command(
+        after_help = "Examples:\n  pgstead top\n  pgstead top app --window 5m\n  pgstead top --node db1 --sort disk"
+    )]
+    Top(TopArgs),
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),

@@ -29,6 +29,7 @@ mod projects;
 mod queries;
 mod sessions;
 mod shared_port;
+mod top;
 mod updates;
 mod webhooks;
 

@@ -30,6 +30,7 @@ pub use assessments::slots::slots_just_made;
 pub use decide::decide;
 pub use memory::Memory;
 pub use observed::{Connection, NodeSeen, Observed};
+pub use placement::{Claim, NoRoom, calc_claims, check_claims};
 pub use placement::{
     Facts, NodeFacts, Placed, PlacementError, PlacementRequest, check_regions, is_spread_for, place, voters_to_survive,
     wanted_voters,

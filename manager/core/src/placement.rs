@@ -2,6 +2,8 @@
 //! One function both decides and explains, so the explanation always matches the decision. It uses only the record, the nodes'
 //! reports and integer arithmetic.
 
+mod admission;
+mod need;
 mod node_facts;
 mod regions;
 mod request;
@@ -9,19 +11,20 @@ mod rules;
 mod score;
 mod voters;
 
+pub use admission::{Claim, NoRoom, calc_claims, check_claims};
 pub use node_facts::{Facts, NodeFacts};
 pub use regions::check_regions;
 pub use request::PlacementRequest;
 pub use rules::PlacementError;
 pub use voters::{voters_to_survive, wanted_voters};
 
+use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Survive;
-use pgstead_types::{MemberId, NodeId};
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The result of a placement: the assessment of every node, and the error if too few nodes qualify.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -118,6 +121,8 @@ struct Selection<'a> {
     occupied: Vec<&'a NodeRecord>,
     /// The nodes whose member of this cluster is leaving or being replaced.
     vacating: BTreeSet<NodeId>,
+    /// The nodes that a new member would overcommit.
+    short: BTreeSet<NodeId>,
     chosen: Vec<Judged>,
 }
 
@@ -130,19 +135,28 @@ impl<'a> Selection<'a> {
         major: Option<u16>,
     ) -> Self {
         let replaced = request.replaced();
-        let load = load(record, replaced);
+        let (loads, need) = (record.node_loads(), need::Need::of(facts, spec, request));
+        let own = request.cluster().and_then(|cluster| Some((cluster, cluster.members.get(&replaced?)?)));
         let stays = request.cluster().into_iter().flat_map(|cluster| cluster.members.values());
         let stays = stays.filter(|member| Some(member.id) != replaced);
         let lasting = request.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
         let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
         let rules = rules::Rules::new(facts, spec, request, major);
+        let mut short = BTreeSet::new();
         let judged = |node: &'a NodeRecord| {
-            let load = load.get(&node.id).copied().unwrap_or_default();
+            let all = loads.get(&node.id).copied().unwrap_or_default();
+            let others = own
+                .filter(|(_, member)| member.node == node.id)
+                .map_or(all, |(cluster, member)| all.without(cluster, member));
+            let load = Load { members: others.members, leaders: others.leaders };
             let seen = facts.of(node.id);
-            let terms = score::terms(&seen, spec.storage_class.as_deref(), load);
+            let shortage =
+                seen.capacity.and_then(|offered| need.each.shortage_in(offered.reservable().minus(others.reserved)));
+            short.extend(shortage.map(|_| node.id));
+            let terms = score::terms(seen, spec.storage_class.as_deref(), load);
             let judged = Judged {
                 node: node.id,
-                against: rules.against(node),
+                against: rules.against(node).or(shortage.filter(|_| need.must_fit).map(Against::Short)),
                 chosen: None,
                 in_zone: 0,
                 in_region: 0,
@@ -159,6 +173,7 @@ impl<'a> Selection<'a> {
             forced: request.forced(),
             beside: if let PlacementRequest::Fork { beside, .. } = request { Some(beside) } else { None },
             remaining: record.nodes.values().map(judged).collect(),
+            short,
             vacating: stays.clone().map(|member| member.node).filter(|node| !lasting.contains(node)).collect(),
             occupied: stays.filter_map(|member| record.nodes.get(&member.node)).collect(),
             chosen: Vec::new(),
@@ -201,7 +216,7 @@ impl<'a> Selection<'a> {
             let lacks = || self.major.is_none().then_some(Against::NoPostgres { major: None });
             judged.against = judged.against.take().or_else(|| zone.against(node)).or_else(lacks);
         }
-        remaining.sort_by_key(|(node, judged)| (judged.against.is_some(), self.rank(last, node, judged)));
+        remaining.sort_by_cached_key(|(node, judged)| (judged.against.is_some(), self.rank(last, node, judged)));
         (self.chosen, remaining.into_iter().map(|(_, judged)| judged).collect())
     }
 
@@ -219,6 +234,7 @@ impl<'a> Selection<'a> {
             if self.spec.survive == Survive::Region { (in_region, in_zone) } else { (in_zone, in_region) },
             // Each home region gets one member before other regions do.
             if in_region == 0 { self.spec.home_rank(&node.region) } else { self.spec.leader_regions.len() },
+            self.short.contains(&node.id),
             !begins_there,
             Reverse(judged.score),
             load.members + load.leaders,
@@ -233,20 +249,6 @@ impl<'a> Selection<'a> {
         let in_zone = in_region.clone().filter(|other| other.zone == node.zone);
         (in_zone.count(), in_region.count())
     }
-}
-
-/// Counts the members and leaders on each node, without the member that is being replaced.
-fn load(record: &Record, replaced: Option<MemberId>) -> BTreeMap<NodeId, Load> {
-    let mut all: BTreeMap<NodeId, Load> = BTreeMap::new();
-    for cluster in record.clusters.values() {
-        let leader = cluster.leadership.leader();
-        for member in cluster.members.values().filter(|member| Some(member.id) != replaced) {
-            let load = all.entry(member.node).or_default();
-            load.members += 1;
-            load.leaders += usize::from(leader == Some(member.id));
-        }
-    }
-    all
 }
 
 #[cfg(test)]

@@ -155,10 +155,7 @@ impl Backend for NodeBackend {
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
-        let new = self.checked_cluster(spec, |record, spec| record.check_project(None, spec)).await?;
-        let accepted = Accepted { operation: new.operation, cluster: new.id };
-        self.propose(Command::CreateCluster { at: WallTime::now(), cluster: Box::new(new) }).await?;
-        Ok(accepted)
+        self.create_where_it_fits(spec).await
     }
 
     async fn fork_cluster(&self, source: ClusterId, asked: ForkAsked) -> Result<Accepted, Rejected> {
@@ -392,6 +389,10 @@ impl Backend for NodeBackend {
     }
     async fn cancel_move(&self, cluster: ClusterId, member: Option<MemberId>) -> Result<Accepted, Rejected> {
         self.take_back_move(cluster, member).await
+    }
+
+    fn usage_of_node(&self, node: NodeId) -> Option<Arc<pgstead_types::resources::NodeUsage>> {
+        self.controller.view()?.observed.nodes.get(&node)?.report.usage.clone()
     }
 
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {

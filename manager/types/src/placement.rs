@@ -102,6 +102,8 @@ pub enum Against {
     NoRoom {
         why: String,
     },
+    /// The node has too little unreserved memory or CPU.
+    Short(crate::resources::Shortage),
     /// The node's region has as many members as `members_in` asks for.
     RegionFull {
         region: String,
@@ -130,6 +132,7 @@ impl Against {
             Self::LacksSoftware { .. } => "lacks_software",
             Self::NoPoolOfClass { .. } => "no_pool_of_class",
             Self::NoRoom { .. } => "no_room",
+            Self::Short(shortage) => shortage.code(),
             Self::RegionFull { .. } => "region_full",
             Self::ZoneTaken { .. } => "zone_taken",
             Self::TooClose { .. } => "too_close",
@@ -155,6 +158,7 @@ impl fmt::Display for Against {
             Self::NoPoolOfClass { class, has } => {
                 write!(f, "it has no pool of class {class}, but of {}", has.join(", "))
             }
+            Self::Short(shortage) => write!(f, "{shortage}"),
             Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
             Self::RegionFull { region, allowed } => {
                 write!(f, "region {region} has all the members that members_in asks for ({allowed})")

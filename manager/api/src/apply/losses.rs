@@ -185,6 +185,11 @@ fn of_isolation(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
         ),
         (new.edges && !old.edges, "gateway.edges: clients get past the firewalls of the hosts".into()),
         (before.memory.is_some() && after.memory.is_none(), "memory: the members have no limit any more".into()),
+        (before.cpu.is_some() && after.cpu.is_none(), "cpu: the members reserve no CPU any more".into()),
+        (
+            before.cpu_limit.is_some() && after.cpu_limit.is_none(),
+            "cpu_limit: the members have no limit any more".into(),
+        ),
         (lifts_limit, "io_limits: a limit is removed".into()),
         (spreads, "regions: the data may be placed in more regions".into()),
     ])

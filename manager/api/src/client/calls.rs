@@ -67,6 +67,8 @@ impl Client {
     /// Explains where the members of a new cluster would be placed.
     pub async fn placement_of_new(&self, asked: &PlacementParams) -> Result<PlacementView, ClientError> {
         let PlacementParams {
+            cpu,
+            memory,
             members,
             regions,
             leader_regions,
@@ -81,6 +83,8 @@ impl Client {
             regions.as_ref().map(|regions| format!("regions={}", encode(regions))),
             leader_regions.as_ref().map(|regions| format!("leader_regions={}", encode(regions))),
             members_in.as_ref().map(|counts| format!("members_in={}", encode(counts))),
+            cpu.map(|cpus| format!("cpu={cpus}")),
+            memory.map(|size| format!("memory={size}")),
             survive.map(|survive| format!("survive={survive}")),
             zones_min.map(|zones| format!("zones_min={zones}")),
             storage_class.as_ref().map(|class| format!("storage_class={}", encode(class))),

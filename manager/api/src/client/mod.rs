@@ -37,6 +37,7 @@ mod sessions;
 mod shared_port;
 mod sleep;
 mod status;
+mod top;
 mod upgrades;
 mod webhooks;
 

@@ -47,6 +47,7 @@ mod queries;
 mod sample;
 mod sessions;
 mod state;
+mod usage;
 mod webhooks;
 
 pub use fleet::{Fleet, FleetState};
@@ -526,6 +527,9 @@ impl Backend for Fake {
         let why = "it was cancelled".to_string();
         self.operation(cluster, None, |_| ClusterChange::CancelMove { operation, why })?;
         Ok(Accepted { operation, cluster })
+    }
+    fn usage_of_node(&self, node: NodeId) -> Option<Arc<pgstead_types::resources::NodeUsage>> {
+        Some(Arc::new(usage::invent(&Backend::record(self), node)))
     }
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
         Ok(placement::explain(&self.record(), &asked))

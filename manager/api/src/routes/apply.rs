@@ -1,7 +1,7 @@
 //! Whole specs: `GET /v1/specs` for an export, `PUT /v1/clusters/{cluster}` to create or replace one, and its plan.
 
 use super::settings::{DifferenceView, differences};
-use super::{accepted_with, client_warnings, gateway_warnings};
+use super::{client_warnings, gateway_warnings};
 use crate::app::App;
 use crate::apply::losses::losses;
 use crate::apply::secrets::{self, HIDDEN};
@@ -289,7 +289,7 @@ async fn put_cluster(
         match answer {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) => {}
             Err(Rejected::Refused(Refusal::Exists { .. })) if app.record().cluster_named(&spec.name).is_some() => {}
-            answer => return Ok(accepted_with(answer?, warnings)),
+            answer => return Ok(super::room_warnings::accepted(&*app, answer?, warnings)),
         }
     }
     let why = "the cluster changed during every attempt to record this request; nothing was done, try again";

@@ -76,7 +76,8 @@ async fn create(
     caller.check_admin_for(privileged::in_spec(None, &spec))?;
     let mut warnings = super::client_warnings::of_table(&spec.clients);
     warnings.extend(super::gateway_warnings::of_change(&app.record(), None, &spec));
-    Ok(super::accepted_with(app.create_cluster(spec).await?, warnings))
+    let begun = app.create_cluster(spec).await?;
+    Ok(super::room_warnings::accepted(&*app, begun, warnings))
 }
 
 /// One cluster, by name or id, with an explanation of its state.
@@ -170,7 +171,8 @@ async fn trash(
 ))]
 async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
-    Ok(accepted(app.undelete_cluster(cluster).await?))
+    let begun = app.undelete_cluster(cluster).await?;
+    Ok(super::room_warnings::accepted(&*app, begun, Vec::new()))
 }
 
 /// Changes the spec of a running cluster. The operation ends when the cluster matches the spec.
@@ -221,9 +223,9 @@ async fn update(
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
             Ok(accepted) if resumes => {
                 app.resume_home(cluster, Some(accepted.operation)).await?;
-                return Ok(super::accepted_with(accepted, warnings));
+                return Ok(super::room_warnings::accepted(&*app, accepted, warnings));
             }
-            answer => return Ok(super::accepted_with(answer?, warnings)),
+            answer => return Ok(super::room_warnings::accepted(&*app, answer?, warnings)),
         }
     }
     let why = "the cluster changed during every attempt to record this request; nothing was done, try again";
@@ -329,7 +331,8 @@ async fn fork(
         return Err(Rejected::from(SpecError::BadMembers { asked: members }).into());
     }
     let asked = ForkAsked { id, at, name, members, of, keeps_passwords: keep_passwords, renumbered };
-    Ok(accepted(app.fork_cluster(source.id, asked).await?))
+    let begun = app.fork_cluster(source.id, asked).await?;
+    Ok(super::room_warnings::accepted(&*app, begun, Vec::new()))
 }
 
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]

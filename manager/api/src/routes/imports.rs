@@ -1,6 +1,6 @@
 //! `/v1/imports` and `/v1/clusters/{cluster}/promotion`: copies a foreign Postgres, and makes a standby cluster an ordinary one.
 
-use super::{accepted, accepted_with};
+use super::accepted;
 use crate::app::App;
 use crate::backend::Accepted;
 use crate::extract::{Asked, Body, find_cluster};
@@ -88,7 +88,7 @@ async fn promote(
 ) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
     let (operation, warnings) = app.imports().promote(cluster, body).await?;
-    Ok(accepted_with(Accepted { operation, cluster }, warnings))
+    Ok(super::room_warnings::accepted(&*app, Accepted { operation, cluster }, warnings))
 }
 
 /// Cancels a promotion that still waits for its source. The cluster goes on following.

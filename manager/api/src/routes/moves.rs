@@ -46,7 +46,8 @@ async fn begin(State(app): State<App>, Asked(asked): Asked, Body(body): Body<Mov
         Some(to) => Some(find_node(&look.record, to)?.id),
         None => None,
     };
-    Ok(accepted(app.move_member(cluster.id, member, to).await?))
+    let begun = app.move_member(cluster.id, member, to).await?;
+    Ok(super::room_warnings::accepted(&*app, begun, Vec::new()))
 }
 
 /// What to take back.

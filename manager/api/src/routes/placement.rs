@@ -7,7 +7,9 @@ use crate::problem::{Code, Problem};
 use crate::view::PlacementView;
 use axum::Json;
 use axum::extract::State;
+use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
+use pgstead_types::resources::Cpus;
 use pgstead_types::spec::{ClusterSpec, members_of, parse_members_in};
 use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
@@ -27,6 +29,14 @@ pub struct PlacementParams {
     /// Number of members, including the leader: 1 to 7; 3 if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u8>,
+    /// CPUs that each member reserves.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<f64>, minimum = 0.01, maximum = 4096)]
+    pub cpu: Option<Cpus>,
+    /// Memory for each member, such as `8GB`. It excludes nodes only together with `cpu`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[param(value_type = Option<String>)]
+    pub memory: Option<MemorySize>,
     /// The allowed regions, separated by commas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub regions: Option<String>,
@@ -60,6 +70,7 @@ impl PlacementParams {
         spec.leader_regions = self.leader_regions.iter().flat_map(|all| all.split(',')).map(str::to_string).collect();
         spec.regions = self.regions.iter().flat_map(|all| all.split(',')).map(|one| one.trim().to_string()).collect();
         spec.survive = self.survive.unwrap_or_default();
+        (spec.cpu, spec.memory) = (self.cpu, self.memory);
         spec.zones_min = self.zones_min;
         spec.storage_class.clone_from(&self.storage_class);
         spec.placement_weights = self.placement_weights.unwrap_or_default();

@@ -156,6 +156,7 @@ impl Described {
         match kind {
             "null" => vec![Value::Null],
             "boolean" => vec![true.into(), false.into()],
+            "number" => ["minimum", "maximum"].into_iter().filter_map(|key| schema.get(key).cloned()).collect(),
             "integer" => {
                 let least = number("minimum").unwrap_or(0);
                 [Some(least), Some(least + 1), number("maximum")].into_iter().flatten().map(Value::from).collect()

@@ -48,6 +48,21 @@ impl Shop {
 }
 
 #[tokio::test]
+async fn top_shows_a_project_only_its_clusters_and_no_nodes() {
+    let shop = Shop::with(json!({})).await;
+    let own = shop.ask("GET /v1/top", Value::Null).await.json();
+    assert_eq!(
+        (&own["nodes"], &own["clusters_matching"], &own["clusters"][0]["name"]),
+        (&json!([]), &json!(1), &json!("cart"))
+    );
+    for filter in ["cluster=app", "cluster=absent", "project=default", "project=absent"] {
+        assert_eq!(shop.ask(&format!("GET /v1/top?{filter}"), Value::Null).await.status, 404, "{filter}");
+    }
+    let second = get(&shop.api, "/v1/top?sort=name&limit=1&offset=1").await.json();
+    assert_eq!((&second["nodes"][0]["name"], &second["clusters"]), (&json!("n2"), &own["clusters"]));
+}
+
+#[tokio::test]
 async fn an_owner_fills_its_project_up_to_the_quotas() {
     let shop = Shop::with(json!({ "clusters": 2, "memory": "4GB" })).await;
     let (create, update) = ("POST /v1/clusters", "PATCH /v1/clusters/cart");

@@ -45,6 +45,7 @@ mod spec_schema;
 mod standby;
 mod status;
 mod stores;
+mod top;
 mod upgrades;
 mod volume;
 mod webhooks;
@@ -113,6 +114,7 @@ pub use status::{
 };
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
+pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};
 pub use volume::{VolumeState, VolumeView};

@@ -4,6 +4,7 @@ use super::{ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, Ro
 use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::replace_after::ReplaceAfter;
+use pgstead_types::resources::Cpus;
 use pgstead_types::size::VolumeSize;
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
@@ -66,6 +67,16 @@ pub struct SpecSchema {
     /// Postgres settings, except those that the cluster's safety depends on.
     #[schema(required = false)]
     settings: BTreeMap<String, String>,
+    /// CPUs that each member reserves on its node, such as `2` or `0.5`, with up to three decimals. With it, a node that lacks the CPUs
+    /// or the memory is refused.
+    #[schema(required = false, value_type = Option<f64>, minimum = 0.01, maximum = 4096)]
+    cpu: Option<Cpus>,
+    /// The most CPUs that each member may use, even on an idle node. At least `cpu`, and at least 0.1.
+    #[schema(required = false, value_type = Option<f64>, minimum = 0.1, maximum = 4096)]
+    cpu_limit: Option<Cpus>,
+    /// The cluster's share of a contended node, 1 to 100; 1 by default.
+    #[schema(required = false)]
+    weight: Option<u16>,
     /// Memory for each member's Postgres, such as `8GB`. Settings are derived from it unless they are set explicitly.
     #[schema(required = false, value_type = Option<String>)]
     memory: Option<MemorySize>,

@@ -307,6 +307,8 @@ pub struct CreateArgs {
     /// fails queries that need more [default: settings for a quarter of the hosts' remaining memory, and no limit]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemorySize>,
+    #[command(flatten)]
+    pub resources: super::resources::ResourceArgs,
     /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"
     #[arg(long, value_name = "WINDOW")]
     pub maintenance_window: Option<String>,
@@ -528,6 +530,8 @@ pub struct UpdateArgs {
     /// fails queries that need more. `none` removes the limit and the derived settings
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemoryWanted>,
+    #[command(flatten)]
+    pub resources: super::resources::ResourceArgs,
     /// When to restart members, one at a time, for settings that need a restart: now, or in-window for the next
     /// maintenance window. Otherwise those settings wait for `pgstead cluster restart`
     #[arg(long, value_name = "WHEN")]

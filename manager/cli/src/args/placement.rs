@@ -2,7 +2,9 @@
 
 use super::home::HomeArgs;
 use clap::{Args, Subcommand};
+use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
+use pgstead_types::resources::Cpus;
 use pgstead_types::survival::Survive;
 
 /// Of a new cluster.
@@ -42,11 +44,17 @@ pub enum PlacementCommands {
 #[derive(Args, Clone, Debug)]
 pub struct ExplainArgs {
     /// Explain where this cluster's next member would go, by name or id [default: a new cluster]
-    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "regions", "leader_regions", "members_in", "zones_min", "survive", "storage_class", "placement_weights"])]
+    #[arg(value_name = "CLUSTER", conflicts_with_all = ["members", "cpu", "memory", "regions", "leader_regions", "members_in", "zones_min", "survive", "storage_class", "placement_weights"])]
     pub name: Option<String>,
     /// Members of the new cluster: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
+    /// CPUs that each member of the new cluster reserves
+    #[arg(long, value_name = "N")]
+    pub cpu: Option<Cpus>,
+    /// Memory for each member of the new cluster. It excludes nodes only together with --cpu
+    #[arg(long, value_name = "SIZE")]
+    pub memory: Option<MemorySize>,
     #[command(flatten)]
     pub asked: PlacementArgs,
     /// Show the first N nodes and count the rest; JSON output includes all nodes

@@ -50,6 +50,7 @@ mod snapshot;
 mod snapshot_loss;
 mod status;
 mod superuser;
+mod top;
 mod update;
 mod upgrade;
 mod volume;
@@ -96,6 +97,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::SharedPort(command) => shared_port::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,
+        Commands::Top(args) => top::run(args, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
         Commands::Project(command) => project::run(command, client, screen).await,

@@ -15,6 +15,8 @@ pub async fn explain(args: &ExplainArgs, client: &Client, screen: &mut Screen<'_
             let PlacementArgs { regions, home, zones_min, survive, storage_class, placement_weights } = &args.asked;
             let asked = PlacementParams {
                 members: args.members,
+                cpu: args.cpu,
+                memory: args.memory,
                 regions: (!regions.is_empty()).then(|| regions.join(",")),
                 leader_regions: home.leader_regions().filter(|all| !all.is_empty()).map(|all| all.join(",")),
                 members_in: home.members_in.as_ref().filter(|all| !all.is_empty()).map(members_in_as_text),

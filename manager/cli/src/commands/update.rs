@@ -67,6 +67,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             },
             args.placement_weights
                 .map_or_else(String::new, |_| format!(", placement_weights {}", spec.placement_weights)),
+            spec.resources_in_words().iter().fold(String::new(), |all, key| all + ", " + &key.replace(" =", "")),
             if changes_backups { format!(", {}", spec.backups_in_words()) } else { String::new() },
             change.io_limits.map_or_else(String::new, |_| format!(", io_limits: {}", spec.io_limits)),
         ]
@@ -236,6 +237,9 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         clients: file.clients,
         gateway,
         settings,
+        cpu: args.resources.cpu.or(file.cpu),
+        cpu_limit: args.resources.cpu_limit.or(file.cpu_limit),
+        weight: args.resources.weight.or(file.weight),
         memory: args.memory.or(file.memory),
         maintenance_window: args.maintenance_window.clone().or(file.maintenance_window),
         restart: args.restart.map(RestartAsked::when),

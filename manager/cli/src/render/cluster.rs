@@ -159,6 +159,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if has_source && view.spec.setting("max_logical_replication_workers").is_none() {
         facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
     }
+    facts.extend(view.spec.names_resource_keys().then(|| ("resources", view.spec.resources_in_words().join(", "))));
     facts.extend(memory(&view.spec).map(|text| ("memory", text)));
     if let Some(scheduled) = &view.scheduled {
         let to = scheduled.to.as_deref().unwrap_or("the closest standby");

@@ -25,6 +25,7 @@ mod queries;
 mod removals;
 mod sessions;
 mod slots;
+mod top;
 pub mod upgrades;
 mod webhooks;
 
@@ -53,6 +54,7 @@ pub use projects::{project, projects};
 pub use queries::{cancel_check, queries, statements};
 pub use removals::removals;
 pub use sessions::{ending_sessions, gateway_sessions};
+pub use top::{top_clusters, top_members};
 pub use webhooks::webhooks;
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use super::shared::cluster_table::cluster_table;
 use super::shared::commits::Commits;
 use super::shared::listing::{Asked, unread_page};
+use super::shared::resources::{self, Of};
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Visit};
@@ -32,10 +33,11 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
     let of_node = format!("/v1/nodes/{}", encode(&name));
     let of_clusters = paging.request("/v1/status", &[("node", name.as_str())]);
     let of_findings = format!("/v1/findings?node={}&limit={FINDINGS_MAX}", encode(&name));
-    let (view, status, findings) = tokio::join!(
+    let (view, status, findings, used) = tokio::join!(
         visit.get::<NodeView>(&of_node),
         visit.get::<StatusView>(&of_clusters),
         visit.get::<FindingsView>(&of_findings),
+        resources::card(&visit, Of::Host(&name)),
     );
     let (view, status) = match (view, status) {
         (Ok(view), Ok(status)) => (view, status),
@@ -67,6 +69,7 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
         }
         (outlook(node, visit.now))
         (finding_card(&node.name, &findings, visit.now))
+        (used)
         div.split id="parts" { (pools(node)) (facts(&view, visit.now)) }
         (Card::new("Clusters with a member here").id("clusters").hint("worst first").aside(member_legend()).body(clusters))
     };

@@ -1,6 +1,7 @@
 //! The list of hosts, with the effect of losing each host, zone and region, the lines between regions, and the edges.
 
 use super::shared::listing::{Asked, unread_page};
+use super::shared::resources::{self, Of};
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Visit};
@@ -24,8 +25,11 @@ pub(crate) fn routes() -> Router<Console> {
 }
 
 async fn show(visit: Visit, asked: Asked) -> Response {
-    let (status, edges) =
-        tokio::join!(visit.get::<StatusView>("/v1/status?limit=1"), visit.get::<List<EdgeView>>("/v1/edges?limit=100"));
+    let (status, edges, used) = tokio::join!(
+        visit.get::<StatusView>("/v1/status?limit=1"),
+        visit.get::<List<EdgeView>>("/v1/edges?limit=100"),
+        resources::card(&visit, Of::Hosts)
+    );
     let status = match status {
         Ok(status) => status,
         Err(unread) => return visit.show(unread_page("Hosts", Section::Hosts, &unread)),
@@ -47,6 +51,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
                 Some("pgstead token create"),
             )))
         }
+        (used)
         (areas(&status))
         @if !status.lines.is_empty() {
             (Card::new("Lines between regions").hint("the shortest round trip").id("lines").body(html! {

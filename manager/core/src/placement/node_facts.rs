@@ -4,11 +4,12 @@ use crate::assessments::missing_software;
 use crate::observed::{Connection, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::report::NodeReport;
+use pgstead_types::resources::NodeCapacity;
 use pgstead_types::software::{SoftwareSeen, SoftwareUsed};
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{ClusterId, NodeId, Severity, Tick};
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 /// The facts about each node. A node without an entry has not reported.
@@ -23,6 +24,8 @@ pub struct NodeFacts {
     /// The node's storage pools, measured a few seconds ago. `None` before the first measurement.
     pub storage: Option<StorageSeen>,
     pub round_trip: Option<Duration>,
+    /// `None` if the node runs an older build.
+    pub capacity: Option<NodeCapacity>,
     /// The installed versions of Postgres with their extensions. `None` if the node does not report them.
     pub software: Option<Arc<SoftwareSeen>>,
     /// The number of errors that the node reports about itself.
@@ -63,8 +66,9 @@ impl Facts {
         missing_software::used(self.0.values().filter_map(|seen| seen.software.as_deref()), cluster)
     }
 
-    pub(super) fn of(&self, node: NodeId) -> NodeFacts {
-        self.0.get(&node).cloned().unwrap_or_default()
+    pub(super) fn of(&self, node: NodeId) -> &NodeFacts {
+        static UNKNOWN: LazyLock<NodeFacts> = LazyLock::new(NodeFacts::default);
+        self.0.get(&node).unwrap_or(&*UNKNOWN)
     }
 }
 
@@ -75,6 +79,7 @@ impl NodeFacts {
             reachable,
             storage: report.storage.as_ref().map(StorageSeen::alone),
             round_trip: report.round_trip_us.map(Duration::from_micros),
+            capacity: report.usage.as_ref().map(|usage| usage.capacity),
             software: report.software.clone(),
             errors: count(Severity::Error),
             warnings: count(Severity::Warning),

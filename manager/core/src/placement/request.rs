@@ -11,7 +11,8 @@ pub enum PlacementRequest<'a> {
     /// The members of a new cluster.
     New,
     /// The members of a fork. The first stays with its data. The others prefer the nodes in `beside`, which have a seed for them.
-    Fork { of: ClusterId, first: NodeId, major: u16, beside: &'a BTreeSet<NodeId> },
+    /// A fork for a rollback or an upgrade is a repair, and may overcommit a node.
+    Fork { of: ClusterId, first: NodeId, major: u16, beside: &'a BTreeSet<NodeId>, is_repair: bool },
     /// The members of a cluster that is restored from a backup of cluster `of`.
     Restore { of: ClusterId, major: u16 },
     /// `count` more members for a running cluster.

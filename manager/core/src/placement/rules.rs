@@ -64,6 +64,8 @@ impl std::fmt::Display for ExcludedNodes {
             "lacks_software" => "without the required software".to_string(),
             "no_pool_of_class" => "without a pool of that class".to_string(),
             "no_room" => "without room".to_string(),
+            "no_memory" => "with too little unreserved memory".to_string(),
+            "no_cpu" => "with too little unreserved CPU".to_string(),
             "zone_taken" => "in a zone that has a member".to_string(),
             other => other.replace('_', " "),
         };
@@ -155,7 +157,7 @@ impl<'a> Rules<'a> {
 
     /// Excludes a node that lacks software the cluster uses. A member there would fail to start, or fail queries once it leads.
     fn lacks_software(&self, node: NodeId) -> Option<Against> {
-        let lacks = self.facts.of(node).software?.lacks(self.major?, &self.used);
+        let lacks = self.facts.of(node).software.as_ref()?.lacks(self.major?, &self.used);
         software::named(&lacks).map(|what| Against::LacksSoftware { what })
     }
 
@@ -167,7 +169,7 @@ impl<'a> Rules<'a> {
     }
 
     fn no_room(&self, node: NodeId) -> Option<Against> {
-        let storage = self.facts.of(node).storage?;
+        let storage = self.facts.of(node).storage.as_ref()?;
         let class = self.spec.storage_class.as_deref();
         let Some(pool) = storage.pool_for(class) else {
             if self.data == Some(node) {

@@ -1,6 +1,7 @@
 //! Tests of placement: examples, and properties that must hold for random sets of nodes.
 
 mod home_regions;
+mod room;
 mod zone_survival;
 
 use super::{rules, *};
@@ -8,8 +9,9 @@ use pgstead_types::placement::Against;
 use pgstead_types::record::{ClusterPorts, ClusterSecrets, Command, MemberRecord, NewCluster, NodeService, Standing};
 use pgstead_types::software::{Installation, SoftwareSeen, SoftwareUsed};
 use pgstead_types::storage::{CLASS_DEFAULT, PoolSeen, PoolState, StorageSeen};
-use pgstead_types::{Bytes, ClusterId, OperationId, Secret, VolumeId, WallTime};
+use pgstead_types::{Bytes, ClusterId, MemberId, OperationId, Secret, VolumeId, WallTime};
 use proptest::prelude::*;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -186,8 +188,13 @@ fn more_members_go_where_the_cluster_is_not() {
 fn a_fork_begins_where_its_data_is() {
     let mut all = nodes(&["a", "a", "b", "c"]);
     let fork = |all: &Nodes, members: u8, major: u16| {
-        let request =
-            PlacementRequest::Fork { of: ClusterId::default(), first: id(2), major, beside: &BTreeSet::new() };
+        let request = PlacementRequest::Fork {
+            of: ClusterId::default(),
+            first: id(2),
+            major,
+            beside: &BTreeSet::new(),
+            is_repair: false,
+        };
         numbers(super::place(&all.record, &all.facts(), &spec(members), request))
     };
     assert_eq!(fork(&all, 3, 15), Ok(vec![2, 3, 4]));
@@ -266,7 +273,13 @@ fn members_go_where_there_are_pools_of_their_class() {
         &all.record,
         &all.facts(),
         &nvme(2),
-        PlacementRequest::Fork { of: ClusterId::default(), first: id(4), major: 15, beside: &BTreeSet::new() },
+        PlacementRequest::Fork {
+            of: ClusterId::default(),
+            first: id(4),
+            major: 15,
+            beside: &BTreeSet::new(),
+            is_repair: false,
+        },
     );
     assert_eq!(numbers(fork), Ok(vec![4, 2]), "its first member is where its data is");
 }

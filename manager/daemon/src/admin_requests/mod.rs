@@ -1,6 +1,7 @@
 //! The operator's requests. Each request is checked here, and becomes a change of the record.
 
 pub mod access_tokens;
+mod admission;
 mod admit_edges;
 pub mod admit_nodes;
 mod audit;

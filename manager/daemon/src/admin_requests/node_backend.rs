@@ -32,7 +32,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(65);
 pub(crate) const NODES_AGAIN: Duration = Duration::from_millis(100);
 
@@ -47,6 +47,7 @@ pub struct NodeBackend {
     /// The Postgres instances of this node's own members.
     pub instances: Instances,
     pub storage: Pools,
+    pub admissions: super::in_progress::admissions::Admissions,
     pub draining: Draining,
     pub source_findings: SourceFindings,
     pub rollbacks: PendingRollbacks,
@@ -70,18 +71,13 @@ pub struct NodeBackend {
 }
 
 impl NodeBackend {
-    /// Proposes a command. If the calling task works for a request, the Raft entry names the request's sender.
-    pub(crate) async fn propose(&self, command: Command) -> Result<u64, Rejected> {
+    /// Only [`Self::propose`] calls this, after its check for room.
+    pub(super) async fn propose_admitted(&self, command: Command) -> Result<u64, Rejected> {
         let command = pgstead_api::audit::context::attributed(command, &self.consensus.record());
         match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
             Ok(Ok(applied)) => Ok(applied.revision),
             Ok(Err(refusal)) => Err(Rejected::Refused(refusal)),
-            Err(ProposeError::NotLeader { .. }) => Err(Rejected::NotController),
-            Err(why @ ProposeError::NoQuorum) => Err(Rejected::NoQuorum { why: why.to_string() }),
-            Err(why @ (ProposeError::OutcomeUnknown { .. } | ProposeError::LeadershipLost)) => {
-                Err(Rejected::Unknown { why: why.to_string() })
-            }
-            Err(why @ ProposeError::Stopped { .. }) => Err(Rejected::Internal { why: why.to_string() }),
+            Err(why) => Err(rejected_by_raft(why)),
         }
     }
 
@@ -208,6 +204,9 @@ impl NodeBackend {
                 "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
             self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
         }
+        if spec.names_resource_keys() {
+            self.check_knows_fleet("a spec with cpu, cpu_limit or weight")?;
+        }
         if spec.names_gateway_keys() {
             let what = "a spec with [gateway], or with pool, pool_size or transactions_per_second for a role,";
             self.check_known(pgstead_types::record::SESSIONS, what)?;
@@ -329,6 +328,17 @@ impl NodeBackend {
         let id = ClusterId::from_uuid(Uuid::now_v7());
         let operation = OperationId::from_uuid(Uuid::now_v7());
         Ok(NewCluster { id, operation, spec, postgres_major, ports, secrets, members })
+    }
+}
+
+pub(super) fn rejected_by_raft(error: ProposeError) -> Rejected {
+    match error {
+        ProposeError::NotLeader { .. } => Rejected::NotController,
+        why @ ProposeError::NoQuorum => Rejected::NoQuorum { why: why.to_string() },
+        why @ (ProposeError::OutcomeUnknown { .. } | ProposeError::LeadershipLost) => {
+            Rejected::Unknown { why: why.to_string() }
+        }
+        why @ ProposeError::Stopped { .. } => Rejected::Internal { why: why.to_string() },
     }
 }
 

@@ -45,6 +45,7 @@ impl NodeBackend {
         self.check_supported(spec)?;
         client_rules::check_spec(spec, held.secrets.trust.stage)?;
         self.check_spread(held, spec)?;
+        self.check_room_for(held, spec)?;
         self.settings_at_start(held, spec).await
     }
 

@@ -126,6 +126,12 @@ impl Sampler {
                     .filter(|(_, bytes)| *bytes > 0),
             );
         }
+        // A process that has missed this round keeps its totals, or they would all count as new in the next one.
+        let silent = last
+            .iter()
+            .flat_map(|(_, before)| before)
+            .filter(|((of, _), _)| counters.iter().all(|(slot, _)| slot != of));
+        now.extend(silent.map(|(key, bytes)| (*key, *bytes)));
         if let Some((then, mut before)) = last.replace((at, now.clone())) {
             let relayed = take_growth(&mut before, now).into_iter().map(|((_, id), bytes)| (id, bytes));
             self.usage.note_traffic(relayed, at.since(then));

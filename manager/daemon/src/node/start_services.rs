@@ -221,6 +221,7 @@ impl<'a> Services<'a> {
             policy: policy(self.host),
             instances: self.instances.clone(),
             storage: self.storage.clone(),
+            admissions: Default::default(),
             draining: Draining::default(),
             source_findings: Default::default(),
             rollbacks: PendingRollbacks::default(),

@@ -3,6 +3,7 @@
 //! The index is not stored, and no transition maintains it. Each lookup first catches up with the clusters that have changed since the
 //! last one, so the index cannot disagree with the record.
 
+use super::node_loads::{self, NodeLoad};
 use super::state::cluster::ClusterRecord;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::shared_map::SharedMap;
@@ -40,12 +41,14 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
 #[derive(Clone, Default)]
 struct Entries {
     indexed: Clusters,
+    loads: SharedMap<NodeId, NodeLoad>,
     ids: SharedMap<Key, SharedMap<ClusterId, ()>>,
 }
 
 impl Entries {
     fn catch_up(&mut self, clusters: &Clusters) {
         for id in clusters.changed_since(&self.indexed) {
+            node_loads::update(&mut self.loads, self.indexed.get(&id), clusters.get(&id));
             let [before, after] = [&self.indexed, clusters].map(|all| all.get(&id).map(keys_of).unwrap_or_default());
             for key in before.symmetric_difference(&after) {
                 let mut ids = self.ids.remove(key).unwrap_or_default();
@@ -71,6 +74,12 @@ impl ClusterIndex {
         let mut entries = self.lock();
         entries.catch_up(clusters);
         entries.ids.get(key).cloned().unwrap_or_default()
+    }
+
+    pub(super) fn loads(&self, clusters: &Clusters) -> SharedMap<NodeId, NodeLoad> {
+        let mut entries = self.lock();
+        entries.catch_up(clusters);
+        entries.loads.clone()
     }
 
     fn lock(&self) -> MutexGuard<'_, Entries> {

@@ -9,6 +9,7 @@ pub mod excerpt;
 mod exposure;
 mod index;
 mod newer_fields;
+mod node_loads;
 mod refusal;
 mod shared_events;
 mod state;
@@ -16,6 +17,7 @@ mod transitions;
 
 pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
+pub use node_loads::NodeLoad;
 pub use refusal::Refusal;
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
 pub use state::extras::{Duty, ExtraStep, Extras};
@@ -275,7 +277,11 @@ impl Record {
     }
     /// The sum of the reservations of the members on `node`.
     pub fn reserved_on(&self, node: NodeId) -> crate::resources::Reservation {
-        self.clusters_on(node).fold(Default::default(), |sum, (cluster, _)| cluster.reservation().plus(sum))
+        self.node_loads().get(&node).map(|load| load.reserved).unwrap_or_default()
+    }
+    /// A node without members has no entry.
+    pub fn node_loads(&self) -> SharedMap<NodeId, NodeLoad> {
+        self.index.loads(&self.clusters)
     }
     pub fn place_of(&self, node: NodeId) -> Option<Place> {
         self.nodes.get(&node).map(NodeRecord::place)

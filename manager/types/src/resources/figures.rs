@@ -73,6 +73,18 @@ impl Figures {
         }
     }
 
+    /// The figures of two members as one: the sum of each known figure, and the longer of each wait.
+    pub fn together_with(self, other: Self) -> Self {
+        let (own, others) = (self.to_array(), other.to_array());
+        let sums = std::array::from_fn(|place| own[place].into_iter().chain(others[place]).reduce(u64::saturating_add));
+        Self {
+            cpu_wait: self.cpu_wait.max(other.cpu_wait),
+            memory_wait: self.memory_wait.max(other.memory_wait),
+            disk_wait: self.disk_wait.max(other.disk_wait),
+            ..Self::from_array(sums)
+        }
+    }
+
     /// Bytes per second, read and written together.
     pub fn disk(&self) -> Option<Bytes> {
         Some(Bytes(self.disk_read?.0.saturating_add(self.disk_write?.0)))

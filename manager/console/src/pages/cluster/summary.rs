@@ -4,6 +4,7 @@ use super::leader_change::{self, KINDS, LeaderChange};
 use super::shell::{Shell, api_path, read_as_operator};
 use super::{backups, charts, logs, members, moving, queries, verdict};
 use crate::frame::Page;
+use crate::pages::shared::resources::{self, Of};
 use crate::visit::{Part, Visit};
 use crate::widgets::{Card, Tone, command, empty, finding, more, paths, prose, sentence, units};
 use axum::extract::Path;
@@ -64,8 +65,9 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
     let (name, failover) = (&shell.name, change.filter(|change| !change.is_planned()));
     let former = failover.and_then(LeaderChange::old_leader);
     let status_path = paths::with_query("/v1/status", &[("name", name), ("limit", "1")]);
-    let (moving, status, series, sessions, logs, archives) = tokio::join!(
+    let (moving, used, status, series, sessions, logs, archives) = tokio::join!(
         moving::card(visit, cluster),
+        resources::card(visit, Of::Cluster(name)),
         visit.get::<StatusView>(&status_path),
         charts::read_main(visit, cluster, failover),
         sessions_card(visit, shell, failover),
@@ -82,6 +84,7 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
         }
         (charts::main_card(shell, &series, failover))
         div.activity #activity { (sessions) (logs::summary_card(shell, &logs)) }
+        (used)
         (backups::restorable_card(visit, shell, &archives))
     }
 }

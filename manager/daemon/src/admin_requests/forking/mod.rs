@@ -83,7 +83,9 @@ impl NodeBackend {
             Becomes::Upgraded { major, .. } => (major, Some(held.members.values().map(|member| member.node).collect())),
             _ => (held.postgres_major, None::<BTreeSet<NodeId>>),
         };
-        let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major, beside };
+        let rehearses = held.planned.minor.upgrade.as_ref().is_some_and(|upgrade| Some(upgrade.fork) == asked.id);
+        let is_repair = rehearses || !matches!(becomes, Becomes::Itself);
+        let fork = |beside| PlacementRequest::Fork { of: source, first: first_node, major, beside, is_repair };
         self.await_nodes(|record, facts| place(record, facts, &spec, fork(&nowhere)).refused.is_none()).await;
         // Check whether this fork request is a client's retry only after waiting for the nodes' reports, because the retry may have arrived
         // while the original request was still waiting for them.

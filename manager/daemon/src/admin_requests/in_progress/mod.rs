@@ -1,5 +1,6 @@
 //! The controller's in-memory state for long-running requests. A newly elected controller starts without it.
 
+pub mod admissions;
 pub mod drains;
 pub mod drills;
 pub mod forks;

@@ -116,7 +116,7 @@ impl Record {
             source.revision += 1;
         }
         // The fork shares a host with a member of its source, so it must not take as much memory again.
-        (new.spec.memory, new.spec.memory_default) = (None, None);
+        (new.spec.cpu, new.spec.memory, new.spec.memory_default) = (None, None, None);
         new.spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
         if new.spec.setting("shared_preload_libraries").is_some_and(|names| names.contains("pg_cron")) {
             new.spec.settings.insert("cron.launch_active_jobs".into(), "off".into());

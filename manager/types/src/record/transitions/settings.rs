@@ -231,9 +231,8 @@ impl ClusterRecord {
 impl Record {
     /// The sum of the memory sizes of all clusters that have a member on `node`.
     pub fn memory_assigned_on(&self, node: NodeId) -> Bytes {
-        let there = |cluster: &&ClusterRecord| cluster.members.values().any(|member| member.node == node);
         let meant = |cluster: &ClusterRecord| cluster.spec.memory.or(cluster.spec.memory_default);
-        let all = self.clusters.values().filter(there).filter_map(meant);
+        let all = self.clusters_on(node).filter_map(|(cluster, _)| meant(cluster));
         Bytes(all.fold(0, |sum, MemorySize(Bytes(memory))| sum.saturating_add(memory)))
     }
 

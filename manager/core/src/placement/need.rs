@@ -1,0 +1,29 @@
+//! The CPU and memory that each new member of a placement needs, and whether a node without them is excluded or only comes later.
+
+use super::node_facts::Facts;
+use super::request::PlacementRequest;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::resources::Reservation;
+use pgstead_types::spec::ClusterSpec;
+
+pub(super) struct Need {
+    pub each: Reservation,
+    /// False for a repair, and for a spec that earlier builds accept.
+    pub must_fit: bool,
+}
+
+impl Need {
+    pub fn of(facts: &Facts, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Self {
+        let with_spec = |cluster: &ClusterRecord| ClusterRecord { spec: spec.clone(), ..cluster.clone() }.reservation();
+        let is_lost = |member: &MemberRecord| !facts.is_reachable(member.node);
+        let is_repair = match request {
+            PlacementRequest::Restore { .. } | PlacementRequest::Fork { is_repair: true, .. } => true,
+            PlacementRequest::Replacement { cluster, member, .. } => cluster.members.get(&member).is_some_and(is_lost),
+            _ => false,
+        };
+        Self {
+            each: request.cluster().map_or_else(|| spec.reservation(), with_spec),
+            must_fit: spec.must_fit() && !is_repair,
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Placement and admission by CPU and memory.
+
+use super::*;
+use pgstead_types::record::{ClusterChange, Deleted, Lifecycle, Moving};
+use pgstead_types::resources::{Cpus, NodeCapacity, Reservation};
+
+const HOST: NodeCapacity = NodeCapacity::of(Cpus::whole(8), Bytes(24 << 30));
+
+fn hosts(count: usize) -> Nodes {
+    let mut all = nodes(&vec!["a"; count]);
+    all.facts.values_mut().for_each(|facts| facts.capacity = Some(HOST));
+    all
+}
+
+/// Without CPUs, the spec is one that earlier builds accept.
+fn sized(name: &str, members: u8, cpus: u32, gigabytes: u32) -> ClusterSpec {
+    let (cpu, memory) = ((cpus > 0).then_some(Cpus::whole(cpus)), format!("{gigabytes}GB").parse().ok());
+    ClusterSpec { members, cpu, memory, ..ClusterSpec::named(name) }
+}
+
+impl Nodes {
+    fn put(&mut self, spec: ClusterSpec, on: &[usize]) -> ClusterId {
+        self.record.form = pgstead_types::record::FLEET;
+        self.cluster(spec, on)
+    }
+
+    fn admits(&self, cluster: ClusterId, change: impl FnOnce(&mut ClusterRecord)) -> Result<(), NoRoom> {
+        let mut after = self.record.clone();
+        change(after.clusters.get_mut(&cluster).unwrap());
+        let claims = calc_claims(&self.record, &after, |node| self.facts[&node].reachable);
+        check_claims(&self.record, &claims, |node| self.facts[&node].capacity)
+    }
+}
+
+#[test]
+fn a_node_without_memory_or_cpu_is_excluded_and_an_exact_fit_is_taken() {
+    let mut all = hosts(3);
+    all.put(sized("a", 1, 1, 21), &[1]);
+    all.put(sized("b", 1, 7, 1), &[2]);
+    all.put(sized("c", 1, 6, 20), &[3]);
+    let placed = all.place(&sized("app", 2, 2, 4));
+    let codes = [1, 2, 3].map(|n| placed.judgement.of(id(n)).unwrap().against.as_ref().map(Against::code));
+    assert_eq!(codes, [Some("no_memory"), Some("no_cpu"), None]);
+    assert!(placed.refused.unwrap().to_string().contains("1 with too little unreserved memory"));
+}
+
+#[test]
+fn a_spec_of_earlier_builds_prefers_room_and_is_never_refused() {
+    let mut all = hosts(2);
+    let large = all.put(sized("a", 1, 0, 20), &[1]);
+    all.put(sized("b", 1, 0, 1), &[2]);
+    all.put(sized("c", 1, 0, 1), &[2]);
+    assert_eq!(all.place(&sized("app", 1, 0, 8)).nodes().unwrap().0, [id(2)]);
+    assert_eq!(all.place(&sized("app", 2, 0, 40)).refused, None);
+    assert_eq!(all.admits(large, |cluster| cluster.spec = sized("a", 1, 0, 40)), Ok(()));
+}
+
+#[test]
+fn a_full_node_takes_repairs_and_restores_but_no_move_or_fork() {
+    let mut all = hosts(3);
+    let app = all.put(sized("app", 2, 8, 4), &[1, 2]);
+    all.put(sized("other", 1, 8, 4), &[3]);
+    let cluster = &all.record.clusters[&app].clone();
+    let (old, beside) = (cluster.member_on(id(2)).unwrap(), &BTreeSet::new());
+    let fits = |all: &Nodes, request| place(&all.record, &all.facts(), &cluster.spec, request).refused.is_none();
+    let fork = |is_repair| PlacementRequest::Fork { of: app, first: id(1), major: 15, beside, is_repair };
+    assert!(fits(&all, PlacementRequest::Restore { of: app, major: 15 }) && fits(&all, fork(true)));
+    assert!(!fits(&all, fork(false)) && !fits(&all, PlacementRequest::More { cluster, count: 1 }));
+    assert!(
+        fits(&all, PlacementRequest::Existing { cluster, member: old.id }),
+        "its own reservation is not in its way"
+    );
+
+    let moved = |cluster: &mut ClusterRecord| {
+        let to = MemberId::from_u128(9);
+        cluster.members.insert(to, MemberRecord { id: to, node: id(3), ..old.clone() });
+        cluster.moving = Some(Moving { operation: OperationId::from_u128(9), member: old.id, to });
+    };
+    let replacement = PlacementRequest::Replacement { cluster, member: old.id, to: None };
+    assert!(!fits(&all, replacement) && all.admits(app, moved).is_err());
+    all.fact(2).reachable = false;
+    assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
+}
+
+#[test]
+fn only_growth_needs_room_and_it_needs_it_on_every_standby() {
+    let mut all = hosts(2);
+    let app = all.put(sized("app", 2, 2, 8), &[1, 2]);
+    all.put(sized("old", 1, 0, 40), &[2]);
+    let resize =
+        |all: &Nodes, cpus, gigabytes| all.admits(app, |cluster| cluster.spec = sized("app", 2, cpus, gigabytes));
+    assert_eq!((resize(&all, 8, 8), resize(&all, 1, 4)), (Ok(()), Ok(())));
+    assert!(resize(&all, 2, 9).unwrap_err().to_string().starts_with("node n2 has no room for app-2 (no_memory)"));
+    all.fact(2).capacity = None;
+    assert!(matches!(resize(&all, 3, 8), Err(NoRoom::Unknown { .. })));
+}
+
+#[test]
+fn a_deleted_cluster_frees_its_room_and_needs_it_to_come_back() {
+    let mut all = hosts(1);
+    let app = all.put(sized("app", 1, 6, 8), &[1]);
+    let deleted = Deleted::new(OperationId::from_u128(9), WallTime(0), Duration::from_secs(60));
+    all.record.clusters.get_mut(&app).unwrap().lifecycle = Lifecycle::Deleted(deleted);
+    assert_eq!(all.admits(app, |cluster| cluster.lifecycle = Lifecycle::Active), Ok(()));
+    all.put(sized("other", 1, 3, 8), &[1]);
+    assert!(all.admits(app, |cluster| cluster.lifecycle = Lifecycle::Active).is_err());
+}
+
+proptest! {
+    #[test]
+    fn no_sequence_of_admitted_requests_overcommits_a_node(steps in prop::collection::vec((0..4u8, 1..4u8, 1..6u32, 1..16u32), 1..40)) {
+        let mut all = hosts(4);
+        for (n, (kind, members, cpus, gigabytes)) in steps.into_iter().enumerate() {
+            let spec = sized(&format!("c{n}"), members, cpus, gigabytes);
+            let existing = all.record.clusters.values().nth(n % 5).map(|held| (held.id, held.revision));
+            let resize = |held: &mut ClusterRecord| (held.spec.cpu, held.spec.memory) = (spec.cpu, spec.memory);
+            match (kind, existing) {
+                (0, Some((cluster, _))) if all.admits(cluster, resize).is_ok() => resize(all.record.clusters.get_mut(&cluster).unwrap()),
+                (1, Some((cluster, revision))) => {
+                    let change = ClusterChange::RequestDelete { operation: OperationId::from_u128(n as u128) };
+                    all.record.apply(&Command::ChangeCluster { at: WallTime(0), cluster, revision, change }).ok();
+                }
+                _ => {
+                    let Ok((chosen, _)) = all.place(&spec).nodes() else { continue };
+                    all.put(spec, &Vec::from_iter((1..=4).filter(|n| chosen.contains(&id(*n)))));
+                }
+            }
+            for node in (1..=4).map(id) {
+                let there = all.record.clusters.values().filter(|held| held.member_on(node).is_some());
+                let sum = there.fold(Reservation::NONE, |sum, held| sum.plus(held.reservation()));
+                prop_assert_eq!(all.record.reserved_on(node), sum);
+                prop_assert_eq!(HOST.excess_in_words(sum), None);
+            }
+        }
+    }
+}
+
+#[test]
+fn placement_is_no_slower_beside_ten_thousand_clusters() {
+    let mut all = hosts(1000);
+    let fastest = |all: &Nodes| {
+        let (facts, spec) = (all.facts(), sized("app", 3, 1, 1));
+        let times = (0..15).map(|_| {
+            let began = pgstead_types::Tick::now();
+            assert_eq!(place(&all.record, &facts, &spec, PlacementRequest::New).refused, None);
+            pgstead_types::Tick::now().since(began)
+        });
+        times.min().unwrap()
+    };
+    let first = all.put(ClusterSpec { cpu: Some(Cpus(100)), ..ClusterSpec::named("first") }, &[1, 2, 3]);
+    let alone = fastest(&all);
+    for n in 0..10_000 {
+        let mut copy =
+            ClusterRecord { id: ClusterId::from_u128(5000 + n as u128), ..all.record.clusters[&first].clone() };
+        copy.members.values_mut().zip(3 * n..).for_each(|(member, place)| member.node = id(place % 1000 + 1));
+        all.record.clusters.insert(copy.id, copy);
+    }
+    let crowded = fastest(&all);
+    eprintln!("{crowded:?} against {alone:?}");
+    assert!(crowded < 10 * alone, "{crowded:?} against {alone:?}");
+}
