@@ -140,6 +140,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     // The clusters' ports.
     ("GET", "/v1/ports", Viewer, Deployment),
     ("POST", "/v1/ports", Admin, Deployment),
+    // The keepers of the record.
+    ("GET", "/v1/keepers", Viewer, Deployment),
+    ("PUT", "/v1/keepers", Admin, Deployment),
     // The shared port.
     ("GET", "/v1/shared-port", Viewer, Deployment),
     ("PUT", "/v1/shared-port", Admin, Deployment),

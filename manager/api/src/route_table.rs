@@ -9,6 +9,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
     OpenApiRouter::new()
         .merge(routes::status::routes())
         .merge(routes::nodes::routes())
+        .merge(routes::keepers::routes())
         .merge(routes::edges::routes())
         .merge(routes::lock_outs::routes())
         .merge(routes::addresses::routes())

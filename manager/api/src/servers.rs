@@ -27,7 +27,7 @@ pub struct NamedNode {
     pub url: String,
 }
 
-/// URLs of at most eight nodes, of as many zones as there are.
+/// URLs of at most eight keepers, of as many zones as there are.
 pub fn servers_of(record: &Record) -> Vec<String> {
     chosen_nodes(record).into_iter().map(url_of).collect()
 }
@@ -39,7 +39,7 @@ fn url_of(node: &NodeRecord) -> String {
 fn chosen_nodes(record: &Record) -> Vec<&NodeRecord> {
     let mut of_zone = BTreeMap::new();
     let mut nodes: Vec<(usize, &NodeRecord)> = Vec::new();
-    for node in record.accepted_nodes() {
+    for node in record.keeper_nodes() {
         let before: &mut usize = of_zone.entry((&node.region, &node.zone)).or_default();
         if *before < SERVERS_MAX {
             nodes.push((*before, node));

@@ -198,6 +198,12 @@ pub enum NodeCommands {
         #[arg(value_name = "NODE")]
         name: String,
     },
+    /// Show the nodes that keep the full record with all secrets, or limit their number
+    Keepers {
+        /// The most keepers, from 3 to 16. The other nodes hold only their own clusters
+        #[arg(long, value_name = "COUNT")]
+        max: Option<u8>,
+    },
     /// Let a cordoned or draining node accept new members again
     Uncordon {
         /// Name or id

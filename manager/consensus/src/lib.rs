@@ -1,7 +1,7 @@
 //! The replicated record: openraft over a redb file, and the only place that names either of them.
 //!
 //! `node` is the public interface. `store` keeps the Raft log and the record. `recovery` handles the loss of most voters, and `network`
-//! turns Raft's calls into messages for a `Transport`.
+//! turns Raft's calls into messages for a `Transport`. `worker` lets a node run outside the Raft group, on an excerpt of the record.
 //! Everything is generic over openraft's `AsyncRuntime`, so the daemon (tokio and files) and the simulation (virtual time and memory) run
 //! the same code.
 
@@ -10,18 +10,24 @@ mod membership;
 mod network;
 mod node;
 mod pre_votes;
+mod published;
 mod recovery;
+mod running_raft;
+mod snapshot_chunks;
 mod store;
 mod timing;
 mod type_config;
+mod worker;
 
 pub use leadership::{Ended, Leadership, Watched};
 pub use membership::{Membership, MembershipError, Peer};
 pub use network::{AppendReply, RaftCall, RaftReply, RaftRpc, Transport, TransportError};
-pub use node::{Consensus, InitializeError, LogPolicy, OpenError, OpenOptions, ProposeError};
+pub use node::{Consensus, InitializeError, ProposeError};
 pub use openraft::AsyncRuntime;
 pub use openraft::impls::TokioRuntime;
 pub use recovery::{RecoveryError, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
+pub use running_raft::{LogPolicy, OpenError, OpenOptions};
+pub use snapshot_chunks::SnapshotChunk;
 pub use store::envelope::{
     Ballot, Envelope, LogPosition, SnapshotEnvelope, StoredEntry, StoredMembership, StoredSnapshot,
 };

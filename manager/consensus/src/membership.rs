@@ -56,8 +56,12 @@ fn refused(why: impl Into<String>) -> MembershipError {
 }
 
 impl<R: AsyncRuntime> Consensus<R> {
+    /// A worker knows only the voters.
     pub fn membership(&self) -> Membership {
-        let metrics = self.inner.raft.metrics();
+        if let Some(voters) = self.inner.published.relayed_voters() {
+            return Membership { voter_sets: vec![voters.clone()], voters, ..Membership::default() };
+        }
+        let metrics = self.running().raft.metrics();
         let config = metrics.borrow_watched().membership_config.clone();
         let config = config.membership();
         Membership {
@@ -71,7 +75,7 @@ impl<R: AsyncRuntime> Consensus<R> {
 
     /// The other nodes, voters and learners; empty on a node that does not lead.
     pub fn peers(&self) -> BTreeMap<NodeId, Peer> {
-        let metrics = self.inner.raft.metrics().borrow_watched().clone();
+        let metrics = self.running().raft.metrics().borrow_watched().clone();
         let others = metrics.replication.iter().flat_map(|all| all.keys()).filter(|node| **node != self.inner.node);
         others.map(|node| (*node, peer(&metrics, *node))).collect()
     }
@@ -117,7 +121,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         self.change(ChangeMembers::ReplaceAllVoters(voters), limit).await
     }
 
-    /// Ends the part of a node that is no voter. Its id must never come back.
+    /// Ends the part of a node that is no voter. It may come back only with the votes that it has given.
     pub async fn remove_learner(&self, node: NodeId, limit: Duration) -> Result<(), MembershipError> {
         let now = self.membership();
         if now.voters.contains(&node) {
@@ -131,7 +135,10 @@ impl<R: AsyncRuntime> Consensus<R> {
 
     /// Starts a Raft election now if a quorum grants the pre-vote. It has no effect while the voters can reach a leader.
     pub async fn trigger_election(&self) -> Result<(), ProposeError> {
-        let asked = self.inner.raft.trigger().elect(true).await;
+        if !self.running().may_stand() {
+            return Ok(());
+        }
+        let asked = self.running().raft.trigger().elect(true).await;
         asked.map_err(|fatal| ProposeError::Stopped { why: self.why_stopped(&fatal) })
     }
 
@@ -152,7 +159,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         if !self.wait_for_peers(&[to], 1, 0, self.inner.timing.election_max).await {
             return Err(refused(format!("node {to} does not answer, or has not caught up with the log")));
         }
-        let asked = self.inner.raft.trigger().transfer_leader(to).await;
+        let asked = self.running().raft.trigger().transfer_leader(to).await;
         asked.map_err(|fatal| ProposeError::Stopped { why: self.why_stopped(&fatal) }.into())
     }
 
@@ -162,12 +169,16 @@ impl<R: AsyncRuntime> Consensus<R> {
     pub async fn succeed(&self, dead: NodeId) -> Result<(), MembershipError> {
         let leadership = self.leadership();
         let me = self.inner.node;
-        if leadership.leader != Some(dead) || dead == me || !self.membership().voters.contains(&me) {
+        if leadership.leader != Some(dead)
+            || dead == me
+            || !self.membership().voters.contains(&me)
+            || !self.running().may_stand()
+        {
             return Ok(());
         }
-        let vote = self.inner.raft.metrics().borrow_watched().vote;
+        let vote = self.running().raft.metrics().borrow_watched().vote;
         let request = TransferLeaderRequest::new(vote, me, None);
-        match self.inner.raft.handle_transfer_leader(request).await {
+        match self.running().raft.handle_transfer_leader(request).await {
             Ok(_) => Ok(()),
             Err(fatal) => Err(ProposeError::Stopped { why: self.why_stopped(&fatal) }.into()),
         }
@@ -187,7 +198,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     async fn write_membership(&self, change: ChangeMembers<NodeId, RaftAddress>) -> Result<(), MembershipError> {
-        match self.inner.raft.change_membership(change, true).await {
+        match self.running().raft.change_membership(change, true).await {
             Ok(_) => Ok(()),
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(why))) => Err(refused(why.to_string())),
             Err(error) => Err(self.propose_error(error).into()),
@@ -198,7 +209,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     /// The wait also ends if this node loses the leadership, which the caller's next step reports.
     async fn wait_for_peers(&self, nodes: &[NodeId], least: usize, lag_max: u64, limit: Duration) -> bool {
         let recent = self.inner.timing.election_max;
-        let mut metrics = self.inner.raft.metrics();
+        let mut metrics = self.running().raft.metrics();
         let ready = metrics.wait_until(|metrics| {
             let is_ready = |peer: &Peer| peer.lag_entries <= lag_max && peer.heard_ago.is_some_and(|ago| ago <= recent);
             !metrics.state.is_leader()

@@ -4,8 +4,9 @@
 //! reassigned.
 
 use crate::pre_votes::PreVotes;
-use crate::store::AddressBook;
+use crate::snapshot_chunks::{self, SnapshotChunk};
 use crate::store::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
+use crate::store::{AddressBook, Flush, snapshot_bytes};
 use crate::timing::Timing;
 use crate::type_config::{LogId, RaftAddress, Snapshot, TypeConfig, Vote};
 use futures::future::{BoxFuture, Either, select};
@@ -62,6 +63,11 @@ pub enum RaftCall {
         ballot: Ballot,
         snapshot: StoredSnapshot,
     },
+    /// A part of a large snapshot. The last part is answered like a whole snapshot.
+    SnapshotChunk {
+        ballot: Ballot,
+        chunk: SnapshotChunk,
+    },
     TransferLeader {
         from_leader: Ballot,
         to: NodeId,
@@ -81,6 +87,8 @@ pub enum RaftReply {
     Snapshot {
         ballot: Ballot,
     },
+    /// The node waits for the next chunk.
+    SnapshotChunk,
     TransferLeader {
         refused: Option<String>,
     },
@@ -130,6 +138,7 @@ pub(crate) struct NetworkFactory {
     pub transport: Arc<dyn Transport>,
     pub addresses: AddressBook,
     pub timing: Timing,
+    pub flush: Flush,
     pub pre_votes: PreVotes,
 }
 
@@ -141,6 +150,7 @@ pub(crate) struct Connection {
     transport: Arc<dyn Transport>,
     addresses: AddressBook,
     timing: Timing,
+    flush: Flush,
     pre_votes: PreVotes,
 }
 
@@ -159,6 +169,7 @@ impl<R: AsyncRuntime> RaftNetworkFactory<TypeConfig<R>> for NetworkFactory {
             transport: self.transport.clone(),
             addresses: self.addresses.clone(),
             timing: self.timing,
+            flush: self.flush,
             pre_votes: self.pre_votes.clone(),
         }
     }
@@ -187,6 +198,35 @@ impl Connection {
             Ok(Err(error)) => Err(Unreachable::from_string(format!("{address}: {error}")).into()),
             Err(_) => Err(RaftTimeout { action, id: self.node, target: self.to, timeout: limit }.into()),
         }
+    }
+
+    async fn send_snapshot<R: AsyncRuntime>(
+        &self,
+        ballot: Ballot,
+        snapshot: Snapshot,
+        limit: Duration,
+    ) -> Result<RaftReply, RPCError<TypeConfig<R>>> {
+        let (action, stored) = (RPCTypes::InstallSnapshot, StoredSnapshot::from(&snapshot));
+        if !snapshot_bytes::is_large(&snapshot.snapshot) {
+            return self.call::<R>(action, RaftCall::Snapshot { ballot, snapshot: stored }, limit).await;
+        }
+        // Raft retries several times a second for a node that is down. A heartbeat finds that out before the record is encoded.
+        let heartbeat = RaftCall::Append { ballot, previous: None, entries: Vec::new(), committed: None };
+        if let RaftReply::Append(AppendReply::HigherVote(ballot)) = self.call::<R>(action, heartbeat, limit).await? {
+            return Ok(RaftReply::Snapshot { ballot });
+        }
+        let last = stored.last;
+        let bytes = match self.flush.compute::<R, _>(move || snapshot_bytes::encode(&stored)).await {
+            Ok(bytes) => bytes,
+            Err(error) => return Err(NetworkError::from_string(error.to_string()).into()),
+        };
+        let (mut chunks, mut reply) = (snapshot_chunks::split(last, &bytes).peekable(), RaftReply::SnapshotChunk);
+        while let Some(chunk) = chunks.next() {
+            // The node reads and saves the whole record before it answers the last chunk.
+            let limit = if chunks.peek().is_none() { 10 * limit } else { limit };
+            reply = self.call::<R>(action, RaftCall::SnapshotChunk { ballot, chunk }, limit).await?;
+        }
+        Ok(reply)
     }
 
     async fn ask_for_vote<R: AsyncRuntime>(
@@ -262,8 +302,7 @@ impl<R: AsyncRuntime> RaftNetworkV2<TypeConfig<R>> for Connection {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig<R>>, StreamingError<TypeConfig<R>>> {
-        let call = RaftCall::Snapshot { ballot: vote.into(), snapshot: StoredSnapshot::from(&snapshot) };
-        let sent = Box::pin(self.call::<R>(RPCTypes::InstallSnapshot, call, option.soft_ttl()));
+        let sent = Box::pin(self.send_snapshot::<R>(vote.into(), snapshot, option.soft_ttl()));
         match select(Box::pin(cancel), sent).await {
             Either::Left((closed, _)) => Err(closed.into()),
             Either::Right((reply, _)) => match reply? {

@@ -1,15 +1,15 @@
 //! One node of the Raft group: opens the store, proposes commands, reads the record, and answers its peers.
 
 use crate::leadership::{Leadership, Watched};
-use crate::network::{AppendReply, NetworkFactory, RaftCall, RaftReply, RaftRpc, Transport};
-use crate::pre_votes::PreVotes;
-use crate::store::state_machine::StateMachine;
-use crate::store::writer::Writer;
-use crate::store::{AddressBook, Flush, Store, StoreAt, StoreError, chain};
-use crate::timing::{Timing, pace_heartbeats};
+use crate::network::{AppendReply, RaftCall, RaftReply, RaftRpc, Transport};
+use crate::published::Published;
+use crate::running_raft::{LogPolicy, OpenError, OpenOptions, RunningRaft, why_stopped};
+use crate::snapshot_chunks::Assembly;
+use crate::store::envelope::{Ballot, StoredSnapshot};
+use crate::store::{Flush, StoreError, chain, snapshot_bytes};
+use crate::timing::Timing;
 use crate::type_config::{Change, RaftAddress, TypeConfig};
-use openraft::async_runtime::watch::{Watch, WatchReceiver, WatchSender};
-use openraft::async_runtime::{Oneshot, OneshotSender};
+use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{
     ClientWriteError, Fatal, ForwardReason, ForwardToLeader, InitializeError as RaftInitializeError,
     LinearizableReadError, RaftError,
@@ -17,46 +17,12 @@ use openraft::errors::{
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, ReadPolicy, TransferLeaderRequest, VoteRequest, VoteResponse,
 };
-use openraft::{AsyncRuntime, Instant, LinearizerOption, Raft, SnapshotPolicy};
+use openraft::{AsyncRuntime, Instant, LinearizerOption};
 use pgstead_types::record::{Applied, Command, Record, Refusal};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-
-/// How much log is kept. A start replays up to `snapshot_every` entries, and a node that lags by more than `keep` behind
-/// a snapshot gets the whole record.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct LogPolicy {
-    pub snapshot_every: u64,
-    pub keep: u64,
-}
-
-impl Default for LogPolicy {
-    fn default() -> Self {
-        Self { snapshot_every: 2000, keep: 500 }
-    }
-}
-
-pub struct OpenOptions {
-    pub node: NodeId,
-    pub deployment: DeploymentId,
-    pub store: StoreAt,
-    pub flush: Flush,
-    pub transport: Arc<dyn Transport>,
-    pub timing: Timing,
-    pub log: LogPolicy,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub enum OpenError {
-    #[error(transparent)]
-    Store(#[from] StoreError),
-    #[error("the consensus timings are inconsistent ({why}); choose heartbeat < election_min < election_max")]
-    Timing { why: String },
-    #[error("consensus could not start: {why}")]
-    Start { why: String },
-}
 
 /// Why a proposal has no answer from the record.
 #[derive(Clone, PartialEq, Eq, Debug, thiserror::Error)]
@@ -92,18 +58,17 @@ pub struct Consensus<R: AsyncRuntime> {
 
 pub(crate) struct Inner<R: AsyncRuntime> {
     pub node: NodeId,
-    deployment: DeploymentId,
+    pub deployment: DeploymentId,
     recovery: Option<RecoveryId>,
     pub timing: Timing,
-    pub raft: Raft<TypeConfig<R>, StateMachine<R>>,
-    pub addresses: AddressBook,
-    pre_votes: PreVotes,
-    writer: Arc<Writer>,
-    record: Watched<R, Arc<Record>>,
-    leadership: Watched<R, Leadership>,
+    pub flush: Flush,
+    pub log: LogPolicy,
+    pub transport: Arc<dyn Transport>,
+    pub running: Mutex<Arc<RunningRaft<R>>>,
+    pub published: Arc<Published<R>>,
+    assembly: Assembly,
     /// When a leader last said something that this node took.
     leader_heard: Mutex<Option<R::Instant>>,
-    stopped: Watched<R, Option<Arc<str>>>,
 }
 
 impl<R: AsyncRuntime> Clone for Consensus<R> {
@@ -115,52 +80,27 @@ impl<R: AsyncRuntime> Clone for Consensus<R> {
 impl<R: AsyncRuntime> Consensus<R> {
     /// Opens the store and starts Raft. When this returns, `record()` has all entries that were known to be committed.
     pub async fn open(options: OpenOptions) -> Result<Self, OpenError> {
-        let OpenOptions { node, deployment, store, flush, transport, timing, log } = options;
-        let config = raft_config(deployment, timing, log)?;
-        let Store { log, state_machine, writer, addresses, recovery } =
-            Store::<R>::open(store, flush, node, deployment)?;
-        let record = Watched::new(state_machine.watch_record());
-        let pre_votes = PreVotes::default();
-        let network = NetworkFactory {
-            deployment,
-            recovery,
-            node,
-            transport,
-            addresses: addresses.clone(),
-            timing,
-            pre_votes: pre_votes.clone(),
-        };
-        let raft = Raft::new(node, Arc::new(config), network, log, state_machine).await.map_err(|fatal| {
-            let why = writer.failure().map_or_else(|| fatal.to_string(), |failure| chain(&failure));
-            OpenError::Start { why }
-        })?;
-        let (leadership, stopped) = follow(&raft, &writer);
-        if timing.allows_for_distance() {
-            drop(R::spawn(pace_heartbeats(raft.clone(), leadership.clone(), timing.heartbeat)));
-        }
-        // openraft reports what it found in the store only once its task has begun.
-        let found = raft.with_raft_state(|state| *state.membership_state.effective().log_id()).await;
-        if let Ok(found) = found {
-            let reported = raft.wait(Some(timing.election_max));
-            let reported = reported.metrics(|metrics| *metrics.membership_config.log_id() >= found, "its first report");
-            reported.await.ok(); // Late, it reads as a node that knows of no others yet.
-        }
-        let leader_heard = Mutex::new(None);
+        let OpenOptions { node, deployment, flush, timing, log, .. } = options;
+        let (transport, published) = (options.transport.clone(), Arc::new(Published::new(node)));
+        let running = RunningRaft::start(options, &published).await?;
         let inner = Inner {
             node,
             deployment,
-            recovery,
+            recovery: running.recovery,
             timing,
-            raft,
-            addresses,
-            pre_votes,
-            writer,
-            record,
-            leadership,
-            leader_heard,
-            stopped,
+            flush,
+            log,
+            transport,
+            running: Mutex::new(Arc::new(running)),
+            published,
+            assembly: Assembly::default(),
+            leader_heard: Mutex::new(None),
         };
         Ok(Self { inner: Arc::new(inner) })
+    }
+
+    pub(crate) fn running(&self) -> Arc<RunningRaft<R>> {
+        self.inner.running.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     pub fn node(&self) -> NodeId {
@@ -176,13 +116,13 @@ impl<R: AsyncRuntime> Consensus<R> {
     /// leader that is silent until another one is elected.
     pub fn leader_heard_ago(&self) -> Option<Duration> {
         let heard = *self.inner.leader_heard.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.map(|at| at.elapsed())
+        self.inner.published.relay_overdue().or(heard.map(|at| at.elapsed()))
     }
 
     /// Founds the record with this node as its only voter. On the first node of a deployment, once.
     pub async fn initialize(&self, address: RaftAddress) -> Result<(), InitializeError> {
-        self.inner.addresses.note(self.inner.node, &address);
-        match self.inner.raft.initialize(BTreeMap::from([(self.inner.node, address)])).await {
+        self.running().addresses.note(self.inner.node, &address);
+        match self.running().raft.initialize(BTreeMap::from([(self.inner.node, address)])).await {
             Ok(()) => Ok(()),
             Err(RaftError::APIError(RaftInitializeError::NotAllowed(_))) => Err(InitializeError::AlreadyInitialized),
             Err(RaftError::APIError(other)) => Err(InitializeError::Stopped { why: other.to_string() }),
@@ -208,7 +148,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     async fn write(&self, change: Change) -> Result<Result<Applied, Refusal>, ProposeError> {
-        let written = self.inner.raft.client_write(change).await;
+        let written = self.running().raft.client_write(change).await;
         written.map(|response| response.data).map_err(|error| self.propose_error(error))
     }
 
@@ -221,7 +161,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     /// everything that was recorded before. ReadIndex: no clock is believed.
     pub async fn confirm_leadership(&self, limit: Duration) -> Result<(), ProposeError> {
         let option = LinearizerOption::from(ReadPolicy::ReadIndex).with_wait_timeout(limit);
-        match R::timeout(limit, self.inner.raft.ensure_linearizable(option)).await {
+        match R::timeout(limit, self.running().raft.ensure_linearizable(option)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)))) => {
                 Err(not_leader::<R>(&forward))
@@ -235,22 +175,22 @@ impl<R: AsyncRuntime> Consensus<R> {
 
     /// The record as far as this node has applied it. On the leader, after `confirm_leadership`, it is the latest.
     pub fn record(&self) -> Arc<Record> {
-        self.inner.record.get()
+        self.inner.published.record.get()
     }
     pub fn watch_record(&self) -> Watched<R, Arc<Record>> {
-        self.inner.record.clone()
+        self.inner.published.record.clone()
     }
     pub fn leadership(&self) -> Leadership {
-        self.inner.leadership.get()
+        self.inner.published.leadership.get()
     }
     pub fn watch_leadership(&self) -> Watched<R, Leadership> {
-        self.inner.leadership.clone()
+        self.inner.published.leadership.clone()
     }
 
     /// Why this node takes no part any more, once that is so: its disk failed, it met an entry that it cannot read, or
     /// it was stopped.
     pub async fn stopped(&self) -> Arc<str> {
-        let mut stopped = self.inner.stopped.clone();
+        let mut stopped = self.inner.published.stopped.clone();
         match stopped.wait_until(Option::is_some).await {
             Ok(Some(why)) => why,
             _ => "stopped".into(),
@@ -260,10 +200,7 @@ impl<R: AsyncRuntime> Consensus<R> {
     /// Ends this node's part, for all clones, and gives its file back. A process that ends without it loses nothing that
     /// was acknowledged; a handle that is merely dropped ends nothing.
     pub async fn stop(&self) {
-        self.inner.raft.shutdown().await.ok(); // An error is the panic of a task that has ended anyway.
-        let (answer, closed) = R::Oneshot::channel();
-        self.inner.writer.close(move |result| drop(answer.send(result)));
-        closed.await.ok();
+        self.running().stop().await;
     }
 
     /// Answers a Raft message that a peer has passed to its `Transport::call`.
@@ -284,18 +221,30 @@ impl<R: AsyncRuntime> Consensus<R> {
         if rpc.to != self.inner.node {
             return refused(format!("this is node {}, not {}", self.inner.node, rpc.to));
         }
-        if let RaftCall::PreVote { last, .. } = rpc.call
-            && self.inner.timing.allows_for_distance()
-            && self.inner.pre_votes.outranks(self.inner.node, rpc.from, last)
-        {
-            let ballot = self.inner.raft.metrics().borrow_watched().vote.into();
+        let (running, record) = (self.running(), self.record());
+        if record.is_excerpt() && !record.is_keeper(self.inner.node) && !running.has_log() {
+            return refused("this node is a worker, and has not heard that it is to keep the full record".into());
+        }
+        if matches!(rpc.call, RaftCall::TransferLeader { to, .. } if to == self.inner.node) && !running.may_stand() {
+            return refused("this node has not caught up with the log".into());
+        }
+        let denies_vote = match rpc.call {
+            // The erased log may have had committed entries that the candidate lacks.
+            RaftCall::Vote { last, .. } | RaftCall::PreVote { last, .. } if last < running.erased => true,
+            RaftCall::PreVote { last, .. } => {
+                self.inner.timing.allows_for_distance() && running.pre_votes.outranks(self.inner.node, rpc.from, last)
+            }
+            _ => false,
+        };
+        if denies_vote {
+            let ballot = self.running().raft.metrics().borrow_watched().vote.into();
             return RaftReply::Vote { ballot, granted: false, last: None };
         }
-        self.answer(rpc.call).await.unwrap_or_else(|fatal| refused(self.why_stopped(&fatal)))
+        self.answer(&running, rpc.call).await.unwrap_or_else(|fatal| refused(self.why_stopped(&fatal)))
     }
 
-    async fn answer(&self, call: RaftCall) -> Result<RaftReply, Fatal<TypeConfig<R>>> {
-        let raft = &self.inner.raft;
+    async fn answer(&self, running: &RunningRaft<R>, call: RaftCall) -> Result<RaftReply, Fatal<TypeConfig<R>>> {
+        let raft = &running.raft;
         Ok(match call {
             RaftCall::Append { ballot, previous, entries, committed } => {
                 let request = AppendEntriesRequest {
@@ -326,17 +275,15 @@ impl<R: AsyncRuntime> Consensus<R> {
                     VoteRequest { vote: ballot.into(), last_log_id: last.map(Into::into), leadership_transfer };
                 vote_reply(raft.pre_vote(request).await.map_err(RaftError::unwrap_fatal)?)
             }
-            RaftCall::Snapshot { ballot, snapshot } => match snapshot.into_raft() {
-                Ok(snapshot) => {
-                    let reply = raft.install_full_snapshot(ballot.into(), snapshot).await?;
-                    RaftReply::Snapshot { ballot: reply.vote.into() }
-                }
-                // Stop at an unreadable snapshot, as at an unknown entry, instead of continuing with an outdated record.
-                Err(why) => {
-                    let why = self.inner.writer.refuse(StoreError::UnknownSnapshot { why });
-                    raft.shutdown().await.ok();
-                    RaftReply::Refused { why: chain(&why) }
-                }
+            RaftCall::Snapshot { ballot, snapshot } => install(running, ballot, snapshot).await?,
+            RaftCall::SnapshotChunk { ballot, chunk } => match self.inner.assembly.add(ballot, &chunk) {
+                Ok(None) => RaftReply::SnapshotChunk,
+                Ok(Some(bytes)) => match self.inner.flush.compute::<R, _>(move || snapshot_bytes::decode(&bytes)).await
+                {
+                    Ok(snapshot) => install(running, ballot, snapshot).await?,
+                    Err(error) => RaftReply::Refused { why: format!("the snapshot cannot be read: {error}") },
+                },
+                Err(why) => RaftReply::Refused { why },
             },
             RaftCall::TransferLeader { from_leader, to, last } => {
                 let request = TransferLeaderRequest::new(from_leader.into(), to, last.map(Into::into));
@@ -358,8 +305,27 @@ impl<R: AsyncRuntime> Consensus<R> {
     }
 
     pub(crate) fn why_stopped(&self, fatal: &Fatal<TypeConfig<R>>) -> String {
-        why_stopped::<R>(&self.inner.writer, Some(fatal)).to_string()
+        why_stopped::<R>(&self.running().writer, Some(fatal)).to_string()
     }
+}
+
+async fn install<R: AsyncRuntime>(
+    running: &RunningRaft<R>,
+    ballot: Ballot,
+    snapshot: StoredSnapshot,
+) -> Result<RaftReply, Fatal<TypeConfig<R>>> {
+    Ok(match snapshot.into_raft() {
+        Ok(snapshot) => {
+            let reply = running.raft.install_full_snapshot(ballot.into(), snapshot).await?;
+            RaftReply::Snapshot { ballot: reply.vote.into() }
+        }
+        // Stop at an unreadable snapshot, as at an unknown entry, instead of continuing with an outdated record.
+        Err(why) => {
+            let why = running.writer.refuse(StoreError::UnknownSnapshot { why });
+            running.raft.shutdown().await.ok();
+            RaftReply::Refused { why: chain(&why) }
+        }
+    })
 }
 
 fn vote_reply<R: AsyncRuntime>(response: VoteResponse<TypeConfig<R>>) -> RaftReply {
@@ -378,66 +344,4 @@ fn not_leader<R: AsyncRuntime>(forward: &ForwardToLeader<TypeConfig<R>>) -> Prop
             ProposeError::NotLeader { leader: forward.leader_id }
         }
     }
-}
-
-/// Our own words for it where the store knows the reason.
-fn why_stopped<R: AsyncRuntime>(writer: &Writer, fatal: Option<&Fatal<TypeConfig<R>>>) -> Arc<str> {
-    match (writer.failure(), fatal) {
-        (Some(failure), _) => chain(&failure).into(),
-        (None, Some(Fatal::Stopped) | None) => "it was stopped".into(),
-        (None, Some(fatal)) => fatal.to_string().into(),
-    }
-}
-
-fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Result<openraft::Config, OpenError> {
-    let ms = |of: Duration| u64::try_from(of.as_millis()).unwrap_or(u64::MAX);
-    let config = openraft::Config {
-        cluster_name: deployment.to_string(),
-        heartbeat_interval: ms(timing.openraft_heartbeat_interval()),
-        enable_heartbeat: !timing.allows_for_distance(),
-        election_timeout_min: ms(timing.openraft_election_min()),
-        election_timeout_max: ms(timing.election_max),
-        install_snapshot_timeout: ms(timing.snapshot_limit()),
-        snapshot_policy: SnapshotPolicy::LogsSinceLast(log.snapshot_every),
-        max_in_snapshot_log_to_keep: log.keep,
-        // Must exceed the two together, or a snapshot would be sent that does not end the lag.
-        replication_lag_threshold: (log.snapshot_every + log.keep) * 2,
-        // A node that comes back from behind a partition does not raise the term and unseat a healthy leader.
-        enable_pre_vote: Some(true),
-        // A restarted leader must be elected again, because its record may be older than the one that it had applied.
-        enable_leader_restore: Some(false),
-        ..openraft::Config::default()
-    };
-    config.validate().map_err(|error| OpenError::Timing { why: error.to_string() })
-}
-
-type Followed<R> = (Watched<R, Leadership>, Watched<R, Option<Arc<str>>>);
-
-/// Keeps the leadership and the end of this node watchable, until that end.
-fn follow<R: AsyncRuntime>(raft: &Raft<TypeConfig<R>, StateMachine<R>>, writer: &Arc<Writer>) -> Followed<R> {
-    let (leadership, leadership_watch) = R::Watch::channel(Leadership::default());
-    let (stopped, stopped_watch) = R::Watch::channel(None);
-    let mut metrics = raft.metrics();
-    let writer = writer.clone();
-    drop(R::spawn(async move {
-        let why = loop {
-            let (running, now) = {
-                let metrics = metrics.borrow_and_update();
-                let am_leader = metrics.state.is_leader() && metrics.current_leader == Some(metrics.id);
-                let now = Leadership { leader: metrics.current_leader, term: metrics.current_term, am_leader };
-                (metrics.running_state.clone(), now)
-            };
-            if let Err(fatal) = running {
-                break why_stopped::<R>(&writer, Some(&fatal));
-            }
-            leadership.send_if_different(now);
-            if metrics.changed().await.is_err() {
-                break why_stopped::<R>(&writer, None);
-            }
-        };
-        let term = leadership.borrow_watched().term;
-        leadership.send_if_different(Leadership { leader: None, term, am_leader: false });
-        stopped.send(Some(why)).ok();
-    }));
-    (Watched::new(leadership_watch), Watched::new(stopped_watch))
 }

@@ -1,6 +1,8 @@
 //! Three nodes on tokio with files, a writer thread each, and a wire that can be cut.
 #![allow(clippy::unwrap_used, reason = "the helpers of a test fail it as its body does")]
 
+#[path = "three_nodes/large_deployments.rs"]
+mod large_deployments;
 mod support;
 
 use pgstead_consensus::{

@@ -33,7 +33,7 @@ pub use observed::{Connection, NodeSeen, Observed};
 pub use placement::{Claim, NoRoom, calc_claims, check_claims};
 pub use placement::{
     Facts, NodeFacts, Placed, PlacementError, PlacementRequest, check_regions, is_spread_for, place, voters_to_survive,
-    wanted_voters,
+    wanted_keepers, wanted_voters,
 };
 pub use plan::Plan;
 pub use quorum::{Missing, electable};

@@ -16,7 +16,7 @@ pub use node_facts::{Facts, NodeFacts};
 pub use regions::check_regions;
 pub use request::PlacementRequest;
 pub use rules::PlacementError;
-pub use voters::{voters_to_survive, wanted_voters};
+pub use voters::{voters_to_survive, wanted_keepers, wanted_voters};
 
 use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement, Load};

@@ -22,6 +22,7 @@ use crate::mesh;
 use crate::network::address_check;
 use crate::network::address_check::Greeted;
 use crate::network::callers::{self, forbidden};
+use crate::network::keepers;
 use crate::network::key_list::{KeyList, NotAPeer};
 use crate::network::peers::{MEDIAN_CLOCK, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
@@ -42,6 +43,7 @@ use pgstead_types::access::tokens::Presented;
 use pgstead_types::lease::RefusalRequest;
 use pgstead_types::network::mesh::StateAsked;
 use pgstead_types::objects::ObjectsAsked;
+use pgstead_types::record::excerpt;
 use pgstead_types::record::{Command, NodeRecord};
 use pgstead_types::report::NodeReport;
 use pgstead_types::{ClusterId, MemberId, SnapshotId, Tick, VolumeId, WallTime};
@@ -54,6 +56,7 @@ const REFUSAL_TIME_MAX: Duration = Duration::from_millis(1200);
 
 #[derive(Clone)]
 pub struct Internal {
+    pub fan_out: crate::workers::fan_out::FanOut,
     pub backend: NodeBackend,
     pub consensus: Consensus<TokioRuntime>,
     pub controller: ControllerHandle,
@@ -71,6 +74,8 @@ pub struct Internal {
 pub fn router(internal: Internal) -> Router {
     Router::new()
         .route("/internal/raft", post(raft))
+        .route(excerpt::PATH, post(subscribe))
+        .route(keepers::CERTIFICATE_PATH, post(sign_certificate))
         .route("/internal/report", post(report))
         .route("/internal/node", post(node))
         .route("/internal/nodes/{node}/cut", post(cut))
@@ -132,6 +137,24 @@ async fn nodes_only(
 /// Whether the connection's certificate belongs to `node`. A node may send Raft messages and reports only in its own name.
 fn is_from(connection: &Connection, node: pgstead_types::NodeId) -> bool {
     connection.peer == Some(node)
+}
+
+async fn subscribe(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(asked): Json<excerpt::Subscription>,
+) -> Response {
+    connection.peer.map_or_else(forbidden, |node| internal.fan_out.serve(node, asked))
+}
+
+async fn sign_certificate(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json(asked): Json<keepers::CertificateAsked>,
+) -> Response {
+    let Some(node) = connection.peer else { return forbidden() };
+    let signed = keepers::sign(&internal.consensus.record(), node, &asked, internal.peers.clock().now());
+    signed.map_err(|why| (StatusCode::CONFLICT, format!("{why:#}"))).into_response()
 }
 
 async fn raft(

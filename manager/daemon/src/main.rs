@@ -34,6 +34,7 @@ mod stop_signal;
 mod storage;
 mod usage;
 mod webhooks;
+mod workers;
 
 use anyhow::Context;
 use clap::{Args, CommandFactory, Parser, Subcommand};

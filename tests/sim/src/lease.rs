@@ -37,7 +37,12 @@ pub struct Granting {
 impl World {
     /// The record that a node's agent sees. A fault may show it an older one.
     pub(crate) fn record_of(&self, n: usize) -> Arc<Record> {
-        self.shown.get(&n).cloned().unwrap_or_else(|| self.raft.record(n))
+        self.workers
+            .get(n)
+            .map(|worker| &worker.excerpt)
+            .or(self.shown.get(&n))
+            .cloned()
+            .unwrap_or_else(|| self.raft.record(n))
     }
 
     fn carry(&mut self, from: usize, to: usize, message: Message) {

@@ -37,4 +37,5 @@ pub mod scenario;
 pub mod sessions;
 pub mod sleep;
 pub mod wal;
+pub mod workers;
 pub mod world;

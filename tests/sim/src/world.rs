@@ -94,6 +94,10 @@ pub enum Event {
         answer: crate::clients::Answer,
     },
     Fault(crate::faults::Fault),
+    /// A worker gets the next update of its excerpt.
+    Excerpt {
+        node: usize,
+    },
     /// A node's gateway reads its routes and reports.
     Gateway {
         node: usize,
@@ -130,6 +134,7 @@ impl Event {
             Event::Probe { node, .. }
             | Event::Heartbeat { node, .. }
             | Event::Act { node, .. }
+            | Event::Excerpt { node }
             | Event::Decide { node, .. }
             | Event::Gateway { node }
             | Event::Postgres { node, .. } => Some(*node),
@@ -183,6 +188,8 @@ pub struct World {
     pub past: VecDeque<Arc<Record>>,
     /// The older record that a fault shows to a node's agent, instead of the one that the node has applied.
     pub shown: BTreeMap<usize, Arc<Record>>,
+    /// One per machine, or none.
+    pub workers: Vec<crate::workers::Worker>,
     pub tickets: BTreeMap<u64, (usize, u64)>,
     pub serial: u64,
     pub row: u64,
@@ -260,6 +267,7 @@ impl World {
             report_late_ms: 0,
             past: VecDeque::new(),
             shown: BTreeMap::new(),
+            workers: Vec::new(),
             tickets: BTreeMap::new(),
             serial: 0,
             row: 0,
@@ -397,6 +405,7 @@ impl World {
             Event::Client { client, what } => self.on_client(client, what),
             Event::ToPostgres { client, to, row } => self.on_write(client, to, row),
             Event::ToClient { client, from, row, answer } => self.on_answer(client, from, row, answer),
+            Event::Excerpt { node } => self.on_excerpt(node),
             Event::Fault(fault) => self.inflict(fault),
             Event::Gateway { node } => self.on_gateway(node),
             Event::KeepSessions => self.on_keep_sessions(),

@@ -58,6 +58,18 @@ fn the_same_seed_gives_the_same_transcript() {
     }
 }
 
+#[test]
+fn workers_decide_safely_on_late_excerpts() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=40).map(pgstead_sim::workers::run_workers_seed) {
+        assert_eq!(run.failure, None, "seed {} of --workers", run.seed);
+        tally.add(&run);
+    }
+    for what in ["excerpts that skipped a revision", "older excerpts refused"] {
+        assert!(tally.counts.contains_key(what), "never happened: {what}");
+    }
+}
+
 /// Some or all standbys are lost for good, one after another.
 #[test]
 fn clusters_replace_members_that_are_lost_for_good() {

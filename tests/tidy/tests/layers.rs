@@ -21,6 +21,7 @@ const DAEMON: &[&[&str]] = &[
     &["controller", "member"],
     &["reporting"],
     &["admin_requests"],
+    &["workers"],
     &["backend", "internal_routes"],
     &["node", "edge", "local_commands"],
 ];

@@ -20,6 +20,7 @@ mod followers;
 mod history;
 mod https;
 mod imports;
+mod keepers;
 mod known_nodes;
 mod lines;
 mod links;

@@ -12,6 +12,9 @@ use pgstead_types::record::Command;
 #[async_trait]
 impl NetworkService for Fake {
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected> {
+        if matches!(change, NetworkChange::LimitKeepers { .. }) {
+            self.apply(&Command::BeginFleet { at: WallTime(0) })?;
+        }
         self.apply(&Command::Network { at: WallTime(0), change })?;
         Ok(self.record().revision)
     }

@@ -22,6 +22,7 @@ pub mod history;
 mod history_search;
 pub mod imports;
 pub mod join;
+pub mod keepers;
 pub mod leaders;
 pub mod lines;
 pub mod links;

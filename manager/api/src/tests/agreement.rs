@@ -102,6 +102,7 @@ pub(super) fn right_body(operation: &str) -> Value {
         "putAddress" => json!({ "address": "192.0.2.10", "kind": "anycast" }),
         "putReplay" => json!({ "cluster": "app", "port": 8080, "backends": { "local": ["10.0.1.21:3000"] } }),
         "addPorts" => json!({ "first": 20000, "last": 25999 }),
+        "limitKeepers" => json!({ "max": 5 }),
         "enableSharedPort" => json!({ "port": 5432 }),
         "createExtension" => json!({ "name": "hstore" }),
         "createLink" => json!({ "name": "app-eu", "from": "app", "to": "eu" }),

@@ -20,6 +20,7 @@ mod followers;
 mod gateway_schema;
 mod history;
 mod io_limits;
+mod keepers;
 mod leaders;
 mod lines;
 mod lock_out;
@@ -81,6 +82,7 @@ pub use history::{
     SeriesView, ServerLogLineView, ServerLogView,
 };
 pub use io_limits::IoLimitsSchema;
+pub use keepers::KeepersView;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
 pub use lines::{LineStateView, LineView, NetworkView, RegionLineView};
 pub use lock_out::{ExposedView, ExposureView, LockOutCheckView, LockOutView, OutlookView};

@@ -30,6 +30,14 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
                 format!("{} takes no new members until you run `pgstead node uncordon`", node.name)
             })
         }
+        NodeCommands::Keepers { max: Some(max) } => screen.show(&client.limit_keepers(*max).await?, |view, _| {
+            format!("at most {} nodes will keep the full record; `pgstead node keepers` lists them", view.max)
+        }),
+        NodeCommands::Keepers { max: None } => screen.show(&client.keepers().await?, |view, _| {
+            let spares = if view.spares.is_empty() { "none".to_string() } else { view.spares.join(", ") };
+            let (voters, workers, max) = (view.voters.join(", "), view.workers, view.max);
+            format!("voters   {voters}\nspares   {spares}\nworkers  {workers}\nlimit    {max}")
+        }),
         NodeCommands::Uncordon { name } => {
             let node = client.set_node_service(name, NodeServiceView::Open).await?;
             screen.show(&node, |node, _| format!("{} takes members again", node.name))

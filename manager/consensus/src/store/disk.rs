@@ -2,8 +2,8 @@
 //!
 //! This module knows no Raft rules, and the caller orders the writes. A write is durable when it returns.
 
-use super::StoreError;
 use super::envelope::{Ballot, LogPosition, StoredEntry, StoredSnapshot};
+use super::{StoreError, snapshot_bytes};
 use pgstead_types::{DeploymentId, NodeId, RecoveryId};
 use redb::{Database, Durability, ReadableDatabase, ReadableTable, StorageBackend, TableDefinition};
 use serde::de::DeserializeOwned;
@@ -23,6 +23,7 @@ const IDENTITY: &str = "identity";
 const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+const ERASED: &str = "erased";
 const CURRENT: &str = "current";
 
 /// The version of the file's layout. Log entries have their own versions.
@@ -64,6 +65,7 @@ pub(crate) struct Contents {
     pub ballot: Option<Ballot>,
     pub committed: Option<LogPosition>,
     pub purged: Option<LogPosition>,
+    pub erased: Option<LogPosition>,
     pub entries: BTreeMap<u64, StoredEntry>,
     pub snapshot: Option<StoredSnapshot>,
 }
@@ -77,7 +79,10 @@ pub(crate) enum Write {
     TruncateFrom(u64),
     /// Deletes the Raft log entries up to and including this position.
     Purge(LogPosition),
-    Snapshot(StoredSnapshot),
+    /// From [`snapshot_bytes::encode`].
+    Snapshot(Vec<u8>),
+    /// The end of the Raft log that the node erased when it became a worker.
+    Erased(LogPosition),
     /// The store is of this recovery from now on.
     Recovery(RecoveryId),
 }
@@ -170,7 +175,7 @@ impl Disk {
         self.reading(|disk| {
             let transaction = disk.database.begin_read()?;
             let meta = transaction.open_table(META)?;
-            for name in [VOTE, COMMITTED, PURGED] {
+            for name in [VOTE, COMMITTED, PURGED, ERASED] {
                 if let Some(row) = meta.get(name)? {
                     rows.insert(name, row.value().to_vec());
                 }
@@ -186,7 +191,11 @@ impl Disk {
             ballot: rows.get(VOTE).map(|row| self.parse("vote", row)).transpose()?,
             committed: rows.get(COMMITTED).map(|row| self.parse("committed position", row)).transpose()?,
             purged: rows.get(PURGED).map(|row| self.parse("purged position", row)).transpose()?,
-            snapshot: snapshot.map(|row| self.parse("snapshot", &row)).transpose()?,
+            erased: rows.get(ERASED).map(|row| self.parse("erased position", row)).transpose()?,
+            snapshot: snapshot
+                .map(|row| snapshot_bytes::decode(&row))
+                .transpose()
+                .map_err(|error| self.damaged("snapshot", error.to_string()))?,
             entries: BTreeMap::new(),
         };
         for (index, row) in log {
@@ -215,6 +224,7 @@ impl Disk {
                     match write {
                         Write::Ballot(ballot) => drop(meta.insert(VOTE, &*json(ballot))?),
                         Write::Committed(at) => drop(meta.insert(COMMITTED, &*json(at))?),
+                        Write::Erased(at) => drop(meta.insert(ERASED, &*json(at))?),
                         Write::Append(entries) => {
                             for entry in entries {
                                 log.insert(entry.at.index, &*json(entry))?;
@@ -231,7 +241,7 @@ impl Disk {
                             meta.insert(IDENTITY, &*json(&identity))?;
                         }
                         Write::Snapshot(snapshot) => {
-                            transaction.open_table(SNAPSHOT)?.insert(CURRENT, &*json(snapshot))?;
+                            transaction.open_table(SNAPSHOT)?.insert(CURRENT, snapshot.as_slice())?;
                         }
                     }
                 }

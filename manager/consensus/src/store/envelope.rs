@@ -66,11 +66,11 @@ const WITH_MOVING: u32 = 14;
 /// The version of a snapshot that may have reservations, sleeping clusters, autoscaling, and nodes that are no Raft members.
 const WITH_FLEET: u32 = 15;
 /// The newest that this build reads.
-const SNAPSHOT_NEWEST: u32 = WITH_FLEET;
+pub(super) const SNAPSHOT_NEWEST: u32 = WITH_FLEET;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
-const RECORD: &str = "record";
+pub(super) const RECORD: &str = "record";
 
 /// A position in the Raft log. The term identifies the leader that wrote the entry.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -13,6 +13,7 @@ mod error;
 pub(crate) mod log;
 #[cfg(test)]
 mod released_snapshots;
+pub(crate) mod snapshot_bytes;
 pub(crate) mod state_machine;
 pub(crate) mod writer;
 
@@ -36,6 +37,7 @@ pub(crate) struct Store<R: AsyncRuntime> {
     pub writer: Arc<Writer>,
     pub addresses: AddressBook,
     pub recovery: Option<RecoveryId>,
+    pub erased: Option<envelope::LogPosition>,
 }
 
 impl<R: AsyncRuntime> Store<R> {
@@ -47,11 +49,11 @@ impl<R: AsyncRuntime> Store<R> {
             .map(|stored| stored.into_raft().map_err(|why| StoreError::UnknownSnapshot { why }))
             .transpose()?;
         let addresses = AddressBook::default();
-        let recovery = disk.recovery();
+        let (recovery, erased) = (disk.recovery(), contents.erased);
         let writer = Arc::new(Writer::start(disk, flush)?);
         let log = LogStore::new(contents, writer.clone(), addresses.clone())?;
         let state_machine = StateMachine::new(snapshot, writer.clone(), addresses.clone());
-        Ok(Self { log, state_machine, writer, addresses, recovery })
+        Ok(Self { log, state_machine, writer, addresses, recovery, erased })
     }
 }
 

@@ -5,10 +5,10 @@
 use super::disk::Write;
 use super::envelope::StoredSnapshot;
 use super::writer::Writer;
-use super::{AddressBook, StoreError};
+use super::{AddressBook, StoreError, snapshot_bytes};
+use crate::published::Published;
 use crate::type_config::{Change, EffectiveMembership, LogId, Payload, Snapshot, SnapshotMeta, TypeConfig};
 use futures::{Stream, TryStreamExt};
-use openraft::async_runtime::watch::{Watch, WatchSender};
 use openraft::async_runtime::{Oneshot, OneshotSender};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::{AsyncRuntime, OptionalSend};
@@ -17,8 +17,8 @@ use std::io;
 use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-type Published<R> = <<R as AsyncRuntime>::Watch as Watch>::Sender<Arc<Record>>;
-pub(crate) type RecordWatch<R> = <<R as AsyncRuntime>::Watch as Watch>::Receiver<Arc<Record>>;
+/// A snapshot costs as much as the record is large. It waits for this many entries per cluster, which keeps its cost per entry constant.
+const ENTRIES_PER_CLUSTER: u64 = 3;
 
 /// Which snapshots there are.
 #[derive(Default)]
@@ -36,13 +36,11 @@ pub(crate) struct StateMachine<R: AsyncRuntime> {
     snapshots: Arc<Mutex<Snapshots>>,
     writer: Arc<Writer>,
     addresses: AddressBook,
-    /// A runtime's sender need not be shareable between threads; openraft asks that of its state machine.
-    published: Mutex<Published<R>>,
+    pub published: Option<Arc<Published<R>>>,
 }
 
 impl<R: AsyncRuntime> StateMachine<R> {
     pub fn new(snapshot: Option<Snapshot>, writer: Arc<Writer>, addresses: AddressBook) -> Self {
-        let (published, _) = R::Watch::channel(Arc::new(Record::default()));
         Self {
             record: Arc::default(),
             applied: None,
@@ -50,17 +48,14 @@ impl<R: AsyncRuntime> StateMachine<R> {
             snapshots: Arc::new(Mutex::new(Snapshots { submitted: last_of(&snapshot), saved: snapshot })),
             writer,
             addresses,
-            published: Mutex::new(published),
+            published: None,
         }
     }
 
-    pub fn watch_record(&self) -> RecordWatch<R> {
-        self.published.lock().unwrap_or_else(PoisonError::into_inner).subscribe()
-    }
-
     fn publish(&self) {
-        let published = self.published.lock().unwrap_or_else(PoisonError::into_inner);
-        published.send(self.record.clone()).ok(); // Nobody may be watching.
+        if let Some(published) = &self.published {
+            published.on_applied(&self.record);
+        }
     }
 }
 
@@ -101,6 +96,12 @@ impl<R: AsyncRuntime> RaftStateMachine<TypeConfig<R>> for StateMachine<R> {
             responder.send(answer);
         }
         Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<Self::SnapshotBuilder> {
+        let [applied, saved] = [self.applied, lock(&self.snapshots).submitted].map(|at| at.map_or(0, |at| at.index));
+        let is_due = applied.saturating_sub(saved) >= ENTRIES_PER_CLUSTER * self.record.clusters.len() as u64;
+        if force || is_due { Some(self.get_snapshot_builder().await) } else { None }
     }
 
     async fn get_snapshot_builder(&mut self) -> Self::SnapshotBuilder {
@@ -148,16 +149,22 @@ impl<R: AsyncRuntime> RaftSnapshotBuilder<TypeConfig<R>> for SnapshotBuilder<R> 
 
 /// On the disk before it counts: the log that it replaces is purged afterwards.
 async fn save<R: AsyncRuntime>(writer: &Writer, all: &Mutex<Snapshots>, snapshot: &Snapshot) -> Result<(), io::Error> {
+    // A start installs the snapshot that is on the disk already.
+    if lock(all).submitted >= snapshot.meta.last_log_id {
+        return Ok(());
+    }
+    let stored = StoredSnapshot::from(snapshot);
+    let bytes = writer.flush.compute::<R, _>(move || snapshot_bytes::encode(&stored)).await?;
     let (answer, written) = R::Oneshot::channel();
     {
         let mut all = lock(all);
-        // Never replace a newer snapshot that arrived meanwhile, and do not rewrite the same one at a start.
+        // Never replace a newer snapshot that arrived meanwhile.
         // A submitted snapshot is written before any later write, such as a purge of the Raft log.
         if all.submitted >= snapshot.meta.last_log_id {
             return Ok(());
         }
         all.submitted = snapshot.meta.last_log_id;
-        writer.submit(Write::Snapshot(StoredSnapshot::from(snapshot)), move |result| drop(answer.send(result)));
+        writer.submit(Write::Snapshot(bytes), move |result| drop(answer.send(result)));
     }
     match written.await {
         Ok(result) => result?,

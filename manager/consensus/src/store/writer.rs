@@ -23,6 +23,19 @@ pub enum Flush {
     Inline,
 }
 
+impl Flush {
+    /// Runs long work where it delays neither the runtime's tasks nor the writes of the Raft log.
+    pub(crate) async fn compute<R: openraft::AsyncRuntime, T: Send + 'static>(
+        self,
+        work: impl FnOnce() -> std::io::Result<T> + Send + 'static,
+    ) -> std::io::Result<T> {
+        match self {
+            Self::WriterThread => R::spawn_blocking(work).await?,
+            Self::Inline => work(),
+        }
+    }
+}
+
 enum Job {
     Write(Write, Done),
     /// Gives the file back once everything before it is written.
@@ -30,6 +43,7 @@ enum Job {
 }
 
 pub(crate) struct Writer {
+    pub flush: Flush,
     path: Path,
     place: String,
     /// The first write failure. Nothing is written after it, because the state on disk after a failed sync is unknown.
@@ -62,7 +76,7 @@ impl Writer {
                 Path::Thread(Mutex::new(jobs))
             }
         };
-        Ok(Self { path, place, failure })
+        Ok(Self { flush, path, place, failure })
     }
 
     /// The failure that stopped writing, if any.

@@ -30,7 +30,7 @@ pub struct Wire<R: AsyncRuntime> {
     cut: Mutex<BTreeSet<NodeId>>,
     /// The address that each node was last called at.
     pub called_at: Mutex<BTreeMap<NodeId, RaftAddress>>,
-    /// Records that were sent whole.
+    /// Calls with a snapshot, or with a chunk of one.
     pub snapshots: AtomicU64,
     delay: Duration,
     answer_delay: Duration,
@@ -83,7 +83,7 @@ impl<R: AsyncRuntime> Transport for Plug<R> {
             }
             let lost = || TransportError { why: format!("no way to node {to}") };
             let peer = wire.peers.lock().unwrap().get(&to).cloned().filter(|_| wire.reaches(&rpc)).ok_or_else(lost)?;
-            if matches!(rpc.call, RaftCall::Snapshot { .. }) {
+            if matches!(rpc.call, RaftCall::Snapshot { .. } | RaftCall::SnapshotChunk { .. }) {
                 wire.snapshots.fetch_add(1, Ordering::Relaxed);
             }
             let reply = peer.handle(rpc.clone()).await;

@@ -53,7 +53,8 @@ impl AccessService for NodeBackend {
         }
         let revision = self.propose(Command::Access { at: WallTime::now(), change }).await?;
         let record = self.consensus.record();
-        let nodes: Vec<_> = record.accepted_nodes().collect();
+        // Workers check no tokens.
+        let nodes: Vec<_> = record.keeper_nodes().collect();
         let confirmed = join_all(nodes.iter().map(|node| self.confirms(node, revision))).await;
         Ok(nodes.iter().zip(confirmed).filter(|(_, confirmed)| !confirmed).map(|(node, _)| node.id).collect())
     }
@@ -119,6 +120,9 @@ impl NodeBackend {
     ///
     /// A node passes only its own host's request on to the controller, so the controller always sees the key of `node` itself.
     pub(crate) async fn recover_access(&self, node: NodeId, token: Presented) -> Result<Recovered, Rejected> {
+        if !self.consensus.record().is_keeper(node) {
+            return Err(Rejected::Conflict { why: self.consensus.record().worker_refusal() });
+        }
         let me = self.consensus.node();
         match self.consensus.leadership().leader {
             Some(controller) if controller == me => {}

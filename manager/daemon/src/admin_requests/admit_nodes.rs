@@ -121,7 +121,7 @@ impl NodeBackend {
         keys.merge(&self.consensus.record().listed_keys());
         let deployment = record.deployment.as_ref().map(|deployment| deployment.id).unwrap_or_default();
         let peer = |node: &NodeRecord| Peer { node: node.id, host: node.host.clone(), port: node.port };
-        let peers = record.accepted_nodes().map(peer).collect();
+        let peers = record.keeper_nodes().map(peer).collect();
         Ok(JoinAnswer {
             node,
             deployment,

@@ -93,7 +93,8 @@ impl Keeper {
         let (mut watched, mut next) = (self.consensus.watch_record(), 0);
         loop {
             let record = watched.get();
-            if record.next_event != next {
+            // A worker gets only some events, and keeps no journal.
+            if record.next_event != next && !record.is_excerpt() {
                 let mut unwritten = self.unwritten();
                 unwritten.extend(record.events.iter().filter(|event| event.sequence >= next).cloned());
                 let surplus = unwritten.len().saturating_sub(UNWRITTEN_MAX);
@@ -192,7 +193,7 @@ impl Keeper {
 /// The nodes that joined first come first, because their journals reach furthest back.
 pub(super) fn other_nodes(consensus: &Consensus<TokioRuntime>) -> Vec<PeerAddress> {
     let (record, me) = (consensus.record(), consensus.node());
-    let others = record.nodes.values().filter(|node| node.id != me && !record.removed_nodes.contains(&node.id));
+    let others = record.keeper_nodes().filter(|node| node.id != me && !record.is_excerpt());
     others.take(PEERS_MAX).map(PeerAddress::from).collect()
 }
 

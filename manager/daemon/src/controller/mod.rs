@@ -3,6 +3,7 @@
 pub mod certificates;
 pub mod clocks;
 mod handle;
+mod keepers;
 pub mod lease_grants;
 pub mod lock_outs;
 pub mod node_keys;

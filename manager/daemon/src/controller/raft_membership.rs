@@ -1,8 +1,10 @@
-//! Keeps Raft's membership in line with the nodes in the record. Every node is at least a learner, and placement chooses the voters. Runs
-//! on the controller.
+//! Keeps Raft's membership in line with the record. Every keeper is at least a learner, and placement chooses the voters.
+//! Runs on the controller.
 
+use super::keepers::KeeperChoice;
 use super::seat::Seat;
 use crate::network::lines::LineWatch;
+use crate::network::peers::Peers;
 use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
@@ -72,7 +74,8 @@ fn leading_nodes(record: &Record) -> Option<BTreeSet<NodeId>> {
     active().all(settled).then(|| led.collect())
 }
 
-pub async fn run(consensus: Consensus<TokioRuntime>, lines: LineWatch, mut stop: watch::Receiver<bool>) {
+pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWatch, mut stop: watch::Receiver<bool>) {
+    let mut choice = KeeperChoice::new(peers);
     let mut seat = Seat::default();
     let mut record = consensus.watch_record();
     let mut moved: Option<Tick> = None;
@@ -80,9 +83,10 @@ pub async fn run(consensus: Consensus<TokioRuntime>, lines: LineWatch, mut stop:
     loop {
         // Read the record's nodes before adjusting Raft's membership. A node that joins during the adjustment then shows up as a change,
         // and wakes this loop at once.
-        let (nodes, survives) = (record.get().nodes.clone(), record.get().survives());
+        let (nodes, keepers, survives) =
+            (record.get().nodes.clone(), record.get().keepers.clone(), record.get().survives());
         if consensus.leadership().am_leader {
-            let adjusted = adjust(&consensus).await.map_err(|why| why.to_string());
+            let adjusted = adjust(&consensus, &mut choice).await.map_err(|why| why.to_string());
             // Log each reason only once, because the loop retries constantly.
             if let Err(why) = adjusted.as_ref()
                 && *why != logged_reason
@@ -100,10 +104,12 @@ pub async fn run(consensus: Consensus<TokioRuntime>, lines: LineWatch, mut stop:
         } else {
             seat = Seat::default();
         }
-        let settled = not_voting(&record.get(), &consensus.membership().voters).is_empty();
+        let settled = record.get().is_excerpt() || not_voting(&record.get(), &consensus.membership().voters).is_empty();
         tokio::select! {
             () = crate::stop_signal::stopped(&mut stop) => return,
-            changed = record.wait_until(|record| record.nodes != nodes || record.survives() != survives) => if changed.is_err() { return },
+            changed = record.wait_until(|record| {
+                record.nodes != nodes || record.keepers != keepers || record.survives() != survives
+            }) => if changed.is_err() { return },
             () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
         }
     }
@@ -150,10 +156,12 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: 
     }
 }
 
-async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipError> {
+async fn adjust(consensus: &Consensus<TokioRuntime>, choice: &mut KeeperChoice) -> Result<(), MembershipError> {
+    drop_locked_out(consensus, &consensus.record()).await?;
+    choice.ensure_recorded(consensus).await?;
     let record = consensus.record();
-    drop_locked_out(consensus, &record).await?;
-    let nodes: Vec<&NodeRecord> = record.nodes.values().filter(|node| !record.is_locked_out(node.id)).collect();
+    let nodes: Vec<&NodeRecord> =
+        record.nodes.values().filter(|node| record.is_keeper(node.id) && !record.is_locked_out(node.id)).collect();
     for node in nodes {
         let address = RaftAddress { host: node.host.clone(), port: node.port };
         consensus.add_learner(node.id, address, CHANGE_TIMEOUT).await?;
@@ -169,7 +177,7 @@ async fn adjust(consensus: &Consensus<TokioRuntime>) -> Result<(), MembershipErr
         tracing::info!(voters = wanted.len(), "changing the voters");
         consensus.change_voters(wanted, CHANGE_TIMEOUT).await?;
     }
-    for gone in now.learners.iter().filter(|node| !record.nodes.contains_key(*node)) {
+    for gone in now.learners.iter().filter(|node| !record.nodes.contains_key(*node) || !record.is_keeper(**node)) {
         consensus.remove_learner(*gone, CHANGE_TIMEOUT).await?;
     }
     Ok(())
@@ -199,6 +207,8 @@ fn possible_voters(
     silence: impl Fn(NodeId) -> Option<Duration>,
 ) -> BTreeSet<NodeId> {
     let mut answering = record.clone();
+    answering.nodes =
+        record.nodes.values().filter(|node| record.is_keeper(node.id)).map(|node| (node.id, node.clone())).collect();
     answering.nodes.retain(|node, _| silence(*node).is_some_and(|ago| survive.is_host() || ago < LEARNER_SILENCE_MAX));
     voters_to_survive(&answering, survive)
 }
@@ -233,6 +243,24 @@ mod tests {
         for (nodes_there, voters) in [(1, 1), (2, 2), (3, 3), (4, 3), (5, 5), (9, 5)] {
             assert_eq!(wanted_voters(&nodes(nodes_there)).len(), voters, "{nodes_there} nodes");
         }
+    }
+
+    #[test]
+    fn a_large_deployment_has_five_voters_and_two_spares_and_keeps_them() {
+        let set = |numbers: &[u128]| -> BTreeSet<NodeId> { numbers.iter().copied().map(NodeId::from_u128).collect() };
+        let large = |count| {
+            let mut record = nodes(count);
+            (record.form, record.trust.keys_enforced) = (pgstead_types::record::FLEET, true);
+            record
+        };
+        let (voters, mut record) = (set(&[1, 2, 3, 4, 5]), large(17));
+        assert_eq!(pgstead_core::wanted_keepers(&large(16), &voters, |_| true), set(&[]));
+        record.keepers.chosen = pgstead_core::wanted_keepers(&record, &voters, |node| !set(&[2, 6]).contains(&node));
+        assert_eq!(record.keepers.chosen, set(&[1, 2, 3, 4, 5, 7, 8]));
+        assert_eq!(pgstead_core::wanted_keepers(&record, &voters, |_| true), record.keepers.chosen, "node 6 is back");
+        record.keepers.max = 3;
+        assert_eq!(pgstead_core::wanted_keepers(&record, &voters, |_| true), voters, "the votes go first");
+        assert_eq!(pgstead_core::wanted_keepers(&record, &wanted_voters(&record), |_| true), set(&[1, 2, 3]));
     }
 
     #[test]

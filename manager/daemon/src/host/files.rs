@@ -63,6 +63,13 @@ impl Layout {
     pub fn record(&self) -> PathBuf {
         self.root.join("record")
     }
+    pub fn raft_store(&self) -> PathBuf {
+        self.record().join("record.redb")
+    }
+    /// A worker's excerpt of the record.
+    pub fn excerpt(&self) -> PathBuf {
+        self.record().join("excerpt.jsonl")
+    }
     /// A marker that Raft's store was created. It is outside the store's directory, so that the daemon can tell a lost store from a first
     /// start.
     pub fn record_made(&self) -> PathBuf {

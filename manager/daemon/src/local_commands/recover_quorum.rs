@@ -44,11 +44,17 @@ pub fn run(args: &RecoverArgs) -> anyhow::Result<()> {
     let Some(_lock) = DirectoryLock::take(&layout.lock()).context("cannot lock the data directory")? else {
         bail!("the daemon runs on {}; stop it first, and keep it from being started again", config.data_dir.display());
     };
-    let file = layout.record().join("record.redb");
+    let file = layout.raft_store();
     if !file.exists() {
         bail!("{} is not there, so this node has nothing to recover from; use another survivor", file.display());
     }
     let seen = inspect(StoreAt::File(file.clone()), identity.node, identity.deployment)?;
+    if args.join.is_none()
+        && let Ok(Some((_, excerpt))) = crate::workers::saved_excerpt::load(&layout.excerpt())
+        && excerpt.revision > seen.record.revision
+    {
+        bail!(excerpt.worker_refusal());
+    }
     let mut keys = SavedKeys::load(&layout)?;
     let has_news = keys.listed.merge(&seen.record.listed_keys());
     if keys.listed.removed.contains(&identity.node) {

@@ -92,7 +92,7 @@ impl Exchange {
         if leadership.am_leader {
             answers.push(self.answer(self.mesh.me, offered).await);
         } else {
-            let all = joined_by.iter().cloned().chain(record.nodes.values().map(PeerAddress::from));
+            let all = joined_by.iter().cloned().chain(record.keeper_nodes().map(PeerAddress::from));
             let mut known: BTreeMap<NodeId, PeerAddress> = all.map(|peer| (peer.node, peer)).collect();
             let controller = leadership.leader.filter(|_| reachability.controller_is_reachable());
             known.retain(|node, _| *node != self.mesh.me && controller.is_none_or(|controller| controller == *node));

@@ -1,5 +1,5 @@
 //! Keeps this node's address in the record up to date. If `node.toml` names another host or port than the record, the node announces the
-//! new address to all known nodes until it is recorded. Raft's membership and connection strings then follow the record.
+//! new address to all keepers until it is recorded. Raft's membership and connection strings then follow the record.
 //!
 //! The node also announces its address while it cannot reach a controller, because the other nodes may still use an old one.
 
@@ -103,7 +103,7 @@ impl OwnAddress {
         let joined_by = self.identity.peers.iter();
         let mut known: BTreeMap<_, _> = joined_by
             .map(|peer| (peer.node, PeerAddress { node: peer.node, host: peer.host.clone(), port: peer.port }))
-            .chain(record.nodes.values().map(|node| (node.id, PeerAddress::from(node))))
+            .chain(record.keeper_nodes().map(|node| (node.id, PeerAddress::from(node))))
             .collect();
         known.remove(&self.identity.node);
         // If the record already has this node's new address, announce it only to the voters, which can elect a controller.
@@ -158,7 +158,9 @@ impl OwnAddress {
         let members = self.consensus.membership().addresses;
         self.peers.forget_moved(|to| {
             let recorded = record.nodes.get(&to.node).is_some_and(|node| PeerAddress::from(node) == *to);
-            recorded && members.get(&to.node).is_some_and(|at| at.host == to.host && at.port == to.port)
+            recorded
+                && (!record.is_keeper(to.node)
+                    || members.get(&to.node).is_some_and(|at| at.host == to.host && at.port == to.port))
         });
     }
 }

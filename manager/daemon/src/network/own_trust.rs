@@ -1,6 +1,7 @@
 //! Keeps this node's key list and API certificate up to date, and says in its reports how far it is. It needs only the node's own copy of
-//! the record, so it works without a quorum.
+//! the record, so it works without a quorum. A worker lacks the CA's key, and has any keeper sign its certificate.
 
+use super::keepers::{self, CertificateAsked};
 use super::peers::Peers;
 use super::tls::NodeCertificate;
 use crate::host::config::NodeConfig;
@@ -37,6 +38,10 @@ pub struct OwnTrust {
     saved: SavedKeys,
     /// The CA that has signed the short-lived certificate. `None` until this daemon has signed one.
     signed_by: Option<String>,
+    /// On a worker: the CA that a keeper must sign with.
+    wanted_ca: Option<String>,
+    /// On a worker: that CA, and the keeper's answer.
+    answered: Option<(String, anyhow::Result<String>)>,
     logged_failure: String,
     /// The record's revision and trust serial, and the time, at the last check that left nothing to do.
     settled: Option<((u64, u64), WallTime)>,
@@ -59,6 +64,8 @@ impl OwnTrust {
             identity_is_saved: true,
             saved: saved.clone(),
             signed_by: None,
+            wanted_ca: None,
+            answered: None,
             logged_failure: String::new(),
             settled: None,
         })
@@ -73,10 +80,21 @@ impl OwnTrust {
             let followed = state(&record);
             // A held copy would make Raft clone the record for its next entry.
             drop(record);
+            let wanted = self.wanted_ca.take();
+            let asking = async {
+                let Some(ca_pem) = wanted else { return crate::host::pace::next_beat(CHECK_EVERY).await };
+                let asked = CertificateAsked {
+                    ca_pem,
+                    host: self.config.host.clone(),
+                    local_address: self.config.local_address(),
+                };
+                let answer = keepers::ask_to_sign(&consensus, &self.peers, &asked).await;
+                self.answered = Some((asked.ca_pem, answer));
+            };
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = changes.wait_until(|next| state(next) != followed) => if changed.is_err() { return },
-                () = crate::host::pace::next_beat(CHECK_EVERY) => {}
+                () = asking => {}
             }
         }
     }
@@ -105,7 +123,9 @@ impl OwnTrust {
         if failure != self.logged_failure && !failure.is_empty() {
             tracing::error!("this node's key list or certificate is not up to date: {failure}");
         }
-        self.logged_failure = failure;
+        if self.wanted_ca.is_none() || !failure.is_empty() {
+            self.logged_failure = failure;
+        }
     }
 
     /// Returns whether the node now presents the certificate that the record asks for.
@@ -130,7 +150,14 @@ impl OwnTrust {
         let now = self.peers.clock().now();
         let has_same_cas = self.signed_by.as_deref() == Some(ca.cert_pem) && self.identity.ca_pem == bundle;
         if !has_same_cas || validity::needs_renewal(&self.identity.cert_pem, now) {
-            self.sign(ca, bundle, &hosts, Lifetime::Month(now))?;
+            if !record.is_excerpt() {
+                self.sign(ca, bundle, &hosts, Lifetime::Month(now))?;
+            } else if let Some((_, answer)) = self.answered.take().filter(|(by, _)| by == ca.cert_pem) {
+                self.present(answer?, bundle)?;
+            } else {
+                self.wanted_ca = Some(ca.cert_pem.to_string());
+                return Ok(false);
+            }
             self.signed_by = Some(ca.cert_pem.to_string());
             tracing::info!(signed_at = %now, "this node has renewed its certificate");
         }
@@ -145,6 +172,10 @@ impl OwnTrust {
         lifetime: Lifetime,
     ) -> anyhow::Result<()> {
         let cert_pem = node_leaf::sign(ca, self.identity.node, &self.peers.credentials().key, hosts, lifetime)?;
+        self.present(cert_pem, bundle)
+    }
+
+    fn present(&mut self, cert_pem: String, bundle: String) -> anyhow::Result<()> {
         let renewed = NodeIdentity { cert_pem, ca_pem: bundle, ..self.identity.clone() };
         self.certificate.replace(&renewed.ca_pem, &renewed.pair())?;
         (self.identity, self.identity_is_saved) = (renewed, false);

@@ -278,6 +278,32 @@ impl Peers {
         self.call(to, lane, request, timeout).await
     }
 
+    /// Sends one request on a new connection, which lasts as long as the answer's body. `timeout` applies to the answer's head.
+    pub async fn open_stream(
+        &self,
+        to: &PeerAddress,
+        mut request: http::Request<Bytes>,
+        timeout: Duration,
+    ) -> Result<http::Response<axum::body::Body>, PeerError> {
+        let to = self.present(to);
+        let not_sent = |why| PeerError::Connect { host: to.host.clone(), port: to.port, why };
+        if request.uri().authority().is_none() {
+            let uri = format!("https://{}{}", authority(&to.host, to.port), request.uri());
+            *request.uri_mut() = uri.parse::<http::Uri>().map_err(|error| not_sent(error.to_string()))?;
+        }
+        *request.version_mut() = http::Version::HTTP_2;
+        let mut link = self.connect(&to).await.map_err(not_sent)?;
+        let answer = tokio::time::timeout(timeout, link.sender.send_request(request.map(Full::new))).await;
+        let answer =
+            answer.map_err(|_| PeerError::Timeout(timeout))?.map_err(|error| PeerError::Broken(error.to_string()))?;
+        self.note_headers(answer.headers(), &link.presented);
+        let holding = move |frame| {
+            let _until_the_body_ends = &link;
+            frame
+        };
+        Ok(answer.map(|body| axum::body::Body::new(body.map_frame(holding))))
+    }
+
     async fn exchange(
         &self,
         to: &PeerAddress,

@@ -1,4 +1,4 @@
-//! Tracks which nodes the controller reaches with Raft messages, and whether enough voters answer for a quorum. Logs each change once.
+//! Tracks which keepers the controller reaches with Raft messages, and whether enough voters answer for a quorum. Logs each change once.
 //!
 //! A report does not prove that its node is reachable, because the node opens the connection for its reports itself.
 
@@ -97,7 +97,10 @@ impl Reachability {
         let heard = consensus.peers();
         let answers = |node: &NodeId| heard.get(node).and_then(|peer| peer.heard_ago).is_some_and(|ago| ago < SILENCE);
         let silent = silence.look(
-            record.nodes.keys().filter(|node| **node != me && !record.is_locked_out(**node)),
+            record
+                .nodes
+                .keys()
+                .filter(|node| **node != me && record.is_keeper(**node) && !record.is_locked_out(**node)),
             answers,
             now,
         );

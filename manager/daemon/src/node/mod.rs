@@ -12,6 +12,7 @@ use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::mesh::Mesh;
 use crate::network::reachability::Reachability;
+use crate::workers::subscription::ExcerptTask;
 use anyhow::bail;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use prepare_host::LocalHost;
@@ -34,6 +35,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let mesh = Mesh::restore(&host.config, &host.layout, host.identity.node).await;
     let peers = host.peers()?;
     let consensus = open_raft_store::open(&host, peers.clone()).await?;
+    let excerpt = ExcerptTask::restore(&consensus, &peers, &host.layout, &host.identity);
     let me = host.identity.node;
     if consensus.record().removed_nodes.contains(&me) || peers.keys().is_removed(me) {
         mesh.remove_device().await;
@@ -52,6 +54,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 
     open_raft_store::found_deployment(&host, &consensus).await?;
+    tokio::spawn(excerpt.run(services.leases.clone(), stop.clone()));
     services.start_network_tasks(&stop);
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);

@@ -25,7 +25,7 @@ const RETRY: Duration = Duration::from_millis(200);
 /// Opens or creates Raft's store, and starts Raft. Fails if the node once had a store that has disappeared.
 pub async fn open(host: &LocalHost, peers: Peers) -> anyhow::Result<Consensus<TokioRuntime>> {
     let LocalHost { config, layout, identity, .. } = host;
-    let file = layout.record().join("record.redb");
+    let file = layout.raft_store();
     if layout.record_made().exists() && !file.exists() {
         bail!(
             "{} has disappeared. A voter that has forgotten its votes could elect two leaders, so this node cannot \

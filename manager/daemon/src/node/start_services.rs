@@ -40,6 +40,8 @@ use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
 use crate::storage::Pools;
 use crate::usage::{Measuring, Usage};
+use crate::workers::fan_out::FanOut;
+use crate::workers::pass_requests;
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_core::{NoticeTimes, Policy};
@@ -162,7 +164,7 @@ pub struct Services<'a> {
     backups: Backups,
     history: History,
     usage: Usage,
-    leases: Leases,
+    pub leases: Leases,
     refusal_requests: RefusalQueues,
     reports: Reports,
     software: Software,
@@ -254,7 +256,10 @@ impl<'a> Services<'a> {
     ) -> anyhow::Result<JoinHandle<()>> {
         let shared = Arc::new(backend.clone());
         let api = pgstead_api::router(shared.clone());
-        let router = api.clone().merge(pgstead_console::router(api, shared)).merge(internal_routes::router(Internal {
+        let public = api.clone().merge(pgstead_console::router(api, shared));
+        let public = pass_requests::around(public, self.consensus.clone(), self.peers.clone());
+        let router = public.merge(internal_routes::router(Internal {
+            fan_out: FanOut::start(&self.consensus, stop.clone()),
             backend: backend.clone(),
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),
@@ -307,7 +312,12 @@ impl<'a> Services<'a> {
             self.peers.clone(),
             stop.clone(),
         ));
-        tokio::spawn(raft_membership::run(self.consensus.clone(), self.lines.clone(), stop.clone()));
+        tokio::spawn(raft_membership::run(
+            self.consensus.clone(),
+            self.peers.clone(),
+            self.lines.clone(),
+            stop.clone(),
+        ));
         let (handle, clock) = (self.controller.clone(), self.peers.clock().clone());
         tokio::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
         tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));

@@ -1,5 +1,6 @@
 //! Lists the work that is left after a lock-out: each secret that the compromised host has held and that is still in use, with the
-//! command that changes it. Every node holds the whole record, so that is every secret of the deployment.
+//! command that changes it. That is every secret of the deployment: a keeper holds them, and a worker's key and the tokens that it
+//! passes on can get them.
 
 use super::Record;
 use super::state::cluster::{ClusterRecord, Lifecycle};

@@ -10,6 +10,7 @@ pub(super) mod access_tokens;
 mod ca_rotation;
 mod edges;
 mod events;
+mod excerpts;
 mod exposure;
 mod followers;
 mod home;

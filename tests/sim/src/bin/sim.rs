@@ -41,6 +41,8 @@ struct Wanted {
     settings: bool,
     /// Simulate the loss of whole zones and regions.
     regions: bool,
+    /// Simulate agents that decide on late excerpts of the record.
+    workers: bool,
     /// Simulate home regions and lines that fail again and again.
     home: bool,
     /// Simulate an `ALTER SYSTEM` that empties the leader's `synchronous_standby_names`.
@@ -67,6 +69,7 @@ fn wanted() -> Result<Wanted, String> {
         sessions: false,
         settings: false,
         regions: false,
+        workers: false,
         home: false,
         overrides: false,
         standby: false,
@@ -83,6 +86,7 @@ fn wanted() -> Result<Wanted, String> {
             "--verbose" => wanted.verbose = true,
             "--moving" => wanted.moving = true,
             "--regions" => wanted.regions = true,
+            "--workers" => wanted.workers = true,
             "--home" => wanted.home = true,
             "--overrides" => wanted.overrides = true,
             "--standby" => wanted.standby = true,
@@ -114,6 +118,7 @@ fn main() -> ExitCode {
     };
     let run = match () {
         () if wanted.regions => run_region_seed,
+        () if wanted.workers => pgstead_sim::workers::run_workers_seed,
         () if wanted.home => run_home_seed,
         () if wanted.overrides => run_overrides_seed,
         () if wanted.standby => run_standby_seed,
@@ -173,6 +178,7 @@ fn main() -> ExitCode {
         || wanted.sessions
         || wanted.settings
         || wanted.regions
+        || wanted.workers
         || wanted.home
         || wanted.standby
         || wanted.overrides);

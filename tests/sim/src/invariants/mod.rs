@@ -20,6 +20,7 @@ mod rpo_zero_is_true;
 pub(crate) mod seal_is_final;
 mod set_covers_senders;
 mod sleep_keeps_every_row;
+pub(crate) mod worker_excerpt_is_true;
 
 use crate::wal::Wal;
 use crate::world::World;

@@ -21,6 +21,9 @@ impl NetworkService for NodeBackend {
             self.check_knows_fleet("a further range of ports")?;
             ephemeral_ports::check(*range).map_err(|why| Rejected::Conflict { why })?;
         }
+        if matches!(change, NetworkChange::LimitKeepers { .. }) {
+            self.check_knows_fleet("a limit of keepers")?;
+        }
         self.propose(Command::Network { at: WallTime::now(), change }).await
     }
 

@@ -1,7 +1,7 @@
 //! The messages of the stream from a keeper to a worker.
 //!
-//! The worker posts a [`Subscription`] to [`PATH`], and the response's body is a sequence of frames. Any number of common and own frames
-//! and then one mark form an [`Update`]. A frame is one byte for its kind, four for its length, and the payload.
+//! The worker posts a [`Subscription`] to [`PATH`], and the response's body is a sequence of frames. Up to two common frames, one own frame
+//! and then a mark form an [`Update`]. A frame is one byte for its kind, four for its length, and the payload.
 
 use crate::ids::{ClusterId, NodeId, RecoveryId};
 use crate::network::directory::DirectoryCluster;

@@ -23,6 +23,12 @@ impl Record {
         nodes.into_iter()
     }
 
+    /// The refusal of a command that only a keeper may run.
+    pub fn worker_refusal(&self) -> String {
+        let names: Vec<&str> = self.keeper_nodes().map(|node| node.name.as_str()).collect();
+        format!("this node is a worker, and lacks the full record; run the command on a keeper: {}", names.join(", "))
+    }
+
     /// Whether the deployment has too many nodes for all to be keepers. Workers prove themselves only by their keys.
     pub fn needs_workers(&self) -> bool {
         self.knows_fleet()
