@@ -150,6 +150,8 @@ pub trait Backend: Send + Sync + 'static {
     fn usage_of_node(&self, node: NodeId) -> Option<Arc<pgstead_types::resources::NodeUsage>>;
     /// Runs the real placement logic to show where members would go now. Changes nothing.
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected>;
+    /// The switchovers and moves that would take load off the busy nodes now. Changes nothing.
+    async fn plan_rebalance(&self) -> Result<pgstead_types::rebalance::RebalancePlan, Rejected>;
     /// Removes a volume of that node that no member has.
     async fn remove_volume(&self, node: NodeId, volume: VolumeId) -> Result<(), Rejected>;
     /// Takes a snapshot of a cluster's volume, and keeps it for `keep`. A repeated request with the same id returns the same snapshot.

@@ -78,6 +78,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
         (_, "recovery_window") => Form::Text("([1-9][0-9]{0,3}([mhdw]|min|mo)|[1-9][0-9]{0,2}y)".into()),
         (_, "regions") => Form::Each(NAME.into(), REGIONS_MAX),
+        (_, "warm") => Form::Number(0, pgstead_types::spec::WARM_MAX.into()),
         (_, "leader_regions") => Form::Each(NAME.into(), members),
         (_, "members" | "zones_min") => Form::Number(1, members),
 ("SpecChange", "cpu" | "cpu_limit") => Form::Number(0, CPUS_MAX.0 as usize / 1000),

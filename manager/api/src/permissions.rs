@@ -82,6 +82,7 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("PUT", "/v1/nodes/{node}/service", Operator, Deployment),
     ("GET", "/v1/nodes/{node}/drain/check", Viewer, Deployment),
     ("GET", "/v1/network", Viewer, Deployment),
+    ("GET", "/v1/rebalance", Operator, Deployment),
     ("GET", "/v1/placement", Viewer, Deployment),
     // Followers.
     ("GET", "/v1/clusters/{cluster}/followers", Viewer, Cluster),

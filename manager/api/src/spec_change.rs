@@ -33,6 +33,10 @@ pub struct SpecChange {
     /// the least useful members leave (never the leader), and their data is deleted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub members: Option<u8>,
+    /// Number of warm standbys beyond `members`: 0 to 3. They serve no clients, and become readers or replace lost members
+    /// without a copy.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warm: Option<u8>,
     /// How many standbys must have a commit on disk before it is acknowledged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sync_replicas: Option<u8>,
@@ -202,6 +206,7 @@ impl SpecChange {
         spec.members = self.members_asked().unwrap_or(spec.members);
         spec.members_in = self.members_in.clone().unwrap_or(spec.members_in);
         spec.leader_regions = self.leader_regions.clone().unwrap_or(spec.leader_regions);
+        spec.warm = self.warm.unwrap_or(spec.warm);
         spec.durability = self.durability.unwrap_or(spec.durability);
         spec.survive = self.survive.unwrap_or(spec.survive);
         spec.cascade = self.cascade.unwrap_or(spec.cascade);

@@ -142,6 +142,15 @@ pub enum Commands {
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
+    /// Take load off busy nodes now, by switchovers first and moves of members last
+    Rebalance {
+        /// Show the plan, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+        /// How long to wait for each step, such as 30s or 1h; after a timeout that step continues, and no other begins
+        #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = "1h")]
+        timeout: std::time::Duration,
+    },
     /// Let servers outside this deployment stream a cluster's WAL
     #[command(subcommand)]
     Follower(FollowerCommands),

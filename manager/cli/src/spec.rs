@@ -23,6 +23,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.postgres = args.postgres.or(spec.postgres);
     spec.locale = args.locale.clone().or(spec.locale);
     spec.encoding = args.encoding.clone().or(spec.encoding);
+    spec.warm = args.warm.unwrap_or(spec.warm);
     if args.sync_replicas.is_some() {
         spec.sync_replicas = args.sync_replicas;
     }

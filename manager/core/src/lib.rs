@@ -11,12 +11,14 @@ mod observed;
 mod placement;
 mod plan;
 mod quorum;
+mod rebalance;
 mod situations;
 mod timeouts;
 
 pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 pub use assessments::evidence::evidence_for;
+pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
 pub use assessments::gateways::{
@@ -37,6 +39,7 @@ pub use placement::{
 };
 pub use plan::Plan;
 pub use quorum::{Missing, electable};
+pub use rebalance::{BusyNodes, Rebalancer};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::cutover::{Cutover, SourceSeen};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};

@@ -46,6 +46,8 @@ impl Placed {
 
 /// Chooses nodes for the requested members. `spec` is the cluster's spec, or the one that is about to replace it.
 pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Placed {
+    let relaxed = request.is_for_extra().then(|| request::spec_for_extras(spec));
+    let spec = relaxed.as_ref().unwrap_or(spec);
     let wanted = request.count(spec);
     let selection = match request {
         PlacementRequest::New => newest_common(record, facts, spec, wanted),
@@ -53,6 +55,7 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
             Selection::new(record, facts, spec, request, Some(major)).filled(wanted)
         }
         PlacementRequest::More { cluster, .. }
+        | PlacementRequest::Extra { cluster }
         | PlacementRequest::Replacement { cluster, .. }
         | PlacementRequest::Existing { cluster, .. } => {
             Selection::new(record, facts, spec, request, Some(cluster.postgres_major)).filled(wanted)
@@ -82,7 +85,7 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
     let is_new = |member: &&MemberRecord| cluster.moves().any(|moving| moving.to == member.id);
     suffice(&mut cluster.lasting_members())
         // The members must cover enough zones or regions even without those that moves are adding, because a move may be cancelled.
-        && suffice(&mut cluster.members.values().filter(|member| !is_new(member)))
+        && suffice(&mut cluster.full_members().filter(|member| !is_new(member)))
         // When the cluster shrinks, its reachable members alone must cover enough zones or regions. Otherwise a healthy member's removal
         // would wait for a lost member, which is not replaced meanwhile.
         && (spec.members >= cluster.spec.members || suffice(&mut cluster.lasting_members().filter(|member| facts.is_reachable(member.node))))
@@ -138,7 +141,9 @@ impl<'a> Selection<'a> {
         let (loads, need) = (record.node_loads(), need::Need::of(facts, spec, request));
         let own = request.cluster().and_then(|cluster| Some((cluster, cluster.members.get(&replaced?)?)));
         let stays = request.cluster().into_iter().flat_map(|cluster| cluster.members.values());
-        let stays = stays.filter(|member| Some(member.id) != replaced);
+        // Full members are spread as if the extra standbys did not exist.
+        let is_ignored = |id| !request.is_for_extra() && request.cluster().is_some_and(|cluster| cluster.is_extra(id));
+        let stays = stays.filter(|member| Some(member.id) != replaced && !is_ignored(member.id));
         let lasting = request.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
         let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
         let rules = rules::Rules::new(facts, spec, request, major);

@@ -64,6 +64,8 @@ pub struct Policy {
     /// A standby that has not streamed for this long leaves the sync set, if enough others stream.
     /// With less time than a restart takes, it would only leave and rejoin.
     pub shrink_after: Duration,
+    /// The silence of a node after which the successors of its members are copied. Most restarts of a host are shorter.
+    pub early_copy_after: Duration,
     /// How long an update or a move waits for a departed member's volume to be removed. It exceeds `shrink_after`, which a new controller
     /// may need before it trusts the other copies. Other moves of the cluster wait meanwhile.
     pub removal_patience: Duration,
@@ -113,6 +115,7 @@ impl Default for Policy {
             brake: Duration::from_secs(30),
             lease: LeaseTimes::default(),
             shrink_after: Duration::from_secs(30),
+            early_copy_after: Duration::from_secs(60),
             removal_patience: Duration::from_secs(60),
             degrade_after: Duration::from_secs(8),
             commits_patience: Duration::from_secs(10),

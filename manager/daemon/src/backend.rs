@@ -137,6 +137,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(self.lines.findings());
         observations.findings.extend(self.links.findings(&record));
         observations.findings.extend(self.draining.findings(&record));
+        observations.findings.extend(self.extra_findings.borrow().iter().cloned());
         observations.findings.extend(self.region_findings.borrow().iter().cloned());
         observations.findings.extend(self.rollbacks.findings(&record));
         observations.findings.extend(expiry::findings(&record.tokens, observations.at));
@@ -397,6 +398,10 @@ impl Backend for NodeBackend {
 
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
         self.explained(asked).await
+    }
+
+    async fn plan_rebalance(&self) -> Result<pgstead_types::rebalance::RebalancePlan, Rejected> {
+        self.planned_rebalance(None).await
     }
 
     async fn remove_volume(&self, node: NodeId, volume: VolumeId) -> Result<(), Rejected> {

@@ -84,6 +84,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/greeting", post(greeting))
         .route(crate::member::followers::PATH, post(followers))
         .route("/internal/members/{member}/sessions", post(sessions))
+        .route(crate::admin_requests::prewarm::PATH, post(hot_blocks))
         .route("/internal/members/{member}/objects", post(objects))
         .route("/internal/members/{member}/link", post(link))
         .route("/internal/members/{member}/queries", post(queries))
@@ -368,6 +369,15 @@ async fn sessions(State(internal): State<Internal>, Path(member): Path<MemberId>
         Ok(seen) => Json(seen).into_response(),
         Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why).into_response(),
     }
+}
+
+/// Lists the hot blocks of a leader on this node, for a warm standby.
+async fn hot_blocks(
+    State(internal): State<Internal>,
+    Json((member, known)): Json<(MemberId, Option<u64>)>,
+) -> Response {
+    let hot = async { internal.instances.get(member)?.hot_blocks(known).await.map_err(|error| error.to_string()) };
+    hot.await.map(Json).map_err(|why| (StatusCode::SERVICE_UNAVAILABLE, why)).into_response()
 }
 
 /// Lists the followers' slots of a member on this node.

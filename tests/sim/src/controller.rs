@@ -103,6 +103,7 @@ impl World {
             .and_then(|change| pgstead_core::evidence_for(change, cluster, &controller.observed, &policy));
         let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
         let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
+        let moves = moves.or_else(|| crate::extras::next(&record, &controller.observed, &policy, machines));
         let is_idle = plan.change.is_none() && plan.ended.is_none() && rolls_back.is_none() && moves.is_none();
         let (found, homeward) =
             crate::home::next(&record, &controller.observed, &policy, &mut controller.regions, is_idle);

@@ -8,6 +8,7 @@ pub mod controller;
 mod copy_data;
 pub mod coverage;
 pub mod daemon;
+pub mod extras;
 mod far_members;
 pub mod faults;
 mod fetch_wal;

@@ -7,7 +7,7 @@ use crate::rng::Rng;
 use crate::run::{RunResult, play, settle};
 use crate::world::{CLUSTER, Event, World, member_id, member_record, node_id};
 use pgstead_core::{Facts, Observed, Policy, evacuation_reason, may_leave};
-use pgstead_types::record::{Command, MemberRecord, Record};
+use pgstead_types::record::{ClusterChange, Command, ExtraStep, MemberRecord, Record};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{OperationId, WallTime};
@@ -31,12 +31,17 @@ pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines
     let facts = Facts::seen(observed, policy, observed.now);
     let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
     let is_free = |n: &usize| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
-    let to = match cluster.spec.members_in.is_empty() {
-        true => (0..machines).find(is_free)?,
-        false => crate::home::successor(record, &facts, cluster, member.id).ok()?,
+    let extra = pgstead_core::successors(record, cluster, member, observed, policy).first().map(|extra| extra.id);
+    let to = match extra {
+        Some(extra) => (0..machines).find(|n| member_id(*n) == extra)?,
+        None if cluster.spec.members_in.is_empty() => (0..machines).find(is_free)?,
+        None => crate::home::successor(record, &facts, cluster, member.id).ok()?,
     };
     let (operation, added) = (OperationId::from_u128((1 << 64) + u128::from(record.revision)), member_record(to));
-    let change = cluster.move_entry(operation, member.id, added);
+    let change = match extra {
+        Some(by) => ClusterChange::Extra { step: ExtraStep::TakeOver { operation, member: member.id, by } },
+        None => cluster.move_entry(operation, member.id, added),
+    };
     let at = WallTime(observed.now.as_millis() as i64);
     Some((Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }, to))
 }

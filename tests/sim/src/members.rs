@@ -14,7 +14,7 @@ impl World {
         spec.members = u8::try_from(members).map_err(|_| "too many members")?;
         spec.sync_replicas = needed.or(spec.sync_replicas.filter(|k| usize::from(*k) < members));
         let held: BTreeSet<MemberId> = cluster.members.keys().chain(cluster.departed.keys()).copied().collect();
-        let lacking = members.saturating_sub(cluster.members.len());
+        let lacking = members.saturating_sub(cluster.full_members().count());
         let free = (0..self.machines.len()).filter(|n| !held.contains(&member_id(*n)));
         let free: Vec<usize> = free.take(lacking).collect();
         if free.len() < lacking {

@@ -76,6 +76,11 @@ fn clusters_replace_members_that_are_lost_for_good() {
     hold("--lost", run_lost_seed, 1..=40);
 }
 
+#[test]
+fn readers_and_warm_standbys_lose_no_row_and_replace_members_without_a_late_copy() {
+    hold("--extras", pgstead_sim::extras::run_extras_seed, 1..=30);
+}
+
 /// A leader's or a standby's node is locked out while it runs, often in the middle of a failover.
 #[test]
 fn a_lock_out_loses_no_row_and_its_member_is_replaced() {

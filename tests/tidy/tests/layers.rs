@@ -10,7 +10,7 @@ const CORE: &[&[&str]] = &[
     &["plan", "memory"],
     &["assessments"],
     &["situations", "placement"],
-    &["decide"],
+    &["rebalance", "decide"],
 ];
 
 const DAEMON: &[&[&str]] = &[

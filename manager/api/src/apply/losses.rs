@@ -44,6 +44,7 @@ fn of_copies(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
                 after.durability, before.durability
             ),
         ),
+        (after.warm < before.warm, "warm: warm standbys are removed with their data".into()),
         (!is_weaker && after.needed() < before.needed(), "sync_replicas: fewer standbys have each commit".into()),
         (
             after.survive < before.survive,
@@ -220,6 +221,7 @@ mod tests {
             ("members", json!({ "members": 5 }), none.clone()),
             ("durability", none.clone(), json!({ "durability": "available" })),
             ("durability", json!({ "durability": "available" }), json!({ "durability": "asynchronous" })),
+            ("warm", json!({ "warm": 1 }), none.clone()),
             ("sync_replicas", json!({ "sync_replicas": 2 }), none.clone()),
             ("survive", json!({ "survive": "region" }), json!({ "survive": "zone" })),
             ("zones_min", json!({ "zones_min": 2 }), none.clone()),

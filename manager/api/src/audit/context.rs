@@ -154,6 +154,7 @@ fn operation_of(command: &Command) -> Option<(OperationId, ClusterId)> {
             | ClusterChange::SkipPatience { operation }
             | ClusterChange::MoveMember { operation, .. }
             | ClusterChange::AlsoMoveMember { operation, .. }
+            | ClusterChange::Extra { step: pgstead_types::record::ExtraStep::TakeOver { operation, .. } }
             | ClusterChange::ReplaceMember { operation, .. }
             | ClusterChange::CancelMove { operation, .. }
             | ClusterChange::RequestSwitchover { operation, .. }

@@ -534,6 +534,9 @@ impl Backend for Fake {
     async fn explain_placement(&self, asked: PlacementAsked) -> Result<PlacementExplained, Rejected> {
         Ok(placement::explain(&self.record(), &asked))
     }
+    async fn plan_rebalance(&self) -> Result<pgstead_types::rebalance::RebalancePlan, Rejected> {
+        Ok(Default::default())
+    }
     async fn remove_volume(&self, node: NodeId, volume: VolumeId) -> Result<(), Rejected> {
         let mut state = self.state();
         let held = state.observed.as_mut().and_then(|observed| observed.storage.get_mut(&node));

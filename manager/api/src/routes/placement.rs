@@ -1,10 +1,11 @@
 //! `/v1/placement` and `/v1/clusters/{cluster}/placement`: where members would go now, and why not elsewhere.
+//! `/v1/rebalance`: which of them should leave a busy node.
 
 use crate::app::App;
 use crate::backend::PlacementAsked;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::view::PlacementView;
+use crate::view::{PlacementView, RebalanceView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::memory::MemorySize;
@@ -18,7 +19,7 @@ use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(of_new)).routes(routes!(of_cluster))
+    OpenApiRouter::new().routes(routes!(of_new)).routes(routes!(of_cluster)).routes(routes!(rebalance))
 }
 
 /// What a new cluster would ask for.
@@ -110,4 +111,17 @@ async fn of_cluster(State(app): State<App>, Asked(asked): Asked) -> Result<Json<
     let record = app.record();
     let held = find_cluster(&record, &cluster.to_string())?;
     Ok(Json(PlacementView::new(&record, Some(held), &held.spec, &found)))
+}
+
+/// The switchovers and moves that would take load off the busy nodes now.
+///
+/// Changes nothing, and ignores maintenance windows. To follow the plan, request its steps one after another.
+#[utoipa::path(get, path = "/v1/rebalance", tag = "placement", operation_id = "planRebalance", responses(
+    (status = 200, body = RebalanceView),
+    (status = "4XX", body = Problem, content_type = "application/problem+json"),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn rebalance(State(app): State<App>) -> Result<Json<RebalanceView>, Problem> {
+    let plan = app.plan_rebalance().await?;
+    Ok(Json(RebalanceView::new(&app.record(), plan)))
 }

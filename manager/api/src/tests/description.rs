@@ -79,6 +79,7 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         leader_regions: vec!["eu".to_string()],
         members_in: [("eu".to_string(), 3)].into(),
         zones_min: Some(2),
+        warm: 1,
         survive: "zone".parse().unwrap(),
         repositories: ["near".to_string()].into(),
         backups: "weekly keep 4".parse().unwrap(),

@@ -624,7 +624,14 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
         };
         return (Health::Degraded, text);
     }
-    let ill: Vec<&str> = members.iter().filter(|member| !member.is_well()).map(|member| member.name.as_str()).collect();
+    // A cluster is no worse off while an extra standby is being copied or removed.
+    let is_expected =
+        |member: &MemberView| member.duty.is_full() || member.standing == pgstead_types::record::Standing::Settled;
+    let ill: Vec<&str> = members
+        .iter()
+        .filter(|member| is_expected(member) && !member.is_well())
+        .map(|member| member.name.as_str())
+        .collect();
     if !ill.is_empty() {
         return (Health::Degraded, format!("{leader} leads; unhealthy: {}", ill.join(", ")));
     }

@@ -116,7 +116,7 @@ fn describe_update(cluster: &ClusterRecord) -> Option<String> {
     Some(match (&config.target, moving(cluster).as_slice()) {
         (_, []) if cluster.members_surplus() > 0 => format!(
             "choosing the members that leave: the cluster has {}, and the spec asks for {}",
-            cluster.members.len(),
+            cluster.full_members().count(),
             cluster.spec.members
         ),
         (_, names @ [_, ..]) => format!("waiting for the change of members: {}", names.join(", ")),

@@ -4,7 +4,7 @@ use super::standby::{head_end, needs_no_stream};
 use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
 use crate::backend_answers::observations::MemberSeen;
-use pgstead_types::record::{ClusterRecord, MemberRecord, Standing};
+use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
 use pgstead_types::sleep::SleepStage;
 use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
@@ -32,6 +32,10 @@ pub struct MemberView {
     #[serde(default)]
     #[schema(value_type = String, pattern = "^(settled|joining|leaving)$")]
     pub standing: Standing,
+    /// `full` for one of the spec's `members`. A `reader` or a `warm` standby stays outside the sync set.
+    #[serde(default)]
+    #[schema(value_type = String, pattern = "^(full|reader|warm)$")]
+    pub duty: Duty,
     /// The member that it should replicate from; `null` for the leader, and while there is no leader.
     pub upstream: Option<String>,
     /// Its last report; `null` if the controller is unreachable or has no report yet.
@@ -171,6 +175,7 @@ impl MemberView {
             role: if leads { Role::Leader } else { Role::Standby },
             in_sync_set,
             standing: member.standing,
+            duty: cluster.duty(member.id),
             upstream: upstream(cluster, member),
             observed: world.seen(member.id).map(|seen| MemberObserved::new(world, cluster, member, seen)),
         }

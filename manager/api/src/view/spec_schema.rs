@@ -28,6 +28,10 @@ pub struct SpecSchema {
     /// Number of members, including the leader: 1 to 7. Default 3.
     #[schema(required = false, default = 3)]
     members: u8,
+    /// Number of warm standbys beyond `members`: 0 to 3. They serve no clients, and become readers or replace lost members
+    /// without a copy.
+    #[schema(required = false, default = 0)]
+    warm: u8,
     /// How many standbys must have a commit on disk before it is acknowledged. Default 1, or 0 with one member.
     #[schema(required = false)]
     sync_replicas: Option<u8>,

@@ -270,6 +270,9 @@ pub struct CreateArgs {
     /// Number of members, including the leader: 1 to 7 [default: 3]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
+    /// Number of warm standbys beyond --members: 0 to 3. They serve no clients, and replace a lost member without a copy
+    #[arg(long, value_name = "N")]
+    pub warm: Option<u8>,
     /// How many standbys must have a commit on disk before it is acknowledged [default: 1; 0 with one member or
     /// asynchronous durability]
     #[arg(long, value_name = "K")]
@@ -445,6 +448,9 @@ pub struct UpdateArgs {
     /// Number of members, including the leader: 1 to 7. The data and the snapshots of removed members are deleted
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
+    /// Number of warm standbys beyond --members: 0 to 3. They serve no clients, and replace a lost member without a copy
+    #[arg(long, value_name = "N")]
+    pub warm: Option<u8>,
     /// How many standbys must have a commit on disk before it is acknowledged
     #[arg(long, value_name = "K")]
     pub sync_replicas: Option<u8>,

@@ -38,6 +38,7 @@ mod project;
 mod promote;
 mod psql;
 mod queries;
+mod rebalance;
 mod removal;
 mod replay;
 pub mod repository;
@@ -100,6 +101,8 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Top(args) => top::run(args, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
+        Commands::Rebalance { dry_run: true, .. } => rebalance::show(client, screen).await.map(drop),
+        Commands::Rebalance { timeout, .. } => rebalance::run(*timeout, client, screen).await,
         Commands::Project(command) => project::run(command, client, screen).await,
         Commands::Replay(command) => replay::run(command, client, screen).await,
         Commands::Network(args) => {

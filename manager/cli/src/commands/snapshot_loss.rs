@@ -39,7 +39,8 @@ impl<'a> Leaving<'a> {
             nodes.iter().find(|node| node.id == member.node.id).map_or("", |node| node.region.as_str())
         };
         let is_crowded = |member: &&MemberView| {
-            let there = cluster.members.iter().filter(|other| region(other) == region(member)).count();
+            let there =
+                cluster.members.iter().filter(|other| other.duty.is_full() && region(other) == region(member)).count();
             wanted.members_allowed_in(region(member)).is_some_and(|allowed| there > allowed)
         };
         let members = cluster.members.iter().filter(is_crowded).map(|member| member.id).collect();

@@ -57,6 +57,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
             list("project", change.project.is_some().then(|| spec.project_name().to_string())),
             list("leader_regions", change.leader_regions.is_some().then(|| spec.leader_regions.join(","))),
             list("members_in", change.members_in.is_some().then(|| spec.members_in_as_text())),
+            change.warm.map_or_else(String::new, |_| format!(", warm {}", spec.warm)),
             change.survive.map_or_else(String::new, |_| format!(", survive {}", spec.survive)),
             args.zones_min.map_or_else(String::new, |_| format!(", zones_min {}", spec.zones_min.unwrap_or(1))),
             match (&args.storage_class, &spec.storage_class) {
@@ -208,6 +209,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         members: args.members.or(args.home.members_in.as_ref().and_then(members_of)).or(file.members),
         leader_regions: args.home.leader_regions().or(file.leader_regions),
         members_in: args.home.members_in.clone().or(file.members_in),
+        warm: args.warm.or(file.warm),
         sync_replicas: args.sync_replicas.or(file.sync_replicas),
         durability: args.durability.or(file.durability),
         slot_wal_budget: args.slot_wal_budget.or(file.slot_wal_budget),

@@ -278,6 +278,7 @@ fn member_row(one: &MemberView) -> Vec<String> {
         one.name.clone(),
         one.node.name.clone(),
         match one.standing {
+            Standing::Settled if !one.duty.is_full() => words(&one.duty),
             Standing::Settled => words(&one.role),
             joining_or_leaving => format!("{}, {}", words(&one.role), words(&joining_or_leaving)),
         },

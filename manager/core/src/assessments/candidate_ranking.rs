@@ -24,10 +24,17 @@ pub(crate) fn rank(
     unfit: &BTreeSet<MemberId>,
     over: &BTreeSet<Epoch>,
 ) -> Result<PromiseAnswer, Option<Missing>> {
-    let all: BTreeSet<Incarnation> = promises.keys().copied().collect();
+    let mut all: BTreeSet<Incarnation> = promises.keys().copied().collect();
     electable_except(&cluster.configs, &all, over)?;
     let suspect = cluster.configs.last().map(|config| config.leader);
     let acknowledged_alone = lease::asynchronous_config(cluster).is_some();
+    // Extra standbys have acknowledged nothing. They stand for election only if the record cannot tell which members have all commits.
+    let is_wanted = |one: &Incarnation| !cluster.is_extra(one.member) || preferred == Some(one.member);
+    let full: BTreeSet<Incarnation> = all.iter().copied().filter(is_wanted).collect();
+    if !acknowledged_alone && cluster.recovering().is_none() && electable_except(&cluster.configs, &full, over).is_ok()
+    {
+        all = full;
+    }
     let suspect_wanted = acknowledged_alone || suspect.is_some_and(|incarnation| preferred == Some(incarnation.member));
     let is_suspect = |incarnation: &Incarnation| Some(*incarnation) == suspect && !suspect_wanted;
     let is_unfit = |incarnation: &Incarnation| unfit.contains(&incarnation.member);
@@ -60,11 +67,18 @@ pub(crate) fn rank(
         .iter()
         .filter(may_lead)
         .filter_map(|incarnation| promises.get(incarnation))
-        // Among equal positions, prefer a member that is healthy, is not leaving, and was not the last chosen leader.
+        // Among equal positions, prefer a member that is healthy, is not leaving, is a full member, and was not the last chosen leader.
         .max_by_key(|answer| {
             let incarnation = &answer.incarnation;
             let shared = lease::shared_position(cluster, answer.position);
-            (shared, answer.position, !is_unfit(incarnation), !leaves(incarnation), Some(*incarnation) != suspect)
+            (
+                shared,
+                answer.position,
+                !is_unfit(incarnation),
+                !leaves(incarnation),
+                is_wanted(incarnation),
+                Some(*incarnation) != suspect,
+            )
         })
         .ok_or(None)?;
     // If the best candidate is unfit to lead, a healthy one with the same WAL position is elected instead. This holds even if the election

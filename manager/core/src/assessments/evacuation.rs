@@ -99,7 +99,7 @@ pub fn obstacle_to_leaving(
 }
 
 /// How long the node of a standby has been unreachable. `None` for a leader, and for a standby that still streams.
-fn standby_silence(
+pub(crate) fn standby_silence(
     cluster: &ClusterRecord,
     member: &MemberRecord,
     observed: &Observed,

@@ -52,6 +52,7 @@ pub(crate) fn among_equals(
             && Some(member) != last_leader
             && !passed_over.contains(&member)
             && !cluster.is_leaving(member)
+            && !cluster.is_extra(member)
             && !cluster.precedes_fork(answer.incarnation, answer.position)
     };
     let order = |answer: &PromiseAnswer| {

@@ -5,6 +5,7 @@ pub mod addresses;
 pub mod candidate_ranking;
 pub mod evacuation;
 pub mod evidence;
+pub(crate) mod extras;
 pub mod far_standbys;
 pub mod following;
 pub mod gateways;

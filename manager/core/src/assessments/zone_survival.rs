@@ -40,7 +40,7 @@ pub(crate) fn shortfall<'a>(
 
 pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Finding> {
     let survive = cluster.spec.survive;
-    let finding = if shortfall(cluster, observed, cluster.members.values()) > 0 {
+    let finding = if shortfall(cluster, observed, cluster.full_members()) > 0 {
         let rule = cluster.spec.spread_in_words();
         let text = format!("the members are too close to each other: {rule}; move one with `pgstead member move`");
         Finding::error("members_too_close", text)

@@ -17,6 +17,8 @@ pub enum PlacementRequest<'a> {
     Restore { of: ClusterId, major: u16 },
     /// `count` more members for a running cluster.
     More { cluster: &'a ClusterRecord, count: usize },
+    /// A reader or a warm standby.
+    Extra { cluster: &'a ClusterRecord },
     /// A replacement for `member`, on node `to` or otherwise on the best node.
     Replacement { cluster: &'a ClusterRecord, member: MemberId, to: Option<NodeId> },
     /// An existing member, as if it had no node yet. This only serves to explain its placement.
@@ -27,9 +29,10 @@ impl<'a> PlacementRequest<'a> {
     pub(super) fn cluster(&self) -> Option<&'a ClusterRecord> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => None,
-            Self::More { cluster, .. } | Self::Replacement { cluster, .. } | Self::Existing { cluster, .. } => {
-                Some(cluster)
-            }
+            Self::More { cluster, .. }
+            | Self::Extra { cluster }
+            | Self::Replacement { cluster, .. }
+            | Self::Existing { cluster, .. } => Some(cluster),
         }
     }
     /// The cluster whose databases the new members will have, and whose software they therefore need.
@@ -43,22 +46,37 @@ impl<'a> PlacementRequest<'a> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => usize::from(spec.members),
             Self::More { count, .. } => *count,
-            Self::Replacement { .. } | Self::Existing { .. } => 1,
+            Self::Extra { .. } | Self::Replacement { .. } | Self::Existing { .. } => 1,
         }
     }
     /// The existing member that is being placed again, and so does not count on its current node.
     pub(super) fn replaced(&self) -> Option<MemberId> {
         match self {
-            Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } => None,
+            Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } | Self::Extra { .. } => None,
             Self::Replacement { member, .. } | Self::Existing { member, .. } => Some(*member),
         }
+    }
+    pub(super) fn is_for_extra(&self) -> bool {
+        let is_moved = self.cluster().zip(self.replaced()).is_some_and(|(cluster, member)| cluster.is_extra(member));
+        is_moved || matches!(self, Self::Extra { .. })
     }
     /// The node on which the first member must be placed, if the request fixes one.
     pub(super) fn forced(&self) -> Option<NodeId> {
         match self {
             Self::Fork { first, .. } => Some(*first),
             Self::Replacement { to, .. } => *to,
-            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Existing { .. } => None,
+            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Extra { .. } | Self::Existing { .. } => None,
         }
+    }
+}
+
+/// The spec by which extra standbys are placed. They stay within the cluster's regions, and count for no rule about its spread.
+pub(super) fn spec_for_extras(spec: &ClusterSpec) -> ClusterSpec {
+    ClusterSpec {
+        regions: spec.regions_for_copies(),
+        members_in: Default::default(),
+        survive: Default::default(),
+        zones_min: None,
+        ..spec.clone()
     }
 }

@@ -104,6 +104,7 @@ impl<'a> Rules<'a> {
             | PlacementRequest::Restore { .. }
             | PlacementRequest::Fork { .. }
             | PlacementRequest::More { .. }
+            | PlacementRequest::Extra { .. }
             | PlacementRequest::Replacement { .. } => None,
         };
         let data = match request {
@@ -111,6 +112,7 @@ impl<'a> Rules<'a> {
             PlacementRequest::New
             | PlacementRequest::Restore { .. }
             | PlacementRequest::More { .. }
+            | PlacementRequest::Extra { .. }
             | PlacementRequest::Replacement { .. }
             | PlacementRequest::Existing { .. } => None,
         };

@@ -178,8 +178,15 @@ fn worth_waiting(
 ) -> Option<Tick> {
     let Awaited { reason, preferred, chosen, late } = *about;
     let suspect = cluster.configs.last().map(|config| config.leader.member);
-    let reachable = could_promise(cluster, observed, policy);
-    let others = promises.keys().filter(|incarnation| Some(incarnation.member) != suspect).count();
+    // Only an asynchronous leader may have left commits on an extra standby alone.
+    let matters = |one: &Incarnation| !cluster.is_extra(one.member) || lease::asynchronous_config(cluster).is_some();
+    let mut reachable = could_promise(cluster, observed, policy);
+    reachable.retain(matters);
+    let others = promises
+        .keys()
+        .filter(|one| !cluster.is_extra(one.member))
+        .filter(|incarnation| Some(incarnation.member) != suspect)
+        .count();
     let joins_late = late.iter().any(|standby| Some(standby.member) == suspect);
     let suspect_counts = reason.is_planned() && others <= usize::from(cluster.spec.needed()) && !joins_late;
     let awaited = |incarnation: &Incarnation| {
@@ -202,7 +209,7 @@ fn worth_waiting(
     // alternative to electing the lost leader again.
     let named =
         |incarnation: &Incarnation| is_preferred(incarnation) || (same_again && Some(incarnation.member) != suspect);
-    let doubtful = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
+    let doubtful = cluster.full_members().filter_map(|member| match observed.presence(member.node, policy) {
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
         _ => None,
     });

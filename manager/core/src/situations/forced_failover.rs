@@ -160,8 +160,11 @@ fn finds_uncorrupted_leader(
     needed: usize,
     reaches: impl Fn(&Incarnation) -> Option<Position>,
 ) -> bool {
-    let enough =
-        |members: &BTreeSet<Incarnation>| lease::could_elect(cluster, members).is_ok() && members.len() > needed;
+    let enough = |members: &BTreeSet<Incarnation>| {
+        // An ordinary choice puts no extra standby into the sync set.
+        let counted = members.iter().filter(|one| needed == 0 || !cluster.is_extra(one.member));
+        lease::could_elect(cluster, members).is_ok() && counted.count() > needed
+    };
     let is_corrupted = |incarnation: &Incarnation| health::is_corrupted(cluster, observed, incarnation.member);
     let sound: BTreeSet<Incarnation> =
         members.iter().copied().filter(|incarnation| !is_corrupted(incarnation)).collect();

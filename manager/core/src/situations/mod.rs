@@ -6,6 +6,7 @@ pub mod change_leader;
 pub mod cutover;
 pub mod deletion;
 pub mod election;
+pub(crate) mod extras;
 pub mod fetch_wal;
 pub mod following;
 pub mod forced_failover;

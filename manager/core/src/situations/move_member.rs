@@ -40,7 +40,7 @@ pub(crate) fn progress(
     leader: MemberId,
 ) -> Moves {
     let mut moves = Moves::default();
-    for moving in cluster.moves() {
+    for moving in cluster.moves().filter(|moving| !cluster.is_extra(moving.member)) {
         let (Some(from), Some(to)) = (cluster.members.get(&moving.member), cluster.members.get(&moving.to)) else {
             continue;
         };

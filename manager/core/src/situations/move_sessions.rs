@@ -8,7 +8,7 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Switchover};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Switchover};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::spec::gateway::SessionPolicy;
@@ -135,9 +135,12 @@ fn stopped_by(
     change: &ClusterChange,
 ) -> BTreeSet<MemberId> {
     let members: BTreeSet<MemberId> = match (change, cluster.config()) {
-        (ClusterChange::RestartMember { member: Some(member) } | ClusterChange::RemoveMember { member, .. }, _) => {
-            BTreeSet::from([*member])
-        }
+        (
+            ClusterChange::RestartMember { member: Some(member) }
+            | ClusterChange::RemoveMember { member, .. }
+            | ClusterChange::Extra { step: ExtraStep::Assign { member, duty: Duty::Warm } },
+            _,
+        ) => BTreeSet::from([*member]),
         (ClusterChange::SetSyncSet { set, .. }, Some(config))
             if config.target.is_none()
                 && set.needed <= config.sync_set.needed

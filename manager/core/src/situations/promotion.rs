@@ -165,6 +165,7 @@ pub(crate) fn await_confirmation(
     }
     let plan = replace_sync_set(cluster, observed, policy, memory, leader, config);
     let plan = plan.unwrap_or_else(|| awaiting_confirmation(cluster, config, flushed, leader));
+    let plan = plan.or_else(|| super::extras::Standbys { cluster, observed, policy, primary, leader }.fill_in());
     match cut.wake_at.into_iter().chain(degrades.wake_at).min() {
         Some(at) if plan.change.is_none() => plan.until(at),
         _ => plan,

@@ -16,7 +16,7 @@ use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, DEPARTED_MAX, EpochConfig, MemberRecord, SAFEGUARDS, Standing,
+    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, EpochConfig, ExtraStep, MemberRecord, SAFEGUARDS, Standing,
 };
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen};
 use pgstead_types::size::VolumeSize;
@@ -26,8 +26,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Whether the cluster has as many members as its spec asks for, none is leaving, and every new one streams.
 pub(crate) fn are_as_asked(cluster: &ClusterRecord, primary: &PrimarySeen) -> bool {
-    cluster.members.len() == usize::from(cluster.spec.members)
-        && cluster.members.values().all(|member| match member.standing {
+    cluster.full_members().count() == usize::from(cluster.spec.members)
+        && cluster.full_members().all(|member| match member.standing {
             Standing::Settled => true,
             Standing::Joining => streams(primary, member) || cluster.leadership.leader() == Some(member.id),
             Standing::Leaving => false,
@@ -95,7 +95,7 @@ pub(crate) fn plan(
     if let Some(until) = unsure.min() {
         return moves.plan.until(until);
     }
-    let marked = || cluster.members.values().filter(|member| member.standing == Standing::Leaving);
+    let marked = || cluster.full_members().filter(|member| member.standing == Standing::Leaving);
     if marked().count() < too_many {
         let moved = view.staying().find(|member| moves.ready.contains(&member.id));
         // With `members_in`, a usable member in the right region stays. If only the leader is in the wrong one, it hands over first.
@@ -118,6 +118,11 @@ pub(crate) fn plan(
     }
     for member in marked() {
         match waits_for(&view, config, member) {
+            None if view.may_stay_warm(member) => {
+                return Plan::change(ClusterChange::Extra {
+                    step: ExtraStep::Assign { member: member.id, duty: Duty::Warm },
+                });
+            }
             None => {
                 let lost = !view.is_reachable(member);
                 return Plan::change(ClusterChange::RemoveMember { member: member.id, lost });
@@ -139,17 +144,24 @@ pub(crate) fn release(
     policy: &Policy,
     memory: &Memory,
 ) -> Option<ClusterChange> {
-    let config = cluster.config().filter(|_| cluster.is_confirmed())?;
+    release_next(cluster, observed, policy).filter(|_| has_enough_copies(cluster, observed, policy, memory))
+}
+
+/// Whether the confirmed leader and enough of the full members that stay have been healthy for a while, and have caught up.
+pub(super) fn has_enough_copies(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &Memory,
+) -> bool {
+    let Some(config) = cluster.config().filter(|_| cluster.is_confirmed()) else { return false };
     let leader = config.leader.member;
-    let primary = observed.fresh(cluster, leader, policy)?.as_primary()?;
-    if may_leave_from(cluster, observed, policy, memory).is_none_or(|from| observed.now < from) {
-        return None;
-    }
-    let view = Members::of(cluster, observed, policy, memory, primary, leader);
-    if view.healthy_copies(config) < wanted_copies(cluster) {
-        return None;
-    }
-    release_next(cluster, observed, policy)
+    let Some(primary) = observed.fresh(cluster, leader, policy).and_then(|report| report.as_primary()) else {
+        return false;
+    };
+    may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from)
+        && Members::of(cluster, observed, policy, memory, primary, leader).healthy_copies(config)
+            >= wanted_copies(cluster)
 }
 
 /// Permits the removal of one departed member's data. The caller has seen that enough other members have it.
@@ -218,11 +230,11 @@ impl<'a> Members<'a> {
         Self { cluster, observed, policy, primary, leader, unfit: health::unfit(cluster, observed), trusted_from }
     }
 
-    /// The standbys that are not marked as leaving.
+    /// The standbys among the full members that are not marked as leaving.
     fn staying(&self) -> impl Iterator<Item = &'a MemberRecord> {
         let leader = self.leader;
         let stays = move |member: &&MemberRecord| member.id != leader && member.standing != Standing::Leaving;
-        self.cluster.members.values().filter(stays)
+        self.cluster.full_members().filter(stays)
     }
 
     fn is_reachable(&self, member: &MemberRecord) -> bool {
@@ -233,6 +245,11 @@ impl<'a> Members<'a> {
     fn is_usable(&self, member: &MemberRecord) -> bool {
         health::is_healthy(self.cluster, self.observed, self.policy, member.id)
             && why_rebuild(self.cluster, self.observed, self.policy, member).is_none()
+    }
+
+    /// Whether a surplus member can be the extra standby that the cluster lacks, which saves a copy.
+    fn may_stay_warm(&self, member: &MemberRecord) -> bool {
+        self.cluster.lacks_extras() && self.is_usable(member) && !self.cluster.is_moved(member.id)
     }
 
     /// The number of remaining standbys that are full copies, and are in the sync set unless the cluster is asynchronous.
@@ -301,7 +318,7 @@ impl<'a> Members<'a> {
     /// Swaps roles if a leaving member cannot be removed because a remaining one has been lost: the lost member leaves, and the healthy one
     /// stays.
     fn swap_leaving_member(&self, memory: &Memory, plan: Plan) -> Plan {
-        let stays = self.cluster.members.values().filter(|member| {
+        let stays = self.cluster.full_members().filter(|member| {
             member.standing == Standing::Leaving && self.is_usable(member) && streams(self.primary, member)
         });
         let Some(stays) = stays.max_by_key(|member| self.usefulness(member)) else { return plan };

@@ -1,6 +1,7 @@
 //! The controller's work in a confirmed epoch: watch the leader, rebuild broken standbys, maintain the sync set, and run requested
 //! operations.
 
+use super::extras::Standbys;
 use super::new_epoch::leave_set;
 use super::{
     cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, pre_stop, remove_members,
@@ -82,7 +83,8 @@ fn under_running_leader(
         Some(plan) => plan.findings,
         None => Vec::new(),
     };
-    let mut plan = maintain_standbys(cluster, observed, policy, memory, primary, leader);
+    let standbys = Standbys { cluster, observed, policy, primary, leader };
+    let mut plan = maintain_standbys(cluster, observed, policy, memory, primary, leader).or_else(|| standbys.fill_in());
     plan.findings.extend(health::findings(cluster, observed));
     let waits = hanging_commits::plan(cluster, observed, policy, &mut memory.commits, primary, leader);
     plan.findings.extend(waits.findings);
@@ -122,7 +124,8 @@ fn under_running_leader(
         plan.ended = Some((operation, made.clone().err()));
         return plan;
     }
-    let moved = remove_members::plan(cluster, observed, policy, memory, primary, leader);
+    let moved =
+        remove_members::plan(cluster, observed, policy, memory, primary, leader).or_else(|| standbys.plan(memory));
     plan.findings.extend(moved.findings);
     if let Some(at) = moved.wake_at {
         plan = plan.until(at);
@@ -223,7 +226,13 @@ fn maintain_standbys(
         }
         if !streaming::is_streaming(cluster, observed, policy, primary, member) {
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
-            plan.findings.push(cascade::not_streaming_finding(cluster, member));
+            let is_new_extra = cluster.is_extra(member.id) && member.standing == Standing::Joining;
+            plan.findings.push(match is_new_extra && observed.fresh(cluster, member.id, policy).is_some() {
+                true => Finding::info("catching_up", format!("{} is being copied as an extra standby", member.name))
+                    .on_cluster(cluster.id)
+                    .on_member(member.id),
+                false => cascade::not_streaming_finding(cluster, member),
+            });
         } else if !in_set
             && !lease::is_asynchronous(cluster)
             && !spared.contains(&member.current())

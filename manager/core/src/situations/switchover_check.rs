@@ -106,8 +106,7 @@ pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     let primary = leading(cluster, observed, policy)?;
     let leader = cluster.leadership.leader();
     let standbys = cluster
-        .members
-        .values()
+        .full_members()
         .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && streams(primary, member));
     let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
@@ -176,6 +175,10 @@ pub fn check_switchover(
     if check.from == Some(member.id) {
         block("leads_already", format!("{} leads already", member.name));
         return check;
+    }
+    if cluster.is_extra(member.id) {
+        let duty = cluster.duty(member.id).in_words();
+        block("target_is_extra", format!("{} is a {duty}, and does not lead; choose a full member", member.name));
     }
     if member.standing == Standing::Leaving {
         block("target_leaves", format!("{} is leaving the cluster; choose another one", member.name));
@@ -313,7 +316,7 @@ fn promises(
         reachable.iter().copied().filter(|incarnation| Some(incarnation.member) != check.from).collect();
     if lease::could_elect(cluster, &without).is_err() {
         let text = "if the leader were lost on the way, too few others are here to elect anyone until it is back";
-        let alone = cluster.members.len() <= 2;
+        let alone = cluster.full_members().count() <= 2;
         // A cluster of two can never elect a leader if the old one is lost during a switchover. The finding then only informs, or it would
         // block every switchover.
         let finding = if alone { Finding::info("no_spare", text) } else { Finding::warning("no_spare", text) };

@@ -82,7 +82,7 @@ impl NodeBackend {
     }
 
     /// Refuses a switchover that an operator would be warned of, or that would empty unlogged tables.
-    async fn check_harmless(&self, cluster: &ClusterRecord, to: MemberId) -> Result<(), Rejected> {
+    pub(super) async fn check_harmless(&self, cluster: &ClusterRecord, to: MemberId) -> Result<(), Rejected> {
         let findings = self.checked_switchover(cluster.id, Some(to)).await?.findings;
         let is_obstacle = |finding: &&Finding| {
             finding.severity >= Severity::Warning

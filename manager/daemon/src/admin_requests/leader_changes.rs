@@ -26,7 +26,7 @@ pub(crate) enum AskedBy {
 
 impl NodeBackend {
     /// Returns the controller's view, with its clocks set to now.
-    fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
+    pub(super) fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
         let mut observed = self.controller.view().ok_or(Rejected::NotController)?.observed.clone();
         observed.now = Tick::now();
         observed.wall = WallTime::now();

@@ -10,7 +10,8 @@ use pgstead_core::{
     Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place,
 };
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES, Standing,
+    ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES,
+    Standing,
 };
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, Tick, VolumeId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,6 +32,9 @@ impl NodeBackend {
         to: Option<NodeId>,
         revision: Option<u64>,
     ) -> Result<Accepted, Rejected> {
+        if let Some(accepted) = self.try_take_over(cluster, member, to, revision).await? {
+            return Ok(accepted);
+        }
         let instead = |record: &Record, facts: &Facts, cluster: &ClusterRecord| {
             place(record, facts, &cluster.spec, PlacementRequest::Replacement { cluster, member, to })
         };
@@ -64,6 +68,42 @@ impl NodeBackend {
             self.change(cluster, revision, change).await?;
         }
         Ok(Accepted { operation, cluster })
+    }
+
+    /// Begins a move without a copy, if an extra standby can replace the member. A reader does so only if its node is named, or if no node
+    /// is free.
+    async fn try_take_over(
+        &self,
+        cluster: ClusterId,
+        member: MemberId,
+        to: Option<NodeId>,
+        revision: Option<u64>,
+    ) -> Result<Option<Accepted>, Rejected> {
+        let (record, held) = (self.consensus.record(), self.cluster(cluster)?);
+        let Some(old) = held.members.get(&member).filter(|_| !held.extras.duties.is_empty()) else { return Ok(None) };
+        self.await_first_reports().await;
+        let (facts, copy) = (self.facts()?, PlacementRequest::Replacement { cluster: &held, member, to });
+        let best = self.successors(&record, &held, old).into_iter().find(|extra| match to {
+            Some(node) => extra.node == node,
+            None => held.duty(extra.id) == Duty::Warm || place(&record, &facts, &held.spec, copy).refused.is_some(),
+        });
+        let Some(by) = best.map(|extra| extra.id) else { return Ok(None) };
+        self.check_may_move(&held, old)?;
+        let operation = OperationId::from_uuid(Uuid::now_v7());
+        self.change(cluster, revision, ClusterChange::Extra { step: ExtraStep::TakeOver { operation, member, by } })
+            .await?;
+        Ok(Some(Accepted { operation, cluster }))
+    }
+
+    pub(super) fn successors<'a>(
+        &self,
+        record: &Record,
+        cluster: &'a ClusterRecord,
+        member: &MemberRecord,
+    ) -> Vec<&'a MemberRecord> {
+        let view = self.controller.view();
+        view.map(|view| pgstead_core::successors(record, cluster, member, &view.observed, &self.policy))
+            .unwrap_or_default()
     }
 
     fn check_may_move(&self, cluster: &ClusterRecord, member: &MemberRecord) -> Result<(), Rejected> {
@@ -136,13 +176,16 @@ impl NodeBackend {
         let may_leave = |view: &View| may_leave(cluster, member, why, &view.observed, &self.policy);
         if !self.controller.view().as_deref().is_some_and(may_leave) {
             self.draining.is_not_due(key);
+            self.copy_early(&record, cluster, member).await;
             return;
         }
         if self.draining.waits_still(key, Tick::now()) {
             return;
         }
         let copied = record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
-        if copied.count() >= MOVES_MAX {
+        let has_warm =
+            self.successors(&record, cluster, member).iter().any(|extra| cluster.duty(extra.id) == Duty::Warm);
+        if copied.count() >= MOVES_MAX && !has_warm {
             return;
         }
         let revision = Some(cluster.revision);
@@ -171,7 +214,7 @@ impl NodeBackend {
         let stays = |node: &NodeId| {
             facts.is_reachable(*node) && record.nodes.get(node).is_some_and(|node| node.service.is_open())
         };
-        let others = cluster.members.values().filter(|member| member.id != leader.id && stays(&member.node));
+        let others = cluster.full_members().filter(|member| member.id != leader.id && stays(&member.node));
         let mut others: Vec<&MemberRecord> = others.collect();
         others.sort_by_key(|member| record.nodes.get(&member.node).map(|node| cluster.spec.home_rank(&node.region)));
         let mut refused = None;

@@ -49,6 +49,8 @@ pub struct NodeBackend {
     pub storage: Pools,
     pub admissions: super::in_progress::admissions::Admissions,
     pub draining: Draining,
+    /// Why clusters lack readers or warm standbys. Only the controller has entries.
+    pub extra_findings: watch::Sender<Vec<Finding>>,
     pub source_findings: SourceFindings,
     pub rollbacks: PendingRollbacks,
     pub forks: Forks,
@@ -215,6 +217,9 @@ impl NodeBackend {
         if !spec.gateway.own_ports {
             self.check_knows_fleet("a spec with gateway.own_ports")?;
             self.check_gateways_know(pgstead_types::record::FLEET, "a spec with gateway.own_ports")?;
+        }
+        if spec.warm > 0 {
+            self.check_knows_fleet("a spec with warm")?;
         }
         if spec.project.is_some() {
             self.check_knows_console("a spec with project")?;

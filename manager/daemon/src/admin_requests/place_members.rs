@@ -5,7 +5,7 @@ use super::node_backend::{NODES_AGAIN, NodeBackend};
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
 use pgstead_core::{Facts, Observed, Placed, PlacementRequest, check_regions, is_spread_for, place};
 use pgstead_types::placement::Judged;
-use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
+use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
 use std::cmp::Reverse;
@@ -93,7 +93,8 @@ impl NodeBackend {
         cluster: ClusterId,
         spec: &ClusterSpec,
     ) -> Result<Vec<MemberRecord>, Rejected> {
-        let lacking = |cluster: &ClusterRecord| usize::from(spec.members).saturating_sub(cluster.members.len());
+        let lacking =
+            |cluster: &ClusterRecord| usize::from(spec.members).saturating_sub(cluster.full_members().count());
         if lacking(&self.cluster(cluster)?) == 0 {
             return Ok(Vec::new());
         }
@@ -124,7 +125,16 @@ impl NodeBackend {
             PlacementAsked::Replacement(id, member) => {
                 let cluster = record.clusters.get(id)?;
                 let request = PlacementRequest::Replacement { cluster, member: *member, to: None };
-                Some(place(record, facts, &cluster.spec, request))
+                let copy = place(record, facts, &cluster.spec, request);
+                let extras =
+                    cluster.members.get(member).map(|old| self.successors(record, cluster, old)).unwrap_or_default();
+                Some(
+                    match extras.first().filter(|extra| cluster.duty(extra.id) == Duty::Warm || copy.refused.is_some())
+                    {
+                        Some(extra) => taken_over(copy, extra.node),
+                        None => copy,
+                    },
+                )
             }
         };
         self.await_nodes(|record, facts| placed(record, facts).is_none_or(|placed| placed.refused.is_none())).await;
@@ -141,6 +151,16 @@ impl NodeBackend {
         let present = cluster.map_or_else(Vec::new, |cluster| present(&record, &facts, cluster));
         Ok(PlacementExplained { judgement, refused: refused.map(|why| why.to_string()), present })
     }
+}
+
+/// Turns the placement of a copy into the choice of the extra standby on `node`.
+fn taken_over(Placed { mut judgement, .. }: Placed, node: NodeId) -> Placed {
+    judgement.nodes.sort_by_key(|judged| judged.node != node);
+    for judged in &mut judgement.nodes {
+        judged.chosen = (judged.node == node).then_some(1);
+        judged.against.take_if(|_| judged.node == node);
+    }
+    Placed { judgement, refused: None }
 }
 
 fn present(record: &Record, facts: &Facts, cluster: &ClusterRecord) -> Vec<PresentJudged> {

@@ -225,6 +225,7 @@ impl<'a> Services<'a> {
             storage: self.storage.clone(),
             admissions: Default::default(),
             draining: Draining::default(),
+            extra_findings: Default::default(),
             source_findings: Default::default(),
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
@@ -331,6 +332,9 @@ impl<'a> Services<'a> {
         tokio::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
         tokio::spawn(backend.clone().run_sources(stop.clone()));
         tokio::spawn(backend.clone().drain(stop.clone()));
+        tokio::spawn(backend.clone().run_extra_standbys(stop.clone()));
+        tokio::spawn(backend.clone().run_prewarm(stop.clone()));
+        tokio::spawn(backend.clone().run_rebalancing(stop.clone()));
         tokio::spawn(backend.clone().run_links(stop.clone()));
         tokio::spawn(backend.clone().run_wakes(stop.clone()));
         tokio::spawn(backend.clone().run_home_regions(stop.clone()));

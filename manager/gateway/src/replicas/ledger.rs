@@ -1,13 +1,14 @@
 //! What a gateway knows of one cluster's members. Sessions read it, and the tasks for samples and trials keep it current.
 
 use super::breaker::Breaker;
-use super::choice::is_line_down;
+use super::choice::{distance, is_as_near, is_line_down, reads};
 use super::demand::Demand;
 use super::freshness::Freshness;
 use super::need::Need;
 use crate::connections::member::Member;
 use crate::routing_table::{Cluster, RouteTable, Target};
 use pgstead_types::routes::Endpoint;
+use pgstead_types::spec::gateway::Reads;
 use pgstead_types::{ClusterId, Epoch, MemberId};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,6 +39,8 @@ pub struct MemberState {
     pub breaker: Breaker,
     /// Each session on the member holds a clone.
     pub shares: Arc<()>,
+    /// Each session that is about to move to an emptier standby holds a clone.
+    pub departures: Arc<()>,
     pub sampler: Sampler,
     /// Whether a task tries the member for its breaker.
     pub has_trials: bool,
@@ -74,6 +77,19 @@ impl State {
 
     pub fn sessions(&self, member: MemberId) -> usize {
         self.members.get(&member).map_or(0, |state| Arc::strong_count(&state.shares) - 1)
+    }
+
+    /// A standby that is no farther away than `member`, and has at least two sessions fewer.
+    pub fn emptier_than(&self, cluster: &Cluster, member: MemberId) -> Option<MemberId> {
+        let departing = self.members.get(&member).map_or(0, |state| Arc::strong_count(&state.departures) - 1);
+        let own = distance(cluster, member);
+        let is_near =
+            |other: MemberId| reads(cluster) == Reads::Spread || is_as_near(distance(cluster, other).max(own), own);
+        let others = cluster.staying_standbys().map(|standby| standby.member);
+        let emptiest = others
+            .filter(|other| is_near(*other) && self.is_usable(cluster, *other))
+            .min_by_key(|other| self.sessions(*other));
+        emptiest.filter(|other| self.sessions(*other) + departing + 2 <= self.sessions(member))
     }
 
     pub fn is_open(&self, member: MemberId) -> bool {

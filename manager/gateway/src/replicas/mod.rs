@@ -41,6 +41,12 @@ pub struct Counted {
     _share: Arc<()>,
 }
 
+/// Counts a session on `member` instead of its own standby until it is dropped. Else all sessions would move to a new standby at once.
+pub struct Claim {
+    pub member: MemberId,
+    _shares: [Arc<()>; 2],
+}
+
 impl Replicas {
     pub fn new(routes: Routes) -> Self {
         Self { routes, clusters: Mutex::default() }
@@ -162,6 +168,14 @@ impl Replicas {
         let ledger = self.ledger(cluster.route.cluster);
         let share = ledger.state().member(target.member.endpoint.member).shares.clone();
         Counted { _share: share }
+    }
+
+    /// Reserves a place on an emptier standby for a session of the standby `target`. `None` if the sessions are spread evenly.
+    pub fn claim_emptier(&self, cluster: &Cluster, target: &Target) -> Option<Claim> {
+        let (ledger, own) = (self.ledger(cluster.route.cluster), target.member.endpoint.member);
+        let mut state = ledger.state();
+        let member = state.emptier_than(cluster, own).filter(|_| target.leads.is_none())?;
+        Some(Claim { member, _shares: [state.member(member).shares.clone(), state.member(own).departures.clone()] })
     }
 
     /// How often a breaker of the cluster has opened since the gateway started.

@@ -73,7 +73,7 @@ pub struct Facts {
     pub probe: Probe,
     /// The session has been quiet for a while, or a list has asked for a probe.
     pub wants_probe: bool,
-    /// The session came to the leader from a standby, and a standby may serve it again.
+    /// The session came to the leader from a standby, and a standby may serve it again. Or a new standby may be emptier than its own.
     pub may_return: bool,
     /// The session is one of many, and has long been idle. Their backends would make the leader's shutdown slow.
     pub may_release: bool,

@@ -436,6 +436,10 @@ pub enum ClusterChange {
     BeginPlannedRestart {
         operation: OperationId,
     },
+    /// Adds an event that says why the controller has begun a switchover or a move. Needs the format version [`super::FLEET`].
+    NoteRebalanced {
+        why: String,
+    },
     /// Changes the readers or warm standbys. Needs the format version [`super::FLEET`].
     Extra {
         step: super::state::extras::ExtraStep,

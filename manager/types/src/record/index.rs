@@ -19,6 +19,8 @@ pub(super) enum Key {
     Node(NodeId),
     /// A current or departed member.
     Member(MemberId),
+    /// The cluster has fewer readers and warm standbys than it should.
+    LacksExtras,
     Name(String),
     Port(u16),
     Survives(Survive),
@@ -31,6 +33,9 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
     let mut keys: BTreeSet<Key> = members.flat_map(|member| [Key::Node(member.node), Key::Member(member.id)]).collect();
     keys.extend([Key::Name(cluster.spec.name.clone()), Key::Survives(cluster.spec.survive)]);
     keys.extend(cluster.ports.all().map(Key::Port));
+    keys.extend(
+        (cluster.is_confirmed() && cluster.deleted().is_none() && cluster.lacks_extras()).then_some(Key::LacksExtras),
+    );
     let is_in_rollback = cluster.takes_place.is_some() || cluster.aside.is_some();
     if is_in_rollback || cluster.following.is_some() || !cluster.guests.is_empty() {
         keys.insert(Key::Paired);

@@ -307,6 +307,9 @@ impl Record {
     pub fn paired_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
         self.clusters_with(Key::Paired)
     }
+    pub fn clusters_lacking_extras(&self) -> std::vec::IntoIter<&ClusterRecord> {
+        self.clusters_with(Key::LacksExtras)
+    }
     fn clusters_with(&self, key: Key) -> std::vec::IntoIter<&ClusterRecord> {
         let ids = self.index.find(&self.clusters, &key);
         ids.keys().filter_map(|id| self.clusters.get(id)).collect::<Vec<_>>().into_iter()

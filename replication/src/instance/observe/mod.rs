@@ -4,6 +4,7 @@
 pub mod addresses;
 pub mod collations;
 pub mod health;
+pub mod hot_blocks;
 pub mod probe;
 pub mod queries;
 pub mod query_text;

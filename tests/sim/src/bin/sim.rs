@@ -28,6 +28,8 @@ struct Wanted {
     moving: bool,
     /// Simulate clusters that lose hosts for good.
     lost: bool,
+    /// Simulate readers and warm standbys.
+    extras: bool,
     /// Simulate an operator who locks a compromised node out.
     lock_out: bool,
     /// Simulate sleep and wake, with a surprise at each step.
@@ -62,6 +64,7 @@ fn wanted() -> Result<Wanted, String> {
         until_failed: false,
         moving: false,
         lost: false,
+        extras: false,
         lock_out: false,
         sleep: false,
         pending: false,
@@ -91,6 +94,7 @@ fn wanted() -> Result<Wanted, String> {
             "--overrides" => wanted.overrides = true,
             "--standby" => wanted.standby = true,
             "--lost" => wanted.lost = true,
+            "--extras" => wanted.extras = true,
             "--lock-out" => wanted.lock_out = true,
             "--sleep" => wanted.sleep = true,
             "--pending" => wanted.pending = true,
@@ -100,7 +104,7 @@ fn wanted() -> Result<Wanted, String> {
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --extras, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
                 ));
             }
         }
@@ -123,6 +127,7 @@ fn main() -> ExitCode {
         () if wanted.overrides => run_overrides_seed,
         () if wanted.standby => run_standby_seed,
         () if wanted.lost => run_lost_seed,
+        () if wanted.extras => pgstead_sim::extras::run_extras_seed,
         () if wanted.lock_out => run_lock_out_seed,
         () if wanted.sleep => pgstead_sim::sleep::run_sleep_seed,
         () if wanted.pending => run_pending_seed,
@@ -171,6 +176,7 @@ fn main() -> ExitCode {
     let shows_all = !(wanted.until_failed
         || wanted.moving
         || wanted.lost
+        || wanted.extras
         || wanted.lock_out
         || wanted.sleep
         || wanted.pending

@@ -44,7 +44,9 @@ pub fn unsettled(world: &World) -> Option<String> {
     }
     let waits_for_nobody = |n: &usize| !world.is_kept_for_operator(*n) && !world.lost_hosts.contains(n);
     let departed = (0..world.machines.len()).filter(|n| cluster.departed.contains_key(&member_id(*n)));
-    if cluster.members.len() != usize::from(cluster.spec.members) || departed.filter(waits_for_nobody).count() > 0 {
+    if cluster.full_members().count() != usize::from(cluster.spec.members)
+        || departed.filter(waits_for_nobody).count() > 0
+    {
         return Some("there are not as many members as the spec asks for".into());
     }
     if let Some(n) = world.left_overs().into_iter().find(waits_for_nobody) {
@@ -71,7 +73,9 @@ pub fn unsettled(world: &World) -> Option<String> {
             return Some(format!("app-{} does not stream", n + 1));
         }
     }
-    crate::home::unsettled(world, leader).or_else(|| crate::cascade::unsettled(world, leader))
+    crate::home::unsettled(world, leader)
+        .or_else(|| crate::extras::missing(world))
+        .or_else(|| crate::cascade::unsettled(world, leader))
 }
 
 /// Checks the healed cluster: every member has all acknowledged rows and no WAL that the leader lacks, and the controller has nothing to

@@ -7,6 +7,7 @@ mod commit_survives_zone_loss;
 mod continuity_is_true;
 mod enough_copies;
 pub(crate) mod evidence_decides_nothing;
+mod extras_count_for_nothing;
 mod history_is_whole;
 pub(crate) mod hooks_delay_no_failover;
 mod lease_before_replacement;
@@ -79,6 +80,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         continuity_is_true::check(world)?;
         lease_before_replacement::check(world)?;
         leaves_set_before_rebuild::check(world)?;
+        extras_count_for_nothing::check(world)?;
         history_is_whole::check(world)?;
         regions_are_respected::check(world)?;
         enough_copies::note(world);

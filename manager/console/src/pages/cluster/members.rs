@@ -8,7 +8,7 @@ use pgstead_api::view::{
     ClusterView, LineStateView, LossView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView,
 };
 use pgstead_types::Lsn;
-use pgstead_types::record::Standing;
+use pgstead_types::record::{Duty, Standing};
 use pgstead_types::survival::LossEffect;
 
 /// A standby that is further behind is marked, as on the overview.
@@ -118,6 +118,8 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
         _ if is_former && !member.is_well() => "Old leader",
         (_, Standing::Joining) => "Joining",
         (_, Standing::Leaving) => "Leaving",
+        _ if member.duty == Duty::Reader => "Reader",
+        _ if member.duty == Duty::Warm => "Warm standby",
         (_, Standing::Settled) => "Standby",
     };
     let Some(seen) = &member.observed else { return (Tone::Unknown, format!("{role}, not observed")) };

@@ -107,7 +107,7 @@ fn next_removal(
         let member = cluster.lasting_members().min_by_key(usefulness)?.id;
         return Some(ClusterChange::MarkLeaving { member, instead_of: None });
     }
-    let staying = copies.iter().filter(|id| !cluster.is_leaving(**id)).count();
+    let staying = copies.iter().filter(|id| !cluster.is_leaving(**id) && !cluster.is_extra(**id)).count();
     if staying < usize::from(cluster.spec.members.min(2)) {
         return None;
     }

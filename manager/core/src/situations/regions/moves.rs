@@ -69,7 +69,7 @@ pub(super) fn plan(
 /// The number of members in each region, in the form of `members_in`.
 fn present(cluster: &ClusterRecord, observed: &Observed) -> String {
     let mut counts = MembersIn::new();
-    for member in cluster.members.values() {
+    for member in cluster.full_members() {
         let count = counts.entry(region_of(observed, member).to_string()).or_default();
         *count = count.saturating_add(1);
     }

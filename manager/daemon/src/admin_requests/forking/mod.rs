@@ -267,6 +267,7 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
     ClusterSpec {
         name: name.to_string(),
         members,
+        warm: 0,
         // A fork of another size cannot keep the counts of `members_in`, but its data must stay within those regions.
         regions: if is_same_size { source.regions.clone() } else { source.regions_for_copies() },
         members_in: if is_same_size { source.members_in.clone() } else { Default::default() },

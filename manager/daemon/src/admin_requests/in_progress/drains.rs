@@ -81,6 +81,10 @@ impl Draining {
         let pause = held.get(&key).map_or(AGAIN, |waits| waits.pause);
         held.insert(key, Waits { why: Some(why), until: now + AGAIN, pause });
     }
+    /// Delays the next attempt, without a finding.
+    pub(crate) fn put_off(&self, key: Key, now: Tick) {
+        self.held().insert(key, Waits { why: None, until: now + AGAIN, pause: AGAIN });
+    }
     pub(crate) fn begun(&self, key: Key, now: Tick) {
         let mut held = self.held();
         let pause = held.get(&key).map_or(AGAIN, |waits| (waits.pause * 2).min(PAUSE_MAX));

@@ -65,6 +65,10 @@ pub struct Driver<'a> {
     pub was_on_standby: bool,
     pub return_at: Tick,
     pub return_pause: Duration,
+    /// The number of standbys in the routes that the driver saw last.
+    pub standbys: usize,
+    /// The attempts that are left to move to a standby that the routes have gained.
+    pub spread_attempts: u8,
     pub counted: Counted,
 }
 
@@ -95,6 +99,8 @@ impl<'a> Driver<'a> {
             was_on_standby: backend.target.leads.is_none(),
             return_at: now + RETURN_PAUSE_FIRST,
             return_pause: RETURN_PAUSE_FIRST,
+            standbys: cluster.route.replicas.len(),
+            spread_attempts: 0,
             counted: login.shared.replicas.count(cluster, &backend.target),
         }
     }

@@ -12,9 +12,9 @@ use crate::session::decision::Past;
 use crate::session::ending::{Cause, Ending};
 use crate::session::member_search::until_not;
 use crate::state::{self, RestoreError, SessionState, Tracker, listeners};
-use pgstead_types::Tick;
 use pgstead_types::routes::session_list::{Obstacle, WaitReason};
 use pgstead_types::routes::sessions::LeaderPhase;
+use pgstead_types::{MemberId, Tick};
 use std::time::Duration;
 
 /// A request waits at most this long for a return to a standby, because the leader could serve it at once.
@@ -70,16 +70,24 @@ impl Driver<'_> {
         Ok(())
     }
 
-    /// Moves a read-only session from the leader to a standby, if one takes it. The session keeps its backend otherwise.
+    /// Moves a read-only session from the leader to a standby, or to an emptier standby. The session keeps its backend if none takes it.
     pub async fn try_return(
         &mut self,
         session: &mut Session,
         backend: &mut Option<Box<Backend>>,
     ) -> Result<(), Ending> {
+        let own = backend.as_deref().map(|own| &own.target).filter(|target| target.leads.is_none());
+        let claim = own.and_then(|own| session.login.shared.replicas.claim_emptier(&session.cluster, own));
+        self.spread_attempts = self.spread_attempts.saturating_sub(1);
+        if own.is_some() && claim.is_none() {
+            self.put_off_return(Tick::now());
+            return Ok(());
+        }
+        let only = claim.as_ref().map(|claim| claim.member);
         let Some(state) = self.probed.as_ref().and_then(|probed| probed.state.as_ref()) else { return Ok(()) };
         let wish = self.wish(session, state, Past { epoch: self.epoch, has_weak_commits: false });
         let login = session.login.clone();
-        let work = tokio::time::timeout(RETURN_MAX, find_standby(&login, wish, state, self.tracker));
+        let work = tokio::time::timeout(RETURN_MAX, find_standby(&login, wish, only, state, self.tracker));
         let goes_on = |_: &mut Session, woken: Woken| {
             woken != Woken::Request && !woken.has(Signal::Routes) && !woken.has(Signal::List)
         };
@@ -120,6 +128,7 @@ impl Driver<'_> {
         }
         session.held().found_stale = false;
         session.note_move();
+        self.spread_attempts = 0;
         self.counted = session.login.shared.replicas.count(&session.cluster, &new.target);
         self.is_read_only |= new.target.leads.is_none();
         self.was_on_standby |= new.target.leads.is_none();
@@ -186,10 +195,19 @@ async fn find(
     }
 }
 
-async fn find_standby(login: &Login, wish: Wish, state: &SessionState, tracker: &mut Tracker) -> Option<Restored> {
+async fn find_standby(
+    login: &Login,
+    wish: Wish,
+    only: Option<MemberId>,
+    state: &SessionState,
+    tracker: &mut Tracker,
+) -> Option<Restored> {
     let mut attach = Attach::new(login, wish);
     let (cluster, targets) = attach.next_round().await.ok()?;
-    let standby = targets.into_iter().next().filter(|target| target.leads.is_none())?;
+    let standby = targets
+        .into_iter()
+        .find(|target| only.is_none_or(|only| only == target.member.endpoint.member))
+        .filter(|target| target.leads.is_none())?;
     let backend = attach.try_log_in(&cluster, standby).await.ok()??;
     restore(Box::new(backend), state, None, tracker).await.ok()?
 }

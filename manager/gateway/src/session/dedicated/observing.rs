@@ -19,6 +19,9 @@ const QUIET_ANNOUNCED: Duration = Duration::from_millis(100);
 /// A shutdown waits for each backend to exit. Up to this many add only a few milliseconds to it.
 const FEW_SESSIONS: usize = 32;
 
+/// A move to a new standby can fail while that one lags, or while the logins of other sessions count there.
+const SPREAD_ATTEMPTS: u8 = 4;
+
 impl Driver<'_> {
     pub fn observe(&mut self, session: &mut Session, backend: &Backend, now: Tick) -> Facts {
         let work = match (backend.is_calling(), session.relay.is_safe(), session.relay.has_request()) {
@@ -56,6 +59,18 @@ impl Driver<'_> {
                 is_leaving: cluster.is_leaving(&backend.target) && !shares_snapshot(session, backend, work),
             },
         };
+        let standbys = cluster.route.replicas.len();
+        if std::mem::replace(&mut self.standbys, standbys) < standbys
+            && backend.target.leads.is_none()
+            && !self.is_pooled()
+        {
+            self.spread_attempts = SPREAD_ATTEMPTS;
+            self.reset_return_pause();
+        }
+        let is_tied = matches!(probe, Probe::Blocked(_) | Probe::Movable { listens: true, .. });
+        if self.spread_attempts > 0 && (is_tied || shares_snapshot(session, backend, work)) {
+            self.spread_attempts = 0;
+        }
         let keeping = session.keeping();
         let has_max_lag = self.access == Access::ReadOnly && session.choices.max_lag.is_some();
         Facts {
@@ -75,10 +90,11 @@ impl Driver<'_> {
         }
     }
 
-    /// Whether the session is on the leader, although it belongs on a standby and the routes list one.
+    /// Whether the session is on the leader, although it belongs on a standby and the routes list one. A session on a standby may belong on
+    /// a new one: an application's pool opens no connections, and would never find it.
     fn is_away(&self, cluster: &Cluster, backend: &Backend) -> bool {
         self.is_read_only
-            && backend.target.leads.is_some()
+            && (backend.target.leads.is_some() || self.spread_attempts > 0)
             && cluster.staying_standbys().next().is_some()
             && !reads_from_leader(cluster)
     }

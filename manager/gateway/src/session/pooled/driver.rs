@@ -31,6 +31,8 @@ pub struct Seat {
     pub way: Way,
     /// When the session looks for a standby again.
     return_at: Option<Tick>,
+    /// The number of standbys in the routes at the last request.
+    standbys: usize,
     _counted: Counted,
 }
 
@@ -47,6 +49,7 @@ impl Seat {
             defaults: oids.defaults,
             way,
             return_at: is_away.then(|| Tick::now() + LEADER_STAY),
+            standbys: session.cluster.route.replicas.len(),
             _counted: login.shared.replicas.count(&session.cluster, &target),
             target,
         })
@@ -141,6 +144,12 @@ impl Driver {
     pub fn take_defaults(&mut self, session: &Session, access: Access, defaults: i64) {
         let seat = self.seat(access).and_then(|seat| Seat::new(session, access, seat.target.clone(), Some(defaults)));
         self.set_seat(access, seat);
+    }
+
+    /// Whether the routes have gained a standby since the last request. The session then considers a move to it, once.
+    pub fn has_new_standby(&mut self, cluster: &Cluster) -> bool {
+        let standbys = cluster.route.replicas.len();
+        self.read_seat.as_mut().is_some_and(|seat| std::mem::replace(&mut seat.standbys, standbys) < standbys)
     }
 
     fn set_seat(&mut self, access: Access, seat: Option<Seat>) {

@@ -61,6 +61,10 @@ impl Driver {
             if cancels.has_seen {
                 return Ok(None);
             }
+            if search.access == Access::ReadOnly && self.has_new_standby(&session.cluster) {
+                Box::pin(self.spread(session, &mut cancels)).await?;
+                continue;
+            }
             let now = Tick::now();
             let pool_wait = session.cluster.route.sessions.spec.pool_wait.0;
             let is_late = now.since(search.began) > session.login.shared.options.hold + pool_wait;
@@ -110,6 +114,24 @@ impl Driver {
                 Some(Granted::TimedOut) => return Ok(time_out(session)),
             }
         }
+    }
+
+    /// Takes a seat on an emptier standby, if that one has what the request needs within a moment.
+    async fn spread(&mut self, session: &mut Session, cancels: &mut Cancels) -> Result<(), Ending> {
+        let (login, cluster) = (session.login.clone(), session.cluster.clone());
+        let replicas = &login.shared.replicas;
+        let seat = self.seat(Access::ReadOnly).filter(|_| exporter(&login).is_none());
+        let Some(claim) = seat.and_then(|seat| replicas.claim_emptier(&cluster, &seat.target)) else { return Ok(()) };
+        let ranked = replicas.rank(&cluster, Access::ReadOnly, Need::ANY);
+        let Some(target) = ranked.into_iter().find(|target| target.member.endpoint.member == claim.member) else {
+            return Ok(());
+        };
+        let fresh = replicas.wait_fresh(&cluster, &target, self.need_at(session, Some(claim.member)));
+        if session.hold_while(fresh, |session, woken| cancels.goes_on(session, woken)).await? == Some(true) {
+            self.look(session)?;
+            self.take_seat(session, Access::ReadOnly, target);
+        }
+        Ok(())
     }
 
     fn is_usable(&self, session: &mut Session, search: &Search, seat: &Seat, now: Tick) -> bool {

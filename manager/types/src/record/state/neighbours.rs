@@ -28,6 +28,18 @@ impl ClusterRecord {
         near.into_iter().filter(|_| is_possible).map(|member| member.id).collect()
     }
 
+    /// The extra standbys that count towards [`Self::extras_wanted`]. Of the two in a move, the old one counts until it is leaving.
+    pub fn counted_extras(&self) -> impl Iterator<Item = &MemberRecord> {
+        let stays = move |id| self.is_extra(id) && !self.is_leaving(id);
+        let is_second = move |id| self.moves().any(|moving| moving.to == id && stays(moving.member));
+        let counts = move |id| stays(id) && !is_second(id) && !self.extras.early_copies.contains_key(&id);
+        self.members.values().filter(move |member| counts(member.id))
+    }
+
+    pub fn lacks_extras(&self) -> bool {
+        self.counted_extras().count() < self.extras_wanted()
+    }
+
     /// The full members that are neither leaving nor being replaced.
     pub fn lasting_members(&self) -> impl Iterator<Item = &MemberRecord> {
         let is_replaced = |id| self.moves().any(|moving| moving.member == id && !self.is_leaving(moving.to));

@@ -98,6 +98,10 @@ impl ClusterRecord {
                 self.replace_member(*operation, *member, added, outcome)
             }
             ClusterChange::CancelMove { operation, why } => self.cancel_move(*operation, why, outcome),
+            ClusterChange::NoteRebalanced { why } => {
+                outcome.event("rebalanced", why.clone());
+                Ok(())
+            }
             ClusterChange::Extra { step } => self.take_extra_step(step, outcome),
             ClusterChange::MarkLeaving { member, instead_of } => self.mark_leaving(*member, *instead_of, outcome),
             ClusterChange::RemoveMember { member, lost } => self.remove_member(*member, *lost, outcome),

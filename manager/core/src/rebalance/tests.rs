@@ -1,0 +1,79 @@
+//! When the planner may switch a cluster over.
+
+use super::*;
+use crate::observed::testing::{OPERATION, World, lag, member, node, world};
+use pgstead_types::WallTime;
+use pgstead_types::record::{NodeService, OperationRecord};
+use pgstead_types::resources::{Cpus, Figures, MemberUsage, NodeCapacity, NodeUsage};
+use std::sync::Arc;
+
+/// The leader `a` uses 0.9 of its node's only CPU. The nodes of `b` and `c` have two and four.
+fn busy() -> (World, Record) {
+    let (mut world, mut record) = (world().leader("a").standby("b", lag(0)).standby("c", lag(0)), Record::default());
+    for (name, used, offered) in [("a", 900, 1000), ("b", 100, 2000), ("c", 100, 4000)] {
+        let long = Figures { cpu: Some(Cpus(used)), ..Figures::default() };
+        let usage = NodeUsage {
+            capacity: NodeCapacity::of(Cpus(offered), Bytes(1 << 40)),
+            members: [(member(name), MemberUsage { long, ..MemberUsage::default() })].into(),
+            every_ms: u32::MAX,
+            ..NodeUsage::default()
+        };
+        world.observed.nodes.get_mut(&node(name)).unwrap().report.usage = Some(Arc::new(usage));
+        let held = NodeRecord {
+            id: node(name),
+            name: name.into(),
+            host: String::new(),
+            port: 1,
+            region: "eu".into(),
+            zone: name.into(),
+            postgres_majors: vec![15],
+            pools: Vec::new(),
+            joined_at: WallTime(0),
+            service: NodeService::Open,
+        };
+        record.nodes.insert(held.id, held);
+    }
+    world.record.spec.maintenance_window = Some("Sun 02:00-04:00".into());
+    record.clusters.insert(world.record.id, world.record.clone());
+    (world, record)
+}
+
+fn actions(world: &World, record: &Record, automatic: Option<&BusyNodes>) -> Vec<Relief> {
+    let plan =
+        Rebalancer { record, observed: &world.observed, policy: &world.policy }.plan(automatic, &BTreeMap::new());
+    plan.steps.iter().map(|step| step.action).collect()
+}
+
+#[test]
+fn the_leader_goes_to_the_emptiest_node_of_its_region_and_only_with_all_measurements() {
+    let (mut world, mut record) = busy();
+    assert_eq!(actions(&world, &record, None), [Relief::SwitchOver(member("c"))]);
+    record.nodes.get_mut(&node("c")).unwrap().region = "us".into();
+    assert_eq!(actions(&world, &record, None), [Relief::SwitchOver(member("b"))]);
+    world.observed.nodes.get_mut(&node("c")).unwrap().report.usage = None;
+    assert_eq!(actions(&world, &record, None), []);
+}
+
+#[test]
+fn the_controller_waits_for_half_an_hour_the_window_and_the_clusters_rest() {
+    let ((mut world, mut record), mut busy) = (busy(), BusyNodes::default());
+    let sunday = |time: &str| WallTime::parse(&format!("2026-03-01T{time}:00Z")).unwrap();
+    for minute in 0..=30 {
+        world = world.later(Duration::from_secs(60));
+        world.observed.wall = sunday("03:00");
+        Rebalancer { record: &record, observed: &world.observed, policy: &world.policy }.sample(&mut busy);
+        assert_eq!(actions(&world, &record, Some(&busy)).len(), usize::from(minute == 30), "minute {minute}");
+    }
+    world.observed.wall = sunday("05:00");
+    assert_eq!(actions(&world, &record, Some(&busy)), []);
+
+    world.observed.wall = sunday("03:00");
+    for (at, by_hand) in [(sunday("02:58"), 0), (sunday("02:00"), 1)] {
+        let (kind, cluster, state) = (OperationKind::Switchover, world.record.id, OperationState::Succeeded { at });
+        record.operations.insert(
+            OPERATION,
+            OperationRecord { id: OPERATION, kind, cluster, cluster_name: "app".into(), started_at: at, state },
+        );
+        assert_eq!((actions(&world, &record, Some(&busy)).len(), actions(&world, &record, None).len()), (0, by_hand));
+    }
+}

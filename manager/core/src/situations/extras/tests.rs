@@ -1,0 +1,98 @@
+//! Readers and warm standbys in the steady state and in elections.
+
+use crate::observed::testing::{World, at, lag, member, set, world};
+use pgstead_types::record::{ClusterChange, Duty, EpochReason, ExtraStep};
+use std::time::Duration;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// `a` leads the standbys `full`, and `w` is warm.
+fn with_warm(full: &[&str]) -> World {
+    let all = full.iter().fold(world().leader("a"), |all, name| all.standby(name, lag(0))).standby("w", lag(0));
+    let all = all.recorded(|record| {
+        (record.spec.members, record.spec.warm) = (full.len() as u8 + 1, 1);
+        record.configs[0].sync_set = set(full, 1);
+        record.extras.duties.insert(member("w"), Duty::Warm);
+    });
+    all.with_primary(|primary| primary.sync_set = Some(set(full, 1)))
+}
+
+fn assigned(name: &str, duty: Duty) -> ClusterChange {
+    ClusterChange::Extra { step: ExtraStep::Assign { member: member(name), duty } }
+}
+
+fn lose(world: World, name: &str) -> World {
+    let is_other = |id| id != member(name);
+    world
+        .with_primary(|primary| primary.senders.retain(|one| one.incarnation.is_none_or(|it| is_other(it.member))))
+        .gone(name)
+}
+
+#[test]
+fn a_warm_standby_neither_counts_nor_serves_until_it_becomes_a_reader() {
+    let mut world = with_warm(&["b", "c"]);
+    assert_eq!((world.decide().change, world.findings()), (None, vec![]));
+    assert!(!world.record.readable_standbys().contains(&member("w")));
+
+    world.record.extras.readers = 1;
+    assert_eq!(world.decide_and_apply(), Ok(Some(assigned("w", Duty::Reader))));
+    assert!(world.record.readable_standbys().contains(&member("w")) && world.record.lacks_extras());
+    assert_eq!(world.decide().change, None, "a reader does not join the sync set either");
+
+    world.record.extras.readers = 0;
+    assert_eq!(world.decide_and_apply(), Ok(Some(assigned("w", Duty::Warm))));
+    assert_eq!(world.decide().change, None);
+}
+
+#[test]
+fn the_record_keeps_extra_standbys_and_the_sync_set_apart() {
+    let mut world = with_warm(&["b", "c"]);
+    let epoch = world.record.epoch;
+    assert!(world.apply(ClusterChange::SetSyncSet { epoch, set: set(&["b", "c", "w"], 1) }).is_err());
+    assert!(world.apply(assigned("a", Duty::Warm)).is_err());
+    world.record.spec.members = 2;
+    world.apply(ClusterChange::MarkLeaving { member: member("b"), instead_of: None }).unwrap();
+    assert!(world.apply(assigned("b", Duty::Warm)).is_err(), "it still counts");
+}
+
+#[test]
+fn an_election_neither_waits_for_an_extra_standby_nor_chooses_it() {
+    let open = || {
+        let open = with_warm(&["b", "c"]).gone("a").electing(EpochReason::NodeLost, None);
+        let epoch = open.record.epoch.0;
+        (open.promised("b", epoch, at(2, 6000)).promised("c", epoch, at(2, 5000)), epoch)
+    };
+    for mut world in [open().0, open().0.promised("w", open().1, at(2, 7000))] {
+        let Some(ClusterChange::Choose { leader, sync_set, .. }) = world.decide().change else { panic!("no choice") };
+        assert_eq!((leader.member, sync_set), (member("b"), set(&["c"], 1)));
+    }
+}
+
+#[test]
+fn an_extra_standby_fills_in_only_when_commits_would_wait() {
+    let fills_in = |mut world: World| world.decide().change == Some(assigned("w", Duty::Full));
+    assert!(!fills_in(lose(with_warm(&["b"]), "b")), "it may return");
+    assert!(fills_in(lose(with_warm(&["b"]), "b").later(MINUTE)));
+    assert!(!fills_in(lose(with_warm(&["b", "c"]), "b").later(MINUTE)));
+    assert!(!fills_in(
+        lose(with_warm(&["b"]), "b").later(MINUTE).recorded(|record| record.spec.replace_after.0 = None)
+    ));
+}
+
+#[test]
+fn an_early_copy_stays_until_the_silent_member_reports() {
+    let early = || {
+        with_warm(&["b", "c"]).recorded(|record| {
+            record.spec.warm = 0;
+            record.extras.early_copies.insert(member("w"), member("b"));
+        })
+    };
+    assert_eq!(lose(early(), "b").decide().change, None);
+    let mut back = early();
+    assert_eq!(back.decide_and_apply(), Ok(Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None })));
+    assert_eq!(back.decide().change, None, "the full members have not been healthy for long");
+    assert_eq!(
+        back.later(MINUTE).decide().change,
+        Some(ClusterChange::RemoveMember { member: member("w"), lost: false })
+    );
+}
