@@ -47,6 +47,8 @@ pub trait Backend: Send + Sync + 'static {
     fn access(&self) -> &dyn AccessService;
     /// Links, logical imports and verifications.
     fn links(&self) -> &dyn crate::links::LinkService;
+    /// The decisions of the autoscaler, and the figures that users post for it.
+    fn autoscale(&self) -> &dyn crate::autoscale::AutoscaleService;
     /// Webhooks, and their test messages.
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService;
     /// The nodes' reports and the controller's findings. Only the controller has them.

@@ -22,6 +22,8 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
     }
     match route.strip_prefix("/v1/clusters/{cluster}").unwrap_or(route) {
         "/backups/verify" | "/plan" | "/v1/repository-previews" => Effect::Nothing,
+        // A posted figure is a measurement. An audit of each would write to Raft at rest; the change of size has its own event.
+        "/autoscale/figures" => Effect::Nothing,
         "/roles" => Effect::Outside("create or alter role"),
         "/roles/{role}" => Effect::Outside("drop role"),
         "/databases" => Effect::Outside("create or alter database"),

@@ -5,6 +5,7 @@
 
 pub mod access;
 pub mod audit;
+pub mod autoscale;
 pub mod backend;
 pub mod backups;
 pub mod ca_bundle;
@@ -73,6 +74,7 @@ pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;
 pub use routes::apply::{ExportedView, PlanAction, PlanView, PutParams};
+pub use routes::autoscale::FiguresBody;
 pub use routes::clusters::ForkCluster;
 pub use routes::connection::ConnectionParams;
 pub use routes::leaders::{FailoverBody, SwitchoverBody};

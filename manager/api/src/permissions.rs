@@ -125,6 +125,9 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("POST", "/v1/clusters/{cluster}/undelete", Owner, Cluster),
     ("POST", "/v1/clusters/{cluster}/sleep", Operator, Cluster),
     ("POST", "/v1/clusters/{cluster}/wake", Operator, Cluster),
+    // Autoscaling.
+    ("GET", "/v1/clusters/{cluster}/autoscale", Viewer, Cluster),
+    ("POST", "/v1/clusters/{cluster}/autoscale/figures", Operator, Cluster),
     // Queries.
     ("GET", "/v1/clusters/{cluster}/queries", Operator, Cluster),
     ("DELETE", "/v1/clusters/{cluster}/queries/{pid}", Operator, Cluster),

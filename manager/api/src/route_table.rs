@@ -19,6 +19,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::imports::routes())
         .merge(routes::clusters::routes())
         .merge(routes::apply::routes())
+        .merge(routes::autoscale::routes())
         .merge(routes::clients::routes())
         .merge(routes::dns::routes())
         .merge(routes::sessions::routes())

@@ -1,6 +1,9 @@
 //! The body of a request that changes a cluster's spec.
 
-use crate::view::{ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema};
+use crate::view::{
+    AutoscaleSchema, ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema,
+};
+use pgstead_types::autoscale::Autoscale;
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::memory::MemoryWanted;
@@ -131,6 +134,10 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<IoLimitsSchema>)]
     pub io_limits: Option<IoLimits>,
+    /// Replaces the whole table. `{}` ends autoscaling: the readers leave, and CPU and memory return to the spec's values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<AutoscaleSchema>)]
+    pub autoscale: Option<Autoscale>,
     /// Postgres settings to change; `null` resets one to its default. Other settings are unchanged. The cluster's own
     /// Postgres checks the values before anything is recorded.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -233,6 +240,7 @@ impl SpecChange {
         spec.placement_weights = self.placement_weights.unwrap_or(spec.placement_weights);
         spec.io_limits = self.io_limits.unwrap_or(spec.io_limits);
         spec.roles = self.roles.clone().unwrap_or(spec.roles);
+        spec.autoscale = self.autoscale.unwrap_or(spec.autoscale);
         spec.databases = self.databases.clone().unwrap_or(spec.databases);
         spec.tls = self.tls.clone().unwrap_or(spec.tls);
         spec.clients = self.clients.clone().unwrap_or(spec.clients);

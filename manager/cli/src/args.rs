@@ -3,6 +3,7 @@
 mod access;
 mod address;
 mod apply;
+mod autoscale;
 mod backups;
 mod certificates;
 mod clients;
@@ -40,6 +41,7 @@ pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
 pub use apply::{ApplyArgs, ExportArgs};
+pub use autoscale::{AutoscaleCommands, AutoscaleKeyArgs};
 pub use backups::{
     ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
@@ -125,6 +127,9 @@ pub enum Commands {
     /// Enable, show and disable the WireGuard mesh between the nodes
     #[command(subcommand)]
     Mesh(MeshCommands),
+    /// Explain the size of an autoscaled cluster, and post your own figures for it
+    #[command(subcommand)]
+    Autoscale(AutoscaleCommands),
     /// List volumes, and remove those that belong to no member
     #[command(subcommand)]
     Volume(VolumeCommands),

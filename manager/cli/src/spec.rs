@@ -71,6 +71,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.placement_weights = placement.placement_weights.unwrap_or(spec.placement_weights);
     spec.io_limits = args.io_limits.over(spec.io_limits);
     spec.gateway = args.gateway.over(&spec.gateway).map_err(Failure::usage)?;
+    spec.autoscale = args.autoscale.over(spec.autoscale).map_err(Failure::usage)?.unwrap_or(spec.autoscale);
     spec.logical_replication |= args.logical_replication;
     spec.settings.extend(args.set.iter().cloned());
     // The API checks again; here it needs no server.

@@ -18,6 +18,7 @@ use std::time::Duration;
 mod addresses;
 mod advice;
 mod apply;
+mod autoscale;
 mod edges;
 mod events;
 mod findings;

@@ -54,3 +54,5 @@ pub use situations::rollback::{CLIENT_HOLD_MAX, RollbackStep, check_accepts_no_c
 pub use situations::switchover_check::{Overrule, SwitchoverCheck, check_switchover, closest_standby};
 pub use situations::upgrade::{could_serve_again, decide_upgrade};
 pub use timeouts::Policy;
+
+pub use situations::autoscale::{Autoscaler, ScalingRound};

@@ -60,6 +60,10 @@ impl Backend for NodeBackend {
         RaftSeen { voters: self.consensus.membership().voters, no_quorum: self.reachability.no_quorum() }
     }
 
+    fn autoscale(&self) -> &dyn pgstead_api::autoscale::AutoscaleService {
+        self
+    }
+
     fn webhooks(&self) -> &dyn pgstead_api::webhooks::WebhookService {
         self
     }
@@ -122,6 +126,7 @@ impl Backend for NodeBackend {
             observations.findings.extend(finding);
         }
         observations.findings.extend(pgstead_core::sessions_not_kept(&record, &view.observed, &self.policy));
+        observations.findings.extend(self.autoscaling.findings.borrow().iter().cloned());
         observations.findings.extend(pgstead_core::replay_findings(&record));
         observations.findings.extend(pgstead_core::address_findings(&record, &view.observed, &self.policy));
         observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));

@@ -2,6 +2,7 @@
 //! This crate does no I/O: it opens no file or socket, and only `time` reads a clock.
 
 pub mod access;
+pub mod autoscale;
 pub mod backups;
 pub mod finding;
 pub mod followers;

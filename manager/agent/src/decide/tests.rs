@@ -112,6 +112,7 @@ pub(crate) fn record() -> ClusterRecord {
         conversion: None,
         followers: Default::default(),
         unproven: None,
+        scaled: Default::default(),
         following: None,
         seal: None,
         sleep: Default::default(),

@@ -7,6 +7,7 @@ mod access;
 mod addresses;
 mod answer;
 mod apply;
+mod autoscale;
 mod backups;
 mod calls;
 mod certificates;

@@ -32,6 +32,7 @@ use tower::ServiceExt;
 
 mod access;
 mod audit;
+mod autoscale;
 mod backups;
 mod edges;
 mod fleet;
@@ -84,6 +85,9 @@ impl Backend for Fake {
     }
     fn raft(&self) -> RaftSeen {
         self.state().raft.clone()
+    }
+    fn autoscale(&self) -> &dyn crate::autoscale::AutoscaleService {
+        self
     }
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService {
         self

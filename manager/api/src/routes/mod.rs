@@ -3,6 +3,7 @@
 pub mod access_tokens;
 pub mod addresses;
 pub mod apply;
+pub(crate) mod autoscale;
 pub mod backups;
 pub mod certificates;
 mod client_warnings;

@@ -96,6 +96,10 @@ pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<V
             fields.remove("clients");
             fields
                 .extend(spec.clients.in_words().into_iter().map(|(key, text)| (format!("clients.{key}"), text.into())));
+            fields.remove("autoscale");
+            fields.extend(
+                spec.autoscale.in_words().into_iter().map(|(key, text)| (format!("autoscale.{key}"), text.into())),
+            );
             fields.remove("gateway");
             fields
                 .extend(spec.gateway.in_words().into_iter().map(|(key, text)| (format!("gateway.{key}"), text.into())));

@@ -91,6 +91,7 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         roles: serde_json::from_str(r#"{"reporter":{}}"#).unwrap(),
         databases: serde_json::from_str(r#"{"shop":{}}"#).unwrap(),
         io_limits: serde_json::from_str(r#"{"read_iops":4000}"#).unwrap(),
+        autoscale: serde_json::from_str(r#"{"readers":"0..3"}"#).unwrap(),
         tls: serde_json::from_str(r#"{"names":["db.example.com"]}"#).unwrap(),
         gateway: serde_json::from_str(r#"{"pool":"transaction"}"#).unwrap(),
         clients: serde_json::from_str(r#"{"allow":[]}"#).unwrap(),

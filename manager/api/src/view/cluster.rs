@@ -1,5 +1,6 @@
 //! A cluster as the API shows it: its leader, its sync set, each member's state, and the commits that losing the leader would lose.
 
+use super::autoscale::ScaledView;
 use super::backups::{ProtectionView, RestoredView, protection};
 use super::durability;
 use super::losses::{LossView, losses};
@@ -53,6 +54,9 @@ pub struct ClusterView {
     pub sleep: Option<super::sleep::SleepView>,
     #[schema(value_type = SpecSchema)]
     pub spec: ClusterSpec,
+    /// The chosen size, if the spec has `autoscale`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scaled: Option<ScaledView>,
     pub ports: PortsView,
     /// Increases with every change of leader.
     #[schema(value_type = u64)]
@@ -276,6 +280,7 @@ impl ClusterView {
             }),
             spec: cluster.spec.clone(),
             reads: world.record.spans_regions(cluster).then(|| cluster.reads()),
+            scaled: (!cluster.spec.autoscale.is_off()).then(|| ScaledView::new(cluster)),
             ports: PortsView {
                 postgres: cluster.ports.postgres,
                 read_write: cluster.ports.read_write,

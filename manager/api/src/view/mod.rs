@@ -4,6 +4,7 @@
 
 mod access;
 mod address;
+mod autoscale;
 mod backups;
 mod certificates;
 mod clients;
@@ -57,6 +58,9 @@ mod writes;
 pub(crate) use access::node_named;
 pub use access::{AccessTokenView, IssuedTokenView, JoinTokenView, PasswordReadView, RevokedView};
 pub use address::{AddressBody, AddressNodeView, AddressView};
+pub use autoscale::{
+    AutoscaleSchema, AutoscaleView, MemberLoadView, PostedView, ScaledResourceView, ScaledView, SizeView,
+};
 pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,

@@ -1,6 +1,6 @@
 //! A cluster's spec, as the API's description shows it.
 
-use super::{ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema};
+use super::{AutoscaleSchema, ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::placement::PlacementWeights;
 use pgstead_types::replace_after::ReplaceAfter;
@@ -168,6 +168,9 @@ pub struct SpecSchema {
     /// it runs. By default there is no limit.
     #[schema(required = false)]
     io_limits: IoLimitsSchema,
+    /// The bounds within which pgstead chooses the readers, CPU and memory. By default the size is fixed.
+    #[schema(required = false)]
+    autoscale: AutoscaleSchema,
     /// Roles that must exist besides the owner, by name. Other roles are left alone.
     #[schema(required = false)]
     roles: BTreeMap<String, RoleSchema>,

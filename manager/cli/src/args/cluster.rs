@@ -5,8 +5,8 @@ use super::certificates::CertificateCommands;
 use super::common::setting;
 use super::home::HomeArgs;
 use super::{
-    BackupPolicyArgs, ConnectionArgs, GatewayKeyArgs, IoLimitArgs, PasswordArgs, PlacementArgs, RestoreArgs,
-    TargetArgs, WaitArgs,
+    AutoscaleKeyArgs, BackupPolicyArgs, ConnectionArgs, GatewayKeyArgs, IoLimitArgs, PasswordArgs, PlacementArgs,
+    RestoreArgs, TargetArgs, WaitArgs,
 };
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
@@ -360,6 +360,8 @@ pub struct CreateArgs {
     pub io_limits: IoLimitArgs,
     #[command(flatten)]
     pub gateway: GatewayKeyArgs,
+    #[command(flatten)]
+    pub autoscale: AutoscaleKeyArgs,
     /// A spec in TOML or JSON, or - for standard input; other options override it
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
@@ -526,6 +528,8 @@ pub struct UpdateArgs {
     pub io_limits: IoLimitArgs,
     #[command(flatten)]
     pub gateway: GatewayKeyArgs,
+    #[command(flatten)]
+    pub autoscale: AutoscaleKeyArgs,
     /// Change a Postgres setting; may be repeated. Postgres checks the value first
     #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
     pub set: Vec<(String, String)>,

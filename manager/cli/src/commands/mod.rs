@@ -3,6 +3,7 @@
 pub mod access;
 mod address;
 mod apply;
+mod autoscale;
 pub mod backup;
 mod bird;
 pub mod ca;
@@ -95,6 +96,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Member(command) => member::run(command, client, screen).await,
         Commands::Mesh(command) => mesh::run(command, client, screen).await,
         Commands::Ports(command) => ports::run(command, client, screen).await,
+        Commands::Autoscale(command) => autoscale::run(command, client, screen).await,
         Commands::SharedPort(command) => shared_port::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,

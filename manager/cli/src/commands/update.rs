@@ -91,6 +91,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         || change.databases.is_some()
         || change.clients.is_some()
         || change.tls.is_some()
+        || change.autoscale.is_some()
         || change.gateway.is_some();
     let changes_settings =
         !change.settings.is_empty() || change.memory.is_some() || change.maintenance_window.is_some() || names_objects;
@@ -110,7 +111,8 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
     // These changes resend values as they were read, so they apply only if the spec is still unchanged.
-    let updated = match change.io_limits.is_some() || change.gateway.is_some() || args.file.is_some() {
+    let resends_table = change.io_limits.is_some() || change.gateway.is_some() || change.autoscale.is_some();
+    let updated = match resends_table || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
     };
@@ -201,6 +203,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         true => file.gateway,
         false => Some(args.gateway.over(file.gateway.as_ref().unwrap_or(&held.gateway)).map_err(Failure::usage)?),
     };
+    let autoscale = args.autoscale.over(file.autoscale.unwrap_or(held.autoscale)).map_err(Failure::usage)?;
     let mut settings = file.settings;
     settings.extend(args.set.iter().map(|(name, value)| (name.clone(), Some(value.clone()))));
     settings.extend(args.unset.iter().map(|name| (name.clone(), None)));
@@ -234,6 +237,7 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         drills: args.backup.drills.or(file.drills),
         build_from: args.backup.build_from.clone().or(file.build_from),
         tls: tls.or(file.tls),
+        autoscale: autoscale.or(file.autoscale),
         roles: file.roles,
         databases: file.databases,
         clients: file.clients,

@@ -175,6 +175,9 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         facts.push(("io limits", format!("{}, for each member", view.spec.io_limits)));
     }
     facts.extend(view.reads.map(|reads| ("reads", reads.in_words().to_string())));
+    if let Some(scaled) = &view.scaled {
+        facts.extend([("autoscale", keys_and_values(&view.spec.autoscale.in_words())), ("size", scaled.in_words())]);
+    }
     if !view.spec.gateway.is_default() {
         facts.push(("gateway", keys_and_values(&view.spec.gateway.in_words())));
     }

@@ -1,6 +1,7 @@
 //! Tables for people, readable at 100 columns. Pure: a view and a width in, text out.
 
 mod access;
+mod autoscale;
 mod backups;
 mod certificates;
 mod clients;
@@ -30,6 +31,7 @@ pub mod upgrades;
 mod webhooks;
 
 pub use access::{about_issued, access_token, access_tokens, join_tokens, revoked};
+pub use autoscale::{autoscale, posted_figures};
 pub use backups::{
     archives, backup, no_subscription_workers, reach, reach_before_deletion, repositories, repository, restore,
 };

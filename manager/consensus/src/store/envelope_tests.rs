@@ -609,6 +609,20 @@ fn the_steps_of_a_sleep_keep_their_stored_form() {
 }
 
 #[test]
+fn the_steps_of_autoscaling_keep_their_stored_form() {
+    use serde_json::json;
+    for step in [
+        json!({ "step": "resize", "resource": "cpu", "to": 1500, "figures": "1 now", "memory_short_at": null }),
+        json!({ "step": "grow_leader" }),
+        json!({ "step": "note_readers_built", "took_s": 90 }),
+    ] {
+        let stored = json!({ "change": "autoscale", "step": step });
+        let change: ClusterChange = serde_json::from_value(stored.clone()).unwrap();
+        assert_eq!(serde_json::to_value(change).unwrap(), stored);
+    }
+}
+
+#[test]
 fn the_steps_of_a_minor_upgrade_keep_their_stored_form() {
     use serde_json::json;
     let id = "00000000-0000-0000-0000-000000000001";

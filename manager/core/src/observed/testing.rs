@@ -99,6 +99,7 @@ pub(crate) fn world() -> World {
         conversion: None,
         followers: Default::default(),
         unproven: None,
+        scaled: Default::default(),
         following: None,
         seal: None,
         sleep: Default::default(),

@@ -1,5 +1,6 @@
 //! One file for each situation that a cluster can be in. Each turns the record and the nodes' reports into a plan.
 
+pub(crate) mod autoscale;
 pub mod cascade;
 pub mod certificate_stage;
 pub mod change_leader;

@@ -5,6 +5,7 @@ mod admission;
 mod admit_edges;
 pub mod admit_nodes;
 mod audit;
+mod autoscale;
 pub mod backups;
 pub mod certificates;
 pub mod client_rules;

@@ -52,6 +52,7 @@ pub struct NodeBackend {
     /// Why clusters lack readers or warm standbys. Only the controller has entries.
     pub extra_findings: watch::Sender<Vec<Finding>>,
     pub source_findings: SourceFindings,
+    pub autoscaling: super::in_progress::scaling::Autoscaling,
     pub rollbacks: PendingRollbacks,
     pub forks: Forks,
     /// Why leaders are not at home, and why members have not moved to their regions. Only the controller has entries.
@@ -198,6 +199,9 @@ impl NodeBackend {
 
     /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
+        if !spec.autoscale.is_off() {
+            self.check_knows_fleet("a spec with [autoscale]")?;
+        }
         if !spec.survive.is_host() {
             self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
         }

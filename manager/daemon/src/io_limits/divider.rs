@@ -77,11 +77,13 @@ impl Divider {
         for (cluster, member) in record.clusters_on(self.consensus.node()) {
             let (short, long) = usage.members.get(&member.id).map(|used| (used.short, used.long)).unwrap_or_default();
             let reserved = cluster.reservation();
+            // A leader gets more CPU only after its standbys.
+            let cpu = reserved.cpu.min(cluster.cpu_of(member.id).unwrap_or_default());
             // On a shared file system, throttled writes would stall the journal, and with it the standbys of other clusters.
             let has_own_file_system = self.storage.limits_size(member.volume);
             let tenant = Tenant {
                 weight: cluster.spec.share_weight().into(),
-                reserved: Amounts([reserved.cpu.0.into(), reserved.memory.0, 0, 0]),
+                reserved: Amounts([cpu.0.into(), reserved.memory.0, 0, 0]),
                 recent: amounts(&short),
                 sustained: amounts(&long),
                 written: bytes(short.disk_write),

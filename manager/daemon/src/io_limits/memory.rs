@@ -89,7 +89,8 @@ impl MemoryKeeper {
             let Some(cluster) = now.clusters.get(&self.cluster).filter(|held| held.held(self.member).is_some()) else {
                 return;
             };
-            let (id, revision, limit) = (self.cluster, cluster.revision, cluster.memory_limit().map(|size| size.0));
+            let (id, revision, limit) =
+                (self.cluster, cluster.revision, cluster.memory_limit_of(self.member).map(|size| size.0));
             let (groups, member) = (self.groups.clone(), self.member);
             let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
             let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));

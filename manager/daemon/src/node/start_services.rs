@@ -227,6 +227,7 @@ impl<'a> Services<'a> {
             draining: Draining::default(),
             extra_findings: Default::default(),
             source_findings: Default::default(),
+            autoscaling: Default::default(),
             rollbacks: PendingRollbacks::default(),
             forks: Forks::default(),
             region_findings: Default::default(),
@@ -341,6 +342,7 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.clone().run_minor_upgrades(stop.clone()));
         tokio::spawn(backend.clone().keep_postgres_copies(stop.clone()));
         tokio::spawn(backend.clone().run_drills(stop.clone()));
+        tokio::spawn(backend.clone().run_autoscaling(stop.clone()));
         tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
         tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
         tokio::spawn(backend.clone().run_upgrade_forks(stop.clone()));

@@ -68,6 +68,7 @@ fn the_spec_file_page_has_every_key() {
         table_head(&["key", "type", "default", "meaning"]),
         rows(&[], &schemas["ClusterSpec"]),
         rows(&["io_limits"], &schemas["IoLimits"]),
+        rows(&["autoscale"], &schemas["Autoscale"]),
         rows(&["tls"], &schemas["TlsSpec"]),
         rows(&["gateway"], &schemas["GatewaySpec"]),
         rows(&["roles", "NAME"], &schemas["RoleSpec"]),

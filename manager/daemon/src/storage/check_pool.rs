@@ -60,7 +60,7 @@ impl Storage {
 
     pub fn findings(&self) -> Vec<Finding> {
         let seen = self.state().clone();
-        let found = seen.storage.iter().flat_map(findings);
+        let found = seen.storage.iter().flat_map(findings).chain(seen.forecast.finding(&self.pool));
         let not_backed_up = seen.backups.finding(&self.pool, Tick::now());
         let keys = seen.keys.findings(&self.pool);
         let failed = seen.failed.map(|why| {
@@ -113,6 +113,7 @@ impl Storage {
                     {
                         let mut seen = self.state();
                         seen.fullness.note(&storage.pool.state, Tick::now());
+                        seen.forecast.note(storage.pool.used, storage.pool.free, Tick::now(), now);
                         seen.note_check(begun, storage);
                         if due.is_empty() {
                             seen.not_taken.clear();

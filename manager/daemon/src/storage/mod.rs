@@ -2,6 +2,7 @@
 //! its volume. This module does the work that needs a view of the whole pool.
 
 mod check_pool;
+mod fill_forecast;
 mod findings;
 mod key_rotation;
 pub mod metadata_backups;
@@ -64,6 +65,7 @@ pub struct Seen {
     not_taken: Vec<(ClusterId, MemberId, String)>,
     /// How full the pool is reported to be in its members' reports. The level rises at once, and falls only after a delay.
     fullness: Fullness,
+    forecast: fill_forecast::FillForecast,
     /// The volumes whose members stream or lead again, so that the snapshots from before their rewinds may be removed.
     settled: BTreeSet<VolumeId>,
     /// The member whose data is being copied now, for a snapshot in a directory pool.

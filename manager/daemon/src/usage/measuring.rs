@@ -133,7 +133,7 @@ impl Measuring {
 }
 
 fn is_autoscaled(cluster: &ClusterRecord) -> bool {
-    cluster.extras.readers > 0
+    !cluster.spec.autoscale.is_off()
 }
 
 fn calc_peak(cluster: &ClusterRecord, member: MemberId, at: HalfHour, used: &Figures) -> Peak {

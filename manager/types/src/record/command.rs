@@ -568,6 +568,10 @@ pub enum ClusterChange {
     AnnounceStop {
         member: MemberId,
     },
+    /// Changes the size within the bounds of `[autoscale]`. Needs the format version [`super::FLEET`].
+    Autoscale {
+        step: crate::autoscale::ScalingStep,
+    },
     /// A step of a minor upgrade. It needs the format version [`crate::record::MOVING`].
     MinorVersion {
         minor: super::state::minor_version::MinorChange,

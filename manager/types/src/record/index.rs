@@ -15,6 +15,8 @@ type Clusters = SharedMap<ClusterId, ClusterRecord>;
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Key {
+    /// The cluster has `[autoscale]`, or volumes that grow automatically.
+    Scales,
     /// The node has a volume of the cluster.
     Node(NodeId),
     /// A current or departed member.
@@ -39,6 +41,9 @@ fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
     let is_in_rollback = cluster.takes_place.is_some() || cluster.aside.is_some();
     if is_in_rollback || cluster.following.is_some() || !cluster.guests.is_empty() {
         keys.insert(Key::Paired);
+    }
+    if !cluster.spec.autoscale.is_off() || cluster.spec.volume_limit.is_some() {
+        keys.insert(Key::Scales);
     }
     keys
 }

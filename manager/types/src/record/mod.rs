@@ -299,6 +299,13 @@ impl Record {
     pub fn cluster_named(&self, name: &str) -> Option<&ClusterRecord> {
         self.clusters_with(Key::Name(name.to_string())).next()
     }
+    /// The clusters that have `[autoscale]`, or volumes that grow automatically.
+    pub fn scaling_clusters(&self) -> std::vec::IntoIter<&ClusterRecord> {
+        self.clusters_with(Key::Scales)
+    }
+    pub fn count_scaling_clusters(&self) -> usize {
+        self.index.find(&self.clusters, &Key::Scales).len()
+    }
     /// The cluster of a current or departed member.
     pub fn cluster_of_member(&self, member: MemberId) -> Option<&ClusterRecord> {
         self.clusters_with(Key::Member(member)).next()

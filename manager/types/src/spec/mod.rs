@@ -1,5 +1,6 @@
 //! A cluster's spec: the configuration that a user asks for. Every field is validated here before it is recorded.
 
+mod autoscale;
 mod bounds;
 mod choices;
 mod client_sessions;
@@ -18,6 +19,7 @@ mod resources;
 mod spread;
 pub mod tls;
 
+use crate::autoscale::Autoscale;
 use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
 use crate::position::Bytes;
 use crate::resources::Cpus;
@@ -191,6 +193,9 @@ pub struct ClusterSpec {
     /// Limits on the disk I/O of each member's Postgres. By default there are none.
     #[serde(default, skip_serializing_if = "IoLimits::is_none")]
     pub io_limits: IoLimits,
+    /// The bounds within which the controller chooses the readers, CPU and memory.
+    #[serde(default, skip_serializing_if = "Autoscale::is_off")]
+    pub autoscale: Autoscale,
     /// Roles that pgstead creates besides the owner. Other roles are not touched.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub roles: Roles,
@@ -270,6 +275,7 @@ impl ClusterSpec {
             storage_class: None,
             placement_weights: PlacementWeights::default(),
             io_limits: IoLimits::default(),
+            autoscale: Autoscale::default(),
             roles: Roles::new(),
             databases: Databases::new(),
         }
@@ -419,6 +425,7 @@ impl ClusterSpec {
         check_objects(&self.roles, &self.databases)?;
         self.clients.check()?;
         self.gateway.check()?;
+        self.check_autoscale()?;
         if self.slot_wal_budget != WalBudget::Auto && self.setting("max_slot_wal_keep_size").is_some() {
             return Err(SpecError::TwoWalBudgets { budget: self.slot_wal_budget });
         }

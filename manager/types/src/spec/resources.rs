@@ -15,7 +15,7 @@ impl ClusterSpec {
 
     /// Whether a request for this spec is refused if a node lacks room. A spec that earlier builds accept only gets a warning.
     pub fn must_fit(&self) -> bool {
-        self.names_resource_keys() || !self.sleep_after.is_off() || self.warm > 0
+        self.names_resource_keys() || !self.sleep_after.is_off() || self.warm > 0 || !self.autoscale.is_off()
     }
 
     /// `weight`, with the default filled in.

@@ -134,6 +134,11 @@ fn notes(cluster: &ClusterView, progress: Option<&str>, now: WallTime) -> Markup
                 (units::time(&scheduled.not_before, now)) " UTC."
             }
         }
+        @if let Some(scaled) = &cluster.scaled {
+            p.note.info #autoscale {
+                "Autoscaling: " (scaled.in_words()) ". " code { "pgstead autoscale explain " (cluster.name) } " gives the reasons."
+            }
+        }
         @if let Some(other) = &cluster.kept_aside_by {
             p.note.info #aside { (link(&other.name)) " has taken this cluster's place, and its clients." }
         }

@@ -278,6 +278,8 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         sync_replicas: source.sync_replicas.filter(|_| is_same_size),
         zones_min: source.zones_min.filter(|zones| *zones <= members),
         snapshots: SnapshotSchedule::Off,
+        // A copy has other clients than its source, and often one member and another memory size.
+        autoscale: Default::default(),
         // The server names lead to the source, often through a load balancer that knows only the source's ports.
         tls: Default::default(),
         // No firewall could keep clients from the copy, which may have old data and old passwords.

@@ -6,4 +6,5 @@ pub mod drills;
 pub mod forks;
 pub mod links;
 pub mod rollbacks;
+pub mod scaling;
 pub mod sources;

@@ -1,10 +1,11 @@
-//! Grows a member's volume to the size in the spec, and automatically when it is nearly full. Each member has a separate task for this, so
-//! the volume can grow during a long copy, and no step waits for it.
+//! Grows a member's volume to the size in the spec, and automatically when it is nearly full or fills fast. Each member has a separate
+//! task for this, so the volume can grow during a long copy, and no step waits for it.
 
 use crate::error_chain::chain;
 use crate::stop_signal::stopped;
 use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::autoscale::Trend;
 use pgstead_types::record::MemberRecord;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick, VolumeId};
@@ -22,6 +23,10 @@ use tokio::task::JoinHandle;
 const LOOK: Duration = Duration::from_secs(2);
 /// How long to wait after an extension of the volume has failed or was refused. An operator may free space in the meantime.
 const RETRY: Duration = Duration::from_secs(30);
+/// A volume grows when it would be full within this time. That leaves an operator time to act if the pool refuses.
+const AHEAD: Duration = Duration::from_secs(600);
+/// Volumes never shrink, so only growth that lasts for at least a quarter of this time counts.
+const TREND_WINDOW: Duration = Duration::from_secs(300);
 
 /// The size and free space of a member's data volume and WAL volume. Clones share the state.
 #[derive(Clone, Default)]
@@ -188,9 +193,15 @@ impl Grower {
         let free = measured(path, &mut look.measuring).await;
         self.growth.change(part, |seen| seen.free = free);
         // The WAL volume grows automatically only during a base copy, because all WAL written meanwhile is kept until the copy ends.
-        let grows = part == Part::Wal && self.growth.copying.load(Ordering::Relaxed);
+        let copying = self.growth.copying.load(Ordering::Relaxed);
+        let grows = part == Part::Wal && copying;
         let low = free.filter(|free| grows && spec.volume_growth.is_low(size, *free));
-        let to = match wanted(spec, part, size, free).or(low.map(|_| spec.volume_growth.grown(size))) {
+        if copying {
+            // A copy fills the volume fast, but ends at the size of its source.
+            look.used = Trend::default();
+        }
+        let counted = free.map(|free| look.free_by_forecast(size, free, Tick::now()));
+        let to = match wanted(spec, part, size, counted).or(low.map(|_| spec.volume_growth.grown(size))) {
             Some(to) => to,
             None if look.checked => {
                 self.growth.change(part, |seen| seen.failed = None);
@@ -236,11 +247,18 @@ struct Look {
     /// Whether the driver has confirmed the volume's size since the daemon started.
     checked: bool,
     measuring: Measuring,
+    used: Trend,
 }
 
 impl Look {
     fn at(part: Part) -> Self {
-        Self { part, checked: false, measuring: None }
+        Self { part, checked: false, measuring: None, used: Trend::default() }
+    }
+
+    /// The free space, or none if the volume would be full within [`AHEAD`].
+    fn free_by_forecast(&mut self, size: Bytes, free: Bytes, now: Tick) -> Bytes {
+        self.used.note(now, size.0.saturating_sub(free.0), TREND_WINDOW);
+        if self.used.rise_in(AHEAD) >= free.0 { Bytes(0) } else { free }
     }
 }
 
@@ -367,6 +385,20 @@ mod tests {
         assert_eq!(to(&spec, 80, 5), Some(100), "what was asked for is at hand");
         let other = ClusterSpec { volume_growth: "below 5% add 10GB".parse().unwrap(), ..spec };
         assert_eq!((to(&other, 100, 5), to(&other, 100, 4)), (None, Some(110)));
+    }
+
+    #[test]
+    fn a_volume_that_fills_fast_grows_ten_minutes_ahead() {
+        let first_growth = |used_gib: fn(u64) -> u64| {
+            let (mut look, size) = (Look::at(Part::Data), Bytes(1000 * GIB));
+            (0..900).step_by(2).find(|second| {
+                let free = Bytes(size.0 - used_gib(*second) * GIB);
+                let counted = look.free_by_forecast(size, free, Tick::from_millis(second * 1000));
+                wanted(&spec(None, Some("2TB")), Part::Data, size, Some(counted)).is_some()
+            })
+        };
+        assert_eq!(first_growth(|second| second), Some(400));
+        assert_eq!(first_growth(|second| if second < 300 { 0 } else { 700 }), None, "one jump is no trend");
     }
 
     #[test]

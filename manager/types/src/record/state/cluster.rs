@@ -8,6 +8,7 @@ use super::pending_requests::{Aside, Deleted, Planned, Restart, Switchover, Take
 use super::repository::{CatchUp, Restored};
 use super::secrets::ClusterSecrets;
 use super::sessions::KeptSessions;
+use crate::autoscale::Scaled;
 use crate::followers::Followers;
 use crate::ids::{ClusterId, Incarnation, MemberId, NodeId, OperationId, SnapshotId};
 use crate::position::{Epoch, Lsn, Position, Timeline};
@@ -95,6 +96,9 @@ pub struct ClusterRecord {
     /// The spec's Postgres settings have changed, and not every member was started with the new ones yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unproven: Option<Unproven>,
+    /// The size that autoscaling has chosen. It needs the format version [`crate::record::FLEET`].
+    #[serde(default, skip_serializing_if = "Scaled::is_default")]
+    pub scaled: Scaled,
     #[serde(default, skip_serializing_if = "Followers::is_empty")]
     pub followers: Followers,
     /// Set exactly while the leadership is [`Leadership::Following`].

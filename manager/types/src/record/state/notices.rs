@@ -4,6 +4,7 @@
 use crate::backups::BackupEnd;
 use crate::finding::{Finding, Severity};
 use crate::ids::{ClusterId, MemberId, NodeId};
+use crate::position::Bytes;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -98,6 +99,12 @@ pub enum Notice {
     },
     NodeReachable {
         node: NodeId,
+    },
+    /// Unlike the others, this notice makes an event each time. It needs the format version [`crate::record::FLEET`].
+    VolumeGrew {
+        member: MemberId,
+        from: Bytes,
+        to: Bytes,
     },
     BackupEnded {
         end: BackupEnd,

@@ -10,7 +10,11 @@ impl ClusterRecord {
         if self.lifecycle != Lifecycle::Active {
             return Reservation::NONE;
         }
-        let asked = self.spec.reservation();
+        let of_spec = self.spec.reservation();
+        let asked = Reservation {
+            cpu: self.scaled.cpu.unwrap_or(of_spec.cpu),
+            memory: self.scaled.memory.map_or(of_spec.memory, |size| size.0),
+        };
         // Members keep the former memory size until they restart, and return to it if they do not start with the new one.
         let former = self.unproven.as_ref().and_then(|unproven| unproven.memory).map(|size| size.0);
         Reservation { memory: asked.memory.max(former.unwrap_or_default()), ..asked }

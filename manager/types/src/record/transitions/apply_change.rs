@@ -147,6 +147,7 @@ impl ClusterRecord {
                 self.drop_unfinished_seal(failure.as_deref().unwrap_or("its leader was not stopped"), outcome);
                 Ok(())
             }
+            ClusterChange::Autoscale { step } => self.take_scaling_step(step, outcome),
             ClusterChange::MinorVersion { minor } => self.change_minor(minor, outcome),
             ClusterChange::EndSwitchover { failure } => {
                 let ended = self.switchover.take().ok_or_else(|| conflict("no switchover is under way"))?;

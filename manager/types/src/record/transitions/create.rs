@@ -123,6 +123,7 @@ impl Record {
             conversion: None,
             followers: Default::default(),
             unproven: None,
+            scaled: Default::default(),
             following: None,
             seal: None,
             sleep: Default::default(),

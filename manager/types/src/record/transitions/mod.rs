@@ -5,6 +5,7 @@ mod announced_stops;
 pub(super) mod apply;
 mod apply_change;
 mod audit;
+mod autoscale;
 mod backups;
 mod ca_rotation;
 mod cascade;

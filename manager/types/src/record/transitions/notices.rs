@@ -3,7 +3,8 @@
 
 use crate::backups::BackupEnd;
 use crate::finding::Finding;
-use crate::ids::NodeId;
+use crate::ids::{MemberId, NodeId};
+use crate::position::Bytes;
 use crate::record::refusal::conflict;
 use crate::record::state::event_data::{EventData, NamedMember};
 use crate::record::state::notices::{
@@ -11,6 +12,7 @@ use crate::record::state::notices::{
     OPEN_FINDINGS_MAX, OpenFinding,
 };
 use crate::record::{Record, Refusal};
+use crate::spec_values::size::VolumeSize;
 use crate::time::WallTime;
 
 impl Record {
@@ -37,10 +39,19 @@ impl Record {
                     self.note_unreachable(at, *node, *since, *last_report_at);
                 }
                 Notice::NodeReachable { node } => self.note_reachable(at, *node),
+                Notice::VolumeGrew { member, from, to } => self.note_volume_growth(at, *member, *from, *to),
                 Notice::BackupEnded { end } => self.note_backup_end(at, end),
             }
         }
         Ok(())
+    }
+
+    fn note_volume_growth(&mut self, at: WallTime, id: MemberId, from: Bytes, to: Bytes) {
+        let held = self.cluster_of_member(id).and_then(|cluster| Some((cluster.id, cluster.held(id)?.clone())));
+        let Some((cluster, member)) = held else { return };
+        let message = format!("the volume of {} grew from {} to {}", member.name, VolumeSize(from), VolumeSize(to));
+        let data = EventData { member: Some(NamedMember { id, name: member.name }), ..EventData::default() };
+        self.note_with(at, "volume_grew", message, Some(cluster), Some(member.node), data);
     }
 
     fn raise_finding(&mut self, at: WallTime, finding: &Finding, since: WallTime) {
@@ -77,7 +88,7 @@ impl Record {
         let cluster = key.cluster.or(holder.map(|cluster| cluster.id));
         let node = key.node.or(held.map(|member| member.node));
         // A member that has left the record keeps its id in the event, so that a program can match the two events of a finding.
-        let name = |id: crate::MemberId| held.map_or_else(|| id.to_string(), |member| member.name.clone());
+        let name = |id: MemberId| held.map_or_else(|| id.to_string(), |member| member.name.clone());
         let member = key.member.map(|id| NamedMember { id, name: name(id) });
         let data = EventData {
             member,

@@ -43,6 +43,7 @@ impl Record {
         // A cluster that is older than the quota may keep a spec that cannot be counted, but it gets no more members.
         let stays = held.filter(|held| held.spec.project == spec.project);
         let tolerated = stays.filter(|held| spec.members <= held.spec.members && spec.warm <= held.spec.warm);
+        let tolerated = tolerated.filter(|held| spec.autoscale.readers_max() <= held.spec.autoscale.readers_max());
         let tolerated = tolerated.map(|held| quotas.missing_keys(&held.spec)).unwrap_or_default();
         let missing = Vec::from_iter(quotas.missing_keys(spec).into_iter().filter(|key| !tolerated.contains(key)));
         if !missing.is_empty() {

@@ -146,6 +146,7 @@ impl ClusterRecord {
             names.join(", ")
         );
         (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
+        self.spec.align_autoscaled_memory();
         outcome.event("settings_reverted", why.clone());
         if let Some(planned) = self.planned.restart.take() {
             outcome.also_end.push((planned, Some(why.clone())));

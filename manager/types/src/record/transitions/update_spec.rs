@@ -60,13 +60,14 @@ impl ClusterRecord {
         kept.clients.clone_from(&self.spec.clients);
         kept.tls.clone_from(&self.spec.tls);
         kept.gateway.clone_from(&self.spec.gateway);
+        kept.autoscale = self.spec.autoscale;
         kept.project.clone_from(&self.spec.project);
         if kept != self.spec {
             return Err(conflict(
                 "only members, cpu, cpu_limit, weight, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, sleep_after, regions, leader_regions, members_in, zones_min, storage_class, \
-                 placement_weights, io_limits, clients, tls and gateway of a running cluster can change; settings are \
+                 placement_weights, io_limits, autoscale, clients, tls and gateway of a running cluster can change; settings are \
                  changed separately, and everything else was fixed when it was made",
             ));
         }
@@ -126,7 +127,8 @@ impl ClusterRecord {
             format!("{members}{asked}{cascade}{logical}{sizes}{snapshots}{replaced}{placed}{limited}{backups}")
         };
         let held = &self.spec;
-        let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway);
+        let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway)
+            && spec.autoscale == held.autoscale;
         let is_moved = spec.project != held.project;
         if is_moved {
             let (from, to) = (held.project_name(), spec.project_name());
@@ -136,6 +138,7 @@ impl ClusterRecord {
             outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         }
         note_access(&self.spec, spec, outcome);
+        note_keys("autoscale", &self.spec.autoscale.in_words(), &spec.autoscale.in_words(), outcome);
         note_keys("gateway", &self.spec.gateway.in_words(), &spec.gateway.in_words(), outcome);
         if spec.logical_replication != self.spec.logical_replication {
             // The old consumer password is discarded and never becomes valid again.
