@@ -25,6 +25,7 @@ pub use crate::backend_answers::checks::{FailoverChecked, PlacementExplained, Pr
 pub use crate::backend_answers::join_token::NewJoinToken;
 pub use crate::backend_answers::observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
 pub use crate::backend_answers::rejected::Rejected;
+pub use crate::backend_answers::shared_report::SharedReport;
 
 /// One node of a deployment, as the API sees it.
 #[async_trait]

@@ -1,9 +1,11 @@
 //! The controller's decisions: `decide` turns one cluster's record, the nodes' reports and the controller's memory into a plan.
 //! It has no I/O, clock or randomness, and runs only on the Raft leader, once per change. A new controller resumes from the record alone.
 //!
-//! The layers, from the top: `decide` gives the order; `situations` and `placement` make plans; `assessments` answers their questions;
+//! The layers, from the top: `agenda` chooses the clusters to decide about;
+//! `decide` gives the order; `situations` and `placement` make plans; `assessments` answers their questions;
 //! `plan` and `memory` hold results; `observed`, `timeouts` and `quorum` are facts and arithmetic. No import goes up.
 
+mod agenda;
 mod assessments;
 mod decide;
 mod memory;
@@ -15,6 +17,7 @@ mod rebalance;
 mod situations;
 mod timeouts;
 
+pub use agenda::{Agenda, ProposalEnd, Turn};
 pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
 pub use assessments::evidence::evidence_for;

@@ -3,10 +3,11 @@
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::report::update::{Applied, NeedsWholeReport, ReportUpdate};
 use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;
-use pgstead_types::{Epoch, MemberId, NodeId, Tick, WallTime};
-use std::collections::{BTreeMap, BTreeSet};
+use pgstead_types::{Epoch, MemberId, NodeId, SharedMap, Tick, WallTime};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// Everything that this controller knows from reports. A node without an entry has never reported, and is neither healthy nor dead.
@@ -24,17 +25,19 @@ pub struct Observed {
     pub ended: BTreeSet<NodeId>,
     /// A time at or after this controller's election. All leases of earlier controllers began before it.
     pub elected: Tick,
-    pub nodes: BTreeMap<NodeId, NodeSeen>,
+    pub nodes: SharedMap<NodeId, NodeSeen>,
     /// The recorded region and zone of each node.
-    pub places: BTreeMap<NodeId, Place>,
+    pub places: SharedMap<NodeId, Place>,
+    /// The nodes with the full record in a large deployment. Empty if all nodes have it.
+    pub keepers: BTreeSet<NodeId>,
     /// The trust serial with which each node's key was recorded.
-    pub key_serials: BTreeMap<NodeId, u64>,
+    pub key_serials: SharedMap<NodeId, u64>,
     /// The end of the last lease that this controller has granted to each node, including the safety margin.
-    pub leases: BTreeMap<NodeId, Tick>,
+    pub leases: SharedMap<NodeId, Tick>,
     /// The nodes that the record has locked out. They count as gone, whatever they have reported.
     pub locked_out: BTreeSet<NodeId>,
     /// The primaries that this controller saw stop taking writes. They only go into events.
-    pub interruptions: BTreeMap<MemberId, Interruption>,
+    pub interruptions: SharedMap<MemberId, Interruption>,
 }
 
 /// The arrival of a primary's last report in which it took writes, and of the next report.
@@ -57,14 +60,21 @@ pub(crate) fn serving_epoch(report: &MemberReport) -> Option<Epoch> {
     primary.epoch.filter(|_| acknowledging >= usize::from(set.needed))
 }
 
-fn note_interruptions(all: &mut BTreeMap<MemberId, Interruption>, before: &NodeSeen, report: &NodeReport, at: Tick) {
-    let serving =
-        BTreeSet::from_iter(report.members.iter().filter(|one| serving_epoch(one).is_some()).map(|one| one.member));
-    all.retain(|member, held| !serving.contains(member) && at.since(held.noticed) < INTERRUPTION_KEPT);
-    for earlier in before.report.members.iter().filter(|earlier| !serving.contains(&earlier.member)) {
+/// Compares the members that a message has changed with their reports that arrived at `last_served`.
+fn note_interruptions(
+    all: &mut SharedMap<MemberId, Interruption>,
+    applied: &Applied,
+    seen: &NodeSeen,
+    last_served: Tick,
+) {
+    for earlier in &applied.replaced {
         if let Some(epoch) = serving_epoch(earlier) {
-            all.insert(earlier.member, Interruption { epoch, last_served: before.reported_at, noticed: at });
+            all.insert(earlier.member, Interruption { epoch, last_served, noticed: seen.reported_at });
         }
+    }
+    let changed = seen.report.members.iter().filter(|member| applied.changed.contains(&member.cluster));
+    for serving in changed.filter(|member| serving_epoch(member).is_some()) {
+        all.remove(&serving.member);
     }
 }
 
@@ -77,6 +87,12 @@ pub struct NodeSeen {
     pub report: NodeReport,
     /// The last few sessions of the node's daemon before the current one. A late report from one of them is ignored.
     pub ended_sessions: Vec<u64>,
+}
+
+impl AsRef<NodeReport> for NodeSeen {
+    fn as_ref(&self) -> &NodeReport {
+        &self.report
+    }
 }
 
 /// How many ended sessions are remembered. This must cover all restarts of a daemon while one report is delayed.
@@ -108,35 +124,63 @@ pub(crate) enum Presence {
 impl Observed {
     /// Stores a report that arrived at `at`, and returns false if a newer one is known.
     /// If the report omits storage or software, the previous values from the same session stay.
-    pub fn receive_report(&mut self, mut report: NodeReport, at: Tick) -> bool {
-        if self.locked_out.contains(&report.node) {
-            return false;
+    pub fn receive_report(&mut self, report: NodeReport, at: Tick) -> bool {
+        matches!(self.receive_update(report.node, ReportUpdate::whole(report), at), Ok(Some(_)))
+    }
+
+    /// Applies a node's message that arrived at `at`. `None` if a newer one is known, or the node is locked out.
+    pub fn receive_update(
+        &mut self,
+        node: NodeId,
+        update: ReportUpdate,
+        at: Tick,
+    ) -> Result<Option<Applied>, NeedsWholeReport> {
+        if self.locked_out.contains(&node) {
+            return Ok(None);
         }
-        let Some(seen) = self.nodes.get_mut(&report.node) else {
-            let node = report.node;
+        let Some(seen) = self.nodes.get_mut(&node) else {
+            let report = update.into_report(at)?;
+            let changed =
+                report.members.iter().map(|member| member.cluster).chain(report.parking.keys().copied()).collect();
             let seen = NodeSeen { connection: Connection::Open, reported_at: at, report, ended_sessions: Vec::new() };
             self.nodes.insert(node, seen);
-            return true;
+            return Ok(Some(Applied { changed, ..Applied::default() }));
         };
-        if seen.report.session == report.session {
-            if report.sequence <= seen.report.sequence {
-                return false;
-            }
-            report.storage = report.storage.or_else(|| seen.report.storage.take());
-            report.software = report.software.or_else(|| seen.report.software.take());
-        } else if seen.ended_sessions.contains(&report.session) {
-            return false;
-        } else {
-            seen.ended_sessions.push(seen.report.session);
+        let (session, before) = (seen.report.session, seen.reported_at);
+        let is_overtaken = session == update.session() && update.sequence() <= seen.report.sequence;
+        if is_overtaken || seen.ended_sessions.contains(&update.session()) {
+            return Ok(None);
+        }
+        let applied = update.apply(&mut seen.report, before, at)?;
+        if session != seen.report.session {
+            seen.ended_sessions.push(session);
             if seen.ended_sessions.len() > ENDED_SESSIONS_MAX {
                 seen.ended_sessions.remove(0);
             }
         }
-        note_interruptions(&mut self.interruptions, seen, &report, at);
-        seen.connection = Connection::Open;
-        seen.reported_at = at;
-        seen.report = report;
-        true
+        (seen.connection, seen.reported_at) = (Connection::Open, at);
+        if !applied.changed.is_empty() {
+            note_interruptions(&mut self.interruptions, &applied, seen, before);
+        }
+        Ok(Some(applied))
+    }
+
+    /// Updates the facts that are copied from the record. They were last copied from `before`.
+    pub(crate) fn follow_record(&mut self, before: &Record, record: &Record) {
+        self.revision = record.revision;
+        self.keepers.clone_from(&record.keepers.chosen);
+        for id in record.nodes.changed_since(&before.nodes) {
+            self.places.remove(&id);
+            self.places.extend(record.nodes.get(&id).map(|node| (id, node.place())));
+        }
+        for id in record.trust.node_keys.changed_since(&before.trust.node_keys) {
+            self.key_serials.remove(&id);
+            self.key_serials.extend(record.trust.node_keys.get(&id).map(|key| (id, key.serial)));
+        }
+    }
+
+    pub(crate) fn forget_old_interruptions(&mut self) {
+        self.interruptions.retain(|_, held| self.now.since(held.noticed) < INTERRUPTION_KEPT);
     }
 
     /// Forgets all that locked-out nodes have said. Call it before each decision, with the record that the decision is about.
@@ -145,15 +189,17 @@ impl Observed {
     /// are waited out. Their standbys' WAL senders are hidden too, so that their acknowledgements confirm no epoch and settle no sync set.
     pub fn forget_locked_out(&mut self, record: &Record) {
         self.locked_out.extend(record.trust.lock_outs.all.iter().map(|lock_out| lock_out.node));
-        if self.locked_out.is_empty() {
-            return;
+        for node in &self.locked_out {
+            self.nodes.remove(node);
         }
-        self.nodes.retain(|node, _| !self.locked_out.contains(node));
-        let held = self.locked_out.iter().flat_map(|node| record.held_on(*node));
-        let members: BTreeSet<MemberId> = held.map(|(_, member)| member.id).collect();
-        for report in self.nodes.values_mut().flat_map(|seen| &mut seen.report.members) {
-            if let PostgresSeen::Primary(primary) = &mut report.postgres {
-                primary.senders.retain(|sender| sender.incarnation.is_none_or(|of| !members.contains(&of.member)));
+        for (cluster, locked) in self.locked_out.iter().flat_map(|node| record.held_on(*node)) {
+            for member in cluster.members.values() {
+                let reports = self.nodes.get_mut(&member.node).into_iter().flat_map(|seen| &mut seen.report.members);
+                for report in reports.filter(|report| report.cluster == cluster.id) {
+                    if let PostgresSeen::Primary(primary) = &mut report.postgres {
+                        primary.senders.retain(|sender| sender.incarnation.is_none_or(|of| of.member != locked.id));
+                    }
+                }
             }
         }
     }
@@ -172,8 +218,8 @@ impl Observed {
     /// Notes a lease for a node. `at` is the time of the controller's answer, which must not be sent before this call.
     pub fn grant(&mut self, node: NodeId, at: Tick, lease: LeaseTimes) {
         let end = at + lease.lease + lease.margin();
-        let held = self.leases.entry(node).or_default();
-        *held = end.max(*held);
+        let held = self.leases.get(&node).copied().unwrap_or_default();
+        self.leases.insert(node, end.max(held));
     }
 
     /// The time by which every lease that the node may have received so far has expired, including those of earlier controllers.

@@ -128,6 +128,12 @@ impl Default for Policy {
 }
 
 impl Policy {
+    /// Extends a new controller's wait for the first reports, which it must read from all nodes at once: by 4 s for 1,000 nodes.
+    pub fn at_size(self, nodes: usize) -> Self {
+        let further_nodes = u32::try_from(nodes.saturating_sub(16)).unwrap_or(u32::MAX);
+        Self { first_report: self.first_report + further_nodes * Duration::from_millis(4), ..self }
+    }
+
     /// Extends each timeout that includes messages between nodes. `round_trip` is the longest measured round trip.
     /// Leases are not changed, because safety must not depend on a measurement.
     pub fn at_distance(self, round_trip: Duration) -> Self {

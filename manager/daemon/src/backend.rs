@@ -18,6 +18,7 @@ use bytes::Bytes;
 use pgstead_api::access::AccessService;
 use pgstead_api::audit::AuditService;
 use pgstead_api::audit::context::will_accept;
+use pgstead_api::backend::SharedReport;
 use pgstead_api::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
@@ -93,6 +94,7 @@ impl Backend for NodeBackend {
             u64::try_from(now.since(view.observed.elected).as_millis()).unwrap_or(u64::MAX);
         let record = self.consensus.record();
         let mut unreached = self.reachability.unreached();
+        let mut members = Vec::new();
         for (node, seen) in &view.observed.nodes {
             let silent = now.since(seen.reported_at);
             let reports = seen.connection == Connection::Open && silent < self.policy.suspicion;
@@ -104,9 +106,9 @@ impl Backend for NodeBackend {
             let reachable = reports && unreached.is_none();
             let version = seen.report.version.clone();
             observations.nodes.insert(*node, NodeSeen { reachable, silent_ms: Some(age_ms), unreached, version });
-            for report in &seen.report.members {
-                observations.members.insert(report.member, MemberSeen { report: report.clone(), age_ms, reachable });
-            }
+            let shared =
+                view.observed.nodes.get_shared(node).into_iter().flat_map(|seen| SharedReport::all_of(seen.clone()));
+            members.extend(shared.map(|report| (report.member, MemberSeen { report, age_ms, reachable })));
             if reports {
                 observations.addresses.insert(*node, seen.report.addresses.clone());
             }
@@ -116,6 +118,7 @@ impl Backend for NodeBackend {
                 observations.storage.insert(*node, storage.clone());
             }
         }
+        observations.members = members.into_iter().collect();
         observations.findings.extend(view.findings.values().flatten().cloned());
         for node in raft_membership::not_voting(&record, &self.consensus.membership().voters) {
             let is_reachable = observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
@@ -136,7 +139,12 @@ impl Backend for NodeBackend {
         observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
         observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
         let signing_time = self.peers.clock().now();
-        observations.findings.extend(certificates::schedule::findings(&record, self.consensus.node(), signing_time));
+        observations.findings.extend(certificates::schedule::findings(
+            &record,
+            &self.ca_dates,
+            self.consensus.node(),
+            signing_time,
+        ));
         observations.findings.extend(certificates::own::findings(&record, signing_time));
         observations.findings.extend(self.source_findings.all());
         observations.findings.extend(self.lines.findings());
@@ -153,6 +161,7 @@ impl Backend for NodeBackend {
         observations.findings.extend(pgstead_core::minor_findings(&record));
         observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
         observations.archives = status::reported(&record, &view.observed, now);
+        observations.archives.sort_by_key(|seen| seen.cluster);
         Some(observations)
     }
 

@@ -7,8 +7,7 @@ use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::sleep;
 use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
-use crate::controller::lease_grants::GRANT_TIME_MAX;
-use crate::controller::{Arrived, ControllerHandle, lease_grants};
+use crate::controller::{ControllerHandle, ReportRefused};
 use crate::history;
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
@@ -46,7 +45,8 @@ use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::record::excerpt;
 use pgstead_types::record::{Command, NodeRecord};
 use pgstead_types::report::NodeReport;
-use pgstead_types::{ClusterId, MemberId, SnapshotId, Tick, VolumeId, WallTime};
+use pgstead_types::report::update::{ReportUpdate, UPDATE_PATH};
+use pgstead_types::{ClusterId, MemberId, SnapshotId, VolumeId, WallTime};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -77,6 +77,8 @@ pub fn router(internal: Internal) -> Router {
         .route(excerpt::PATH, post(subscribe))
         .route(keepers::CERTIFICATE_PATH, post(sign_certificate))
         .route("/internal/report", post(report))
+        // axum copies a route's state for each request, and every heartbeat takes this route.
+        .route(UPDATE_PATH, post(update).with_state(Arc::new(internal.clone())))
         .route("/internal/node", post(node))
         .route("/internal/nodes/{node}/cut", post(cut))
         .route(SOURCE_PATH, post(check_source))
@@ -177,39 +179,40 @@ struct ReportQuery {
     lease: bool,
 }
 
+/// Takes a whole report. Nodes send these until every daemon knows [`UPDATE_PATH`].
 async fn report(
     State(internal): State<Internal>,
+    connection: Extension<Arc<Connection>>,
+    query: Query<ReportQuery>,
+    Json(report): Json<NodeReport>,
+) -> Response {
+    update(State(Arc::new(internal)), connection, query, Json(ReportUpdate::whole(report))).await
+}
+
+async fn update(
+    State(internal): State<Arc<Internal>>,
     Extension(connection): Extension<Arc<Connection>>,
     Query(query): Query<ReportQuery>,
-    Json(report): Json<NodeReport>,
+    Json(update): Json<ReportUpdate>,
 ) -> Response {
     // A node may offer only the key that it has proved in this connection's handshake.
     let proved = connection.presented.as_ref().map(|presented| &presented.key);
-    let offers_own_key =
-        report.trust.root_pem.as_ref().is_none_or(|root| PublicKey::of_pem(root).ok().as_ref() == proved);
-    if !is_from(&connection, report.node) || !offers_own_key {
-        return forbidden();
-    }
-    if !internal.consensus.leadership().am_leader {
-        return (StatusCode::MISDIRECTED_REQUEST, "this node is not the controller").into_response();
-    }
-    connection.reports.store(true, Ordering::Relaxed);
-    let arrived = Arrived { report, at: Tick::now(), connection: connection.id, grant: None };
-    let mut answer = match query.lease {
-        false => {
-            internal.controller.arrived(arrived);
-            StatusCode::NO_CONTENT.into_response()
-        }
-        true => {
-            let (grant, answer) = lease_grants::asking();
-            internal.controller.arrived(Arrived { grant, ..arrived });
-            match lease_grants::granted(answer, GRANT_TIME_MAX).await {
-                Some(grant) => Json(grant).into_response(),
-                // The report was accepted, but the Raft quorum did not confirm the lease in time.
-                None => StatusCode::NO_CONTENT.into_response(),
-            }
-        }
+    let is_own = |report: &NodeReport| {
+        is_from(&connection, report.node)
+            && report.trust.root_pem.as_ref().is_none_or(|root| PublicKey::of_pem(root).ok().as_ref() == proved)
     };
+    let Some(node) = connection.peer.filter(|_| update.host().is_none_or(is_own)) else { return forbidden() };
+    connection.reports.store(true, Ordering::Relaxed);
+    let grant = match internal.controller.receive(node, update, connection.id) {
+        Ok(receipt) if query.lease => internal.controller.lease(receipt).await,
+        Ok(_) => None,
+        Err(why @ ReportRefused::NotController) => {
+            return (StatusCode::MISDIRECTED_REQUEST, why.to_string()).into_response();
+        }
+        Err(why @ ReportRefused::NeedsWhole(_)) => return (StatusCode::CONFLICT, why.to_string()).into_response(),
+    };
+    // The report is accepted even if the Raft quorum did not confirm the lease in time.
+    let mut answer = grant.map_or_else(|| StatusCode::NO_CONTENT.into_response(), |grant| Json(grant).into_response());
     if let Some(why) = internal.reachability.no_quorum().and_then(|why| http::HeaderValue::try_from(why).ok()) {
         answer.headers_mut().insert(NO_QUORUM, why);
     }

@@ -7,7 +7,7 @@ use pgstead_types::record::Record;
 use pgstead_types::spec::Cascade;
 use pgstead_types::survival::Place;
 use pgstead_types::{Epoch, Incarnation, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 /// The zone of node `n`. Nodes alternate between two zones.
 pub fn zone(n: usize) -> String {
@@ -20,7 +20,7 @@ pub fn of_seed(seed: u64) -> Cascade {
 }
 
 /// The region and zone of each node, as the controller needs them.
-pub fn places(record: &Record) -> BTreeMap<NodeId, Place> {
+pub fn places(record: &Record) -> pgstead_types::SharedMap<NodeId, Place> {
     record.nodes.values().map(|node| (node.id, node.place())).collect()
 }
 

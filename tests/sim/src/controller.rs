@@ -7,7 +7,7 @@ use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
 use pgstead_core::{Memory, Observed, RegionMemory};
 use pgstead_types::record::{ClusterChange, Command};
-use pgstead_types::report::NodeReport;
+use pgstead_types::report::update::ReportUpdate;
 use pgstead_types::{Tick, WallTime};
 use std::collections::BTreeSet;
 
@@ -52,7 +52,8 @@ impl World {
         }
     }
 
-    pub fn on_report(&mut self, n: usize, from: usize, report: NodeReport) {
+    pub fn on_report(&mut self, n: usize, from: usize, report: ReportUpdate) {
+        let sender = self.machines[from].id;
         let now = self.own(n);
         if !self.machines[n].powered || !self.reaches(from, n) {
             return;
@@ -60,7 +61,20 @@ impl World {
         let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
             return;
         };
-        if controller.observed.receive_report(report, now) {
+        let (session, sequence) = (report.session(), report.sequence());
+        let received = controller.observed.receive_update(sender, report, now);
+        let is_answered = self.reaches(n, from);
+        if let Some(daemon) = self.machines[from].daemon.as_mut().filter(|daemon| daemon.session == session) {
+            match received {
+                Ok(_) if is_answered => daemon.encoder.on_accepted(sequence),
+                Ok(_) => {}
+                Err(_) => {
+                    daemon.encoder.on_refused(sequence);
+                    daemon.last_sent = None;
+                }
+            }
+        }
+        if matches!(received, Ok(Some(_))) {
             self.decide(n);
         }
     }

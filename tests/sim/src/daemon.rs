@@ -7,6 +7,7 @@ use crate::world::{CLUSTER, Event, World, member_id};
 use pgstead_agent::Action;
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::report::update::{awaits_positions, calc_gauge_pause};
 use pgstead_types::report::{LeaseSeen, MemberReport, NodeReport, Working};
 use pgstead_types::trust::seen::TrustSeen;
 use std::collections::BTreeSet;
@@ -43,6 +44,7 @@ impl World {
             sequence: 0,
             reports_to: None,
             last_sent: None,
+            encoder: Default::default(),
             probe_due: false,
             work: None,
             failed: None,
@@ -312,10 +314,12 @@ impl World {
         let id = self.machines[n].id;
         let (gateway_form, parking) = self.gateway_seen(n);
         let hooks = self.hooks_seen(n);
+        let (record, now) = (self.raft.record(n), self.own(n));
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         let before = daemon.reports_to;
         if before != leader {
             daemon.reports_to = leader;
+            daemon.encoder.restart();
             daemon.last_sent = None;
         }
         let session = daemon.session;
@@ -350,17 +354,21 @@ impl World {
                 last.sequence = daemon.sequence;
             }
         }
+        // Every node holds its positions back as long as the fullest node of a large deployment does.
+        let is_awaited = |member: &MemberReport| awaits_positions(record.clusters.get(&member.cluster), member);
+        let update = (news && leader.is_some())
+            .then(|| daemon.encoder.encode(report, now, calc_gauge_pause(usize::MAX), is_awaited));
         if let (Some(to), true) = (before, before != leader) {
             self.after(Duration::from_millis(1), Event::ConnectionClosed { to, from: n, session });
         }
-        let (Some(to), true) = (leader, news) else { return };
+        let (Some(to), Some(update)) = (leader, update) else { return };
         if self.rng.chance(self.report_loss) || !self.reaches(n, to) {
             return;
         }
         let copies = if self.rng.chance(self.report_loss) { 2 } else { 1 };
         for _ in 0..copies {
             let way = self.rng.ms(0, 3 + self.report_late_ms);
-            self.after(way, Event::Report { to, from: n, report: Box::new(report.clone()) });
+            self.after(way, Event::Report { to, from: n, report: Box::new(update.clone()) });
         }
     }
 }

@@ -55,6 +55,7 @@ pub struct Daemon {
     /// The node to which the daemon sends its reports.
     pub reports_to: Option<usize>,
     pub last_sent: Option<NodeReport>,
+    pub encoder: pgstead_types::report::update::ReportEncoder,
     pub probe_due: bool,
     pub work: Option<Work>,
     /// The copies that this daemon's standby has agreed to serve.

@@ -13,7 +13,7 @@ use pgstead_types::record::{
     ClusterPorts, ClusterRecord, ClusterSecrets, Command, Deployment, EpochReason, Leadership, MemberRecord,
     NewCluster, NodeRecord, Record,
 };
-use pgstead_types::report::NodeReport;
+use pgstead_types::report::update::ReportUpdate;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::survival::Place;
 use pgstead_types::{ClusterId, DeploymentId, MemberId, NodeId, OperationId, Secret, Tick, VolumeId, WallTime};
@@ -44,7 +44,7 @@ pub enum Event {
     Report {
         to: usize,
         from: usize,
-        report: Box<NodeReport>,
+        report: Box<ReportUpdate>,
     },
     ConnectionClosed {
         to: usize,

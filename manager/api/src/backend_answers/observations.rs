@@ -1,10 +1,11 @@
 //! The controller's observations of nodes and members. They are not part of the record.
 
+use super::finding_list::FindingList;
+use super::shared_report::SharedReport;
 use pgstead_types::backups::ArchiveSeen;
 use pgstead_types::network::addresses::AddressesSeen;
-use pgstead_types::report::MemberReport;
 use pgstead_types::storage::StorageSeen;
-use pgstead_types::{Finding, MemberId, NodeId, WallTime};
+use pgstead_types::{MemberId, NodeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The Raft group, as a node sees it.
@@ -24,14 +25,14 @@ pub struct Observations {
     pub nodes: BTreeMap<NodeId, NodeSeen>,
     pub members: BTreeMap<MemberId, MemberSeen>,
     /// The findings of the controller and of the nodes. The members' findings are in their reports.
-    pub findings: Vec<Finding>,
+    pub findings: FindingList,
     /// The DNS server of each node that has one.
     pub dns: BTreeMap<NodeId, pgstead_types::network::dns::DnsSeen>,
     /// The shared addresses at the gateway of each node whose reports arrive.
     pub addresses: BTreeMap<NodeId, AddressesSeen>,
     /// The storage of each node that has reported it.
     pub storage: BTreeMap<NodeId, StorageSeen>,
-    /// The state of each cluster's backups, as its current leader's node reports it.
+    /// The state of each cluster's backups, as its current leader's node reports it. Sorted by cluster.
     pub archives: Vec<ArchiveSeen>,
 }
 
@@ -51,7 +52,7 @@ pub struct NodeSeen {
 /// The last report of a member.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MemberSeen {
-    pub report: MemberReport,
+    pub report: SharedReport,
     /// Time since it arrived at the controller.
     pub age_ms: u64,
     /// The controller considers the member's node reachable.

@@ -253,9 +253,9 @@ pub fn observations(record: &Record) -> Observations {
         nodes: (1..=3).map(|n| (node(n), seen(n))).collect(),
         members: members
             .into_iter()
-            .map(|report| (report.member, MemberSeen { report, age_ms: 120, reachable: true }))
+            .map(|report| (report.member, MemberSeen { report: report.into(), age_ms: 120, reachable: true }))
             .collect(),
-        findings: vec![],
+        findings: Default::default(),
         storage: BTreeMap::from([(node(1), storage)]),
     }
 }

@@ -97,11 +97,12 @@ impl Look {
     async fn take_for(backend: &dyn Backend, caller: &Caller) -> Self {
         let mut look = Self::take(backend).await;
         let Some(observed) = look.observed.as_mut().filter(|_| !caller.sees_all()) else { return look };
-        let clusters: Vec<&ClusterRecord> = look.record.clusters.values().filter(|held| caller.sees(held.id)).collect();
         // A finding about a node is left out too, because its text may name other clusters.
         observed.findings.retain(|Finding { cluster, member, .. }| match (cluster, member) {
             (Some(cluster), _) => caller.sees(*cluster),
-            (None, Some(member)) => clusters.iter().any(|cluster| cluster.held(*member).is_some()),
+            (None, Some(member)) => {
+                look.record.cluster_of_member(*member).is_some_and(|cluster| caller.sees(cluster.id))
+            }
             (None, None) => false,
         });
         for storage in observed.storage.values_mut() {

@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::VolumeId;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
 use std::collections::BTreeMap;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -31,20 +32,38 @@ async fn list(
 ) -> Result<Json<Page<VolumeView>>, Problem> {
     let look = Look::take(&*app).await;
     let mut all = all(&look);
-    all.retain(|_, view| view.cluster.as_ref().map_or(caller.sees_all(), |cluster| caller.sees(cluster.id)));
-    cut(&page, all.iter().map(|(id, view)| (*id, view)), VolumeView::clone).map(Json)
+    all.retain(|_, volume| match volume {
+        Volume::OfMember(cluster, _) => caller.sees(cluster.id),
+        Volume::Orphan(view) => view.cluster.as_ref().map_or(caller.sees_all(), |cluster| caller.sees(cluster.id)),
+    });
+    cut(&page, all.iter().map(|(id, volume)| (*id, volume)), |volume| volume.view(&look)).map(Json)
 }
 
-fn all(look: &Look) -> BTreeMap<VolumeId, VolumeView> {
+/// Members' volumes are many, so only those of the page get a view.
+enum Volume<'a> {
+    OfMember(&'a ClusterRecord, &'a MemberRecord),
+    Orphan(Box<VolumeView>),
+}
+
+impl Volume<'_> {
+    fn view(&self, look: &Look) -> VolumeView {
+        match self {
+            Self::OfMember(cluster, member) => VolumeView::new(&look.world(), cluster, member),
+            Self::Orphan(view) => VolumeView::clone(view),
+        }
+    }
+}
+
+fn all(look: &Look) -> BTreeMap<VolumeId, Volume<'_>> {
     let world = look.world();
     let storage = look.observed.iter().flat_map(|observed| &observed.storage);
     let orphans = storage.flat_map(|(node, seen)| seen.orphans.iter().map(|orphan| (*node, orphan)));
-    let mut all: BTreeMap<_, _> =
-        orphans.map(|(node, orphan)| (orphan.id, VolumeView::of_orphan(&world, node, orphan))).collect();
+    let mut all: BTreeMap<_, _> = orphans
+        .map(|(node, orphan)| (orphan.id, Volume::Orphan(Box::new(VolumeView::of_orphan(&world, node, orphan)))))
+        .collect();
     // A member's wins: the node's look was before the record gave it to that member.
     for cluster in look.record.clusters.values() {
-        let members = cluster.members.values();
-        all.extend(members.map(|member| (member.volume, VolumeView::new(&world, cluster, member))));
+        all.extend(cluster.members.values().map(|member| (member.volume, Volume::OfMember(cluster, member))));
     }
     all
 }
@@ -58,7 +77,7 @@ fn all(look: &Look) -> BTreeMap<VolumeId, VolumeView> {
 ))]
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let look = Look::take(&*app).await;
-    let found = asked.parse().ok().and_then(|id: VolumeId| all(&look).remove(&id));
+    let found = asked.parse().ok().and_then(|id: VolumeId| all(&look).remove(&id)).map(|volume| volume.view(&look));
     let volume = found.ok_or_else(|| look.not_reported("volume", &asked))?;
     if volume.path.is_none() {
         let member = volume.member.map_or_else(String::new, |member| member.name);

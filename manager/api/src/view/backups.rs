@@ -219,8 +219,10 @@ pub struct ProtectionView {
 
 pub(super) fn protection(world: &World<'_>, cluster: &ClusterRecord) -> Vec<ProtectionView> {
     let of = |name: &String| {
-        let mut reported = world.observed.into_iter().flat_map(|observed| &observed.archives);
-        let seen = reported.find(|seen| (seen.cluster, &seen.repository) == (cluster.id, name));
+        let all = world.observed.map_or(&[][..], |observed| &observed.archives);
+        let from = all.partition_point(|seen| seen.cluster < cluster.id);
+        let mut reported = all[from..].iter().take_while(|seen| seen.cluster == cluster.id);
+        let seen = reported.find(|seen| seen.repository == *name);
         let proven = world.record.drilled(cluster.id, name).and_then(|drilled| drilled.proven);
         ProtectionView {
             repository: name.clone(),

@@ -2,6 +2,7 @@
 
 use super::World;
 use super::remedies::{self, RemedyView, Subjects};
+use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Finding, Severity};
 use serde::{Deserialize, Serialize};
@@ -37,7 +38,9 @@ impl FindingView {
         let clusters = &world.record.clusters;
         let named = finding.cluster.and_then(|id| clusters.get(&id));
         let held = finding.member.and_then(|id| {
-            named.into_iter().chain(clusters.values()).find_map(|cluster| Some((cluster, cluster.held(id)?)))
+            let cluster =
+                named.filter(|cluster| cluster.held(id).is_some()).or_else(|| world.record.cluster_of_member(id))?;
+            Some((cluster, cluster.held(id)?))
         });
         let cluster =
             finding.cluster.map(|id| named.map_or_else(|| id.to_string(), |cluster| cluster.spec.name.clone()));
@@ -108,7 +111,7 @@ pub(super) fn error_codes(world: &World<'_>, cluster: &ClusterRecord) -> Vec<Str
 /// A finding about the cluster with one of these codes, from the controller or from a fresh report.
 pub(super) fn first_with<'a>(world: &World<'a>, cluster: &ClusterRecord, codes: &[&str]) -> Option<&'a Finding> {
     let of_members = cluster.members.keys().filter_map(|id| world.fresh(*id)).flat_map(|seen| &seen.report.findings);
-    let mut all = world.observed?.findings.iter().chain(of_members);
+    let mut all = world.observed?.findings.about(Subject::Cluster(cluster.id)).chain(of_members);
     all.find(|finding| finding.cluster == Some(cluster.id) && codes.contains(&finding.code.as_str()))
 }
 
@@ -121,14 +124,12 @@ pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: 
 
 fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
     let Some(observed) = world.observed else { return vec![FindingView::new(world, &not_observed(world))] };
-    let about = |finding: &&Finding| {
-        finding.cluster == Some(cluster.id)
-            || finding.member.is_some_and(|member| cluster.members.contains_key(&member))
-            || (finding.cluster.is_none()
-                && finding.member.is_none()
-                && finding.node.is_some_and(|node| cluster.member_on(node).is_some()))
-    };
-    let mut all: Vec<&Finding> = observed.findings.iter().filter(about).collect();
+    let mut all: Vec<&Finding> = observed.findings.about(Subject::Cluster(cluster.id)).collect();
+    for member in cluster.members.values() {
+        all.extend(observed.findings.about(Subject::Member(member.id)));
+        let of_node = observed.findings.about(Subject::Node(member.node));
+        all.extend(of_node.filter(|finding| finding.cluster.is_none() && finding.member.is_none()));
+    }
     let held = cluster.members.keys().chain(cluster.departed.keys());
     all.extend(held.filter_map(|id| world.seen(*id)).flat_map(|seen| &seen.report.findings));
     let voters = voters_too_close(world, cluster);
@@ -142,11 +143,8 @@ pub(super) fn of_node(world: &World<'_>, node: pgstead_types::NodeId) -> Vec<Fin
         None => vec![FindingView::new(world, &not_observed(world))],
         Some(observed) => {
             // A finding about the whole deployment is shown with every node.
-            let about = |finding: &&Finding| match finding.node {
-                Some(named) => named == node,
-                None => finding.cluster.is_none() && finding.member.is_none(),
-            };
-            sorted(world, observed.findings.iter().filter(about).collect())
+            let subjects = [Subject::Node(node), Subject::Deployment];
+            sorted(world, subjects.into_iter().flat_map(|subject| observed.findings.about(subject)).collect())
         }
     };
     no_quorum(world).map(|finding| FindingView::new(world, &finding)).into_iter().chain(seen).collect()

@@ -195,7 +195,7 @@ impl MemberView {
 
 impl MemberObserved {
     fn new(world: &World<'_>, cluster: &ClusterRecord, member: &MemberRecord, seen: &MemberSeen) -> Self {
-        let report = &seen.report;
+        let report = &*seen.report;
         let mut timeline = None;
         let mut flushed_lsn = None;
         let mut replayed_lsn = None;

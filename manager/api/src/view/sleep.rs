@@ -38,7 +38,7 @@ impl SleepView {
         };
         let mut reasons: BTreeSet<String> = cluster.obstacle_to_sleep().map(String::from).into_iter().collect();
         for member in members.iter().filter(|_| state == SleepState::Awake && world.observed.is_some()) {
-            let report = world.seen(member.id).map(|seen| &seen.report);
+            let report = world.seen(member.id).map(|seen| &*seen.report);
             match report.filter(|report| member.is_well() && report.troubles.is_empty()) {
                 Some(report) => reasons.extend(
                     report.rest.iter().flat_map(|rest| &rest.reasons).map(|reason| reason.in_words(&member.name)),

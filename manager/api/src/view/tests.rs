@@ -130,7 +130,7 @@ fn an_open_election_shows_why_it_is_open_and_whose_promises_count() {
     observed.members.get_mut(&member(1)).unwrap().report.postgres = down();
     let missing =
         Finding::warning("promise_missing", "1 of 2 promises is here; app-3 has not answered").on_cluster(APP);
-    observed.findings = vec![Finding::info("electing", "epoch 2").on_cluster(APP), missing];
+    *observed.findings = vec![Finding::info("electing", "epoch 2").on_cluster(APP), missing];
     let view = cluster(&record, Some(&observed));
     assert_eq!((view.health, view.phase), (Health::NoLeader, Phase::Electing));
     assert_eq!(view.electing_because, Some(EpochReason::PostgresEnded));
@@ -193,7 +193,7 @@ fn without_observations_the_record_answers_and_says_so() {
 fn a_finding_about_a_node_is_shown_with_the_clusters_on_it() {
     let record = record();
     let mut observed = observations(&record);
-    observed.findings = vec![Finding::error("gateway_down", "the gateway does not run").on_node(node(2))];
+    *observed.findings = vec![Finding::error("gateway_down", "the gateway does not run").on_node(node(2))];
     let view = cluster(&record, Some(&observed));
     assert_eq!(view.findings[0].node.as_deref(), Some("n2"));
     let there = NodeView::new(&look(&record, Some(&observed)), &record.nodes[&node(2)]);

@@ -1,10 +1,10 @@
 //! Whether clients can commit: a leader that runs and lets them in may still take no writes.
 
 use super::World;
+use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{MemberId, Trouble, settings};
-use std::collections::BTreeSet;
 
 /// Findings of a node whose gateway takes no clients.
 const GATEWAY_DOWN: [&str; 2] = ["gateway_down", "port_taken"];
@@ -41,10 +41,11 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         );
     }
     // Any of them would do.
-    let down = observed.findings.iter().filter(|finding| GATEWAY_DOWN.contains(&finding.code.as_str()));
-    let down: BTreeSet<_> = down.filter_map(|finding| finding.node).collect();
-    let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| node);
-    let none_is_left = !down.is_empty() && reachable.all(|node| down.contains(node));
+    let is_down = |node| {
+        observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code.as_str()))
+    };
+    let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| *node);
+    let none_is_left = is_down(leader.node) && reachable.all(is_down);
     none_is_left.then(|| "no node's gateway takes clients".to_string())
 }
 

@@ -38,7 +38,7 @@ fn troubled(record: &Record) -> Observations {
     }
     observed.nodes.get_mut(&node(3)).unwrap().reachable = false;
     observed.nodes.get_mut(&node(3)).unwrap().silent_ms = Some(190_000);
-    observed.findings = vec![
+    *observed.findings = vec![
         Finding::info("sync_set_short", "1 of 2 standbys counts in the sync set until app-3 has caught up")
             .on_cluster(APP),
         Finding::warning(

@@ -80,7 +80,7 @@ async fn the_command_of_every_remedy_can_be_typed() {
     let findings =
         codes.map(|code| Finding::warning(code, "text").on_cluster(APP).on_member(member(2)).on_node(node(2)));
     let all = deployment().await;
-    all.fake.state().observed.as_mut().unwrap().findings = findings.collect();
+    *all.fake.state().observed.as_mut().unwrap().findings = findings.collect();
     let listed = all.run("findings --output json").await.json();
     let commands = listed["items"].as_array().unwrap().iter().filter_map(|item| item["remedy"]["command"].as_str());
     let commands: Vec<&str> = commands.collect();

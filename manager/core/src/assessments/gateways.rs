@@ -5,6 +5,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, Record, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
+use std::collections::BTreeSet;
 
 /// The gateways' answers to one step of a planned change.
 #[derive(Default)]
@@ -20,11 +21,19 @@ pub(crate) struct Answers {
 /// Leaves out the gateways that cannot answer: those that are down, of an older build, or on an unreachable node.
 pub(crate) fn answers(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, step: u64) -> Answers {
     let mut answers = Answers::default();
-    // A new controller has no report from some nodes yet.
-    let unknown = observed.places.keys().filter(|node| !observed.nodes.contains_key(node));
-    let awaited = |node: &&NodeId| matches!(observed.presence(**node, policy), Presence::Doubtful { .. });
-    answers.missing.extend(unknown.filter(awaited).map(|_| None));
-    for (node, seen) in &observed.nodes {
+    // In a large deployment, the other nodes' gateways only relay bytes, and hold no session of the cluster.
+    let nodes: BTreeSet<NodeId> = match observed.keepers.is_empty() {
+        true => observed.places.keys().chain(observed.nodes.keys()).copied().collect(),
+        false => cluster.members.values().map(|member| member.node).chain(observed.keepers.iter().copied()).collect(),
+    };
+    for node in &nodes {
+        let Some(seen) = observed.nodes.get(node) else {
+            // A new controller has no report from some nodes yet.
+            if matches!(observed.presence(*node, policy), Presence::Doubtful { .. }) {
+                answers.missing.push(None);
+            }
+            continue;
+        };
         let can_answer = seen.report.trust.gateway_form.is_some_and(|form| form >= SESSIONS);
         if !can_answer || observed.presence(*node, policy) != Presence::Fresh {
             continue;

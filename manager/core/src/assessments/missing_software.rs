@@ -22,7 +22,8 @@ pub(crate) fn used<'a>(
 }
 
 fn lacks(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Vec<Lacking> {
-    let used = used(observed.nodes.values().filter_map(|seen| seen.report.software.as_deref()), cluster.id);
+    let held = cluster.members.values().chain(cluster.departed.values().map(|departed| &departed.member));
+    let used = used(held.filter_map(|member| of_node(observed, member.node)), cluster.id);
     let has = cluster.members.get(&member).and_then(|member| of_node(observed, member.node));
     used.zip(has).map_or_else(Vec::new, |(used, has)| has.lacks(cluster.postgres_major, used))
 }

@@ -12,6 +12,7 @@ use pgstead_types::report::{
 };
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{ClusterId, Incarnation, Lsn, OperationId, Position, Secret, Timeline, VolumeId, WallTime};
+use std::collections::BTreeMap;
 
 use crate::decide::decide;
 use crate::memory::{HealthySince, Memory};

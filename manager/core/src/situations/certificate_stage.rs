@@ -3,7 +3,7 @@
 
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{ACCESS, ClusterRecord, NodeRecord, Record};
+use pgstead_types::record::{ACCESS, Chore, ClusterRecord, NodeRecord, Record};
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::trust::cluster::TrustStage;
 use pgstead_types::trust::seen::TrustSeen;
@@ -74,8 +74,7 @@ pub fn stage_findings(record: &Record, observed: &Observed, policy: &Policy) -> 
 }
 
 fn unfinished(record: &Record) -> impl Iterator<Item = &ClusterRecord> {
-    let kept = record.clusters.values().filter(|cluster| !cluster.lifecycle.is_deleting());
-    kept.filter(|cluster| cluster.secrets.trust.stage != TrustStage::NodeKeys)
+    record.clusters_with_chore(Chore::TrustStage).filter(|cluster| !cluster.lifecycle.is_deleting())
 }
 
 /// A new stage reloads every member, which must not delay a change of leader. A rollback hands the stage from one cluster to another.

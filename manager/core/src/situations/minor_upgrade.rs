@@ -3,7 +3,7 @@
 use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade};
-use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, OperationState, Record};
+use pgstead_types::record::{Chore, ClusterRecord, Lifecycle, MemberRecord, OperationState, Record};
 use pgstead_types::report::MemberReport;
 use pgstead_types::{ClusterId, Finding, MemberId, Step, Trouble};
 
@@ -54,7 +54,8 @@ fn version_of(report: &MemberReport) -> Option<&String> {
 
 fn is_left_over(record: &Record, fork: &ClusterRecord) -> bool {
     let Some(operation) = fork.planned.minor.rehearses.filter(|_| !fork.lifecycle.is_deleting()) else { return false };
-    let mut running = record.clusters.values().filter_map(|cluster| cluster.planned.minor.running());
+    let mut running =
+        record.clusters_with_chore(Chore::MinorUpgrade).filter_map(|cluster| cluster.planned.minor.running());
     !running.any(|upgrade| upgrade.operation == operation && upgrade.phase != MinorPhase::Restarting)
 }
 

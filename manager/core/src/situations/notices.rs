@@ -4,6 +4,7 @@
 
 use crate::assessments::evidence::last_report_at;
 use crate::observed::Observed;
+use pgstead_types::backups::BackupEnd;
 use pgstead_types::record::Record;
 use pgstead_types::record::notices::{FindingKey, Notice, OPEN_FINDINGS_MAX};
 use pgstead_types::{Finding, NodeId, Severity, Tick, WallTime};
@@ -68,6 +69,8 @@ pub struct NoticeMemory {
     /// When each node's return was last recorded.
     returned_nodes: BTreeMap<NodeId, Tick>,
     recorded_unreachable: BTreeSet<NodeId>,
+    /// The reported backups that were seen in the record's events. In a large deployment, an event leaves the record before its report ends.
+    recorded_backups: BTreeMap<NodeId, Vec<BackupEnd>>,
     cluster_revisions: u64,
     postponed_since: Option<Tick>,
 }
@@ -82,7 +85,7 @@ impl NoticeMemory {
         self.looked_at = Some(now);
         let mut notices = self.of_nodes(seen, times);
         notices.extend(self.of_findings(seen, times));
-        notices.extend(of_backups(seen).take(BATCH_MAX));
+        notices.extend(self.of_backups(seen));
         notices.truncate(BATCH_MAX);
 
         // Decisions go first: wait while a cluster changes, or has no confirmed leader.
@@ -121,6 +124,27 @@ impl NoticeMemory {
             let is_back = self.returning_nodes.get(&node).is_some_and(|since| now.since(*since) >= needed);
             if is_back || !record.nodes.contains_key(&node) {
                 notices.push(Notice::NodeReachable { node });
+            }
+        }
+        notices
+    }
+
+    /// An unreachable node's last report is left out: it would repeat its backups once their events have left the record.
+    fn of_backups(&mut self, seen: &Sighting<'_>) -> Vec<Notice> {
+        let mut notices = Vec::new();
+        self.recorded_backups.retain(|node, _| seen.observed.nodes.contains_key(node));
+        for (node, held) in seen.observed.nodes.iter().filter(|(node, _)| seen.reachable.contains(*node)) {
+            let (reported, recorded) =
+                (&held.report.backups.backups_ended, self.recorded_backups.entry(*node).or_default());
+            recorded.retain(|end| reported.contains(end));
+            for end in reported {
+                if notices.len() == BATCH_MAX || recorded.contains(end) {
+                    continue;
+                }
+                match seen.record.has_backup_end(end) {
+                    true => recorded.push(end.clone()),
+                    false => notices.push(Notice::BackupEnded { end: end.clone() }),
+                }
             }
         }
         notices
@@ -187,7 +211,7 @@ fn can_be_observed(seen: &Sighting<'_>, key: &FindingKey) -> bool {
         (Some(None), ..) => None,
         (Some(Some(cluster)), Some(member), _) => cluster.members.get(&member).map(|member| member.node),
         (None, Some(member), _) => {
-            record.clusters.values().find_map(|cluster| cluster.members.get(&member)).map(|member| member.node)
+            record.cluster_of_member(member).and_then(|cluster| cluster.members.get(&member)).map(|member| member.node)
         }
         (Some(Some(cluster)), None, Some(node)) => cluster.member_on(node).map(|member| member.node),
         (Some(Some(cluster)), None, None) => match cluster.leader() {
@@ -197,14 +221,6 @@ fn can_be_observed(seen: &Sighting<'_>, key: &FindingKey) -> bool {
         (None, None, node) => node,
     };
     witness.is_none_or(|node| seen.reachable.contains(&node) || !record.nodes.contains_key(&node))
-}
-
-/// An unreachable node's last report is left out: it would repeat its backups once their events have left the record.
-fn of_backups<'a>(seen: &Sighting<'a>) -> impl Iterator<Item = Notice> + use<'a> {
-    let Sighting { record, observed, reachable, .. } = *seen;
-    let reports = observed.nodes.iter().filter(move |(node, _)| reachable.contains(*node));
-    let ends = reports.flat_map(|(_, node)| &node.report.backups.backups_ended);
-    ends.filter(move |end| !record.has_backup_end(end)).map(|end| Notice::BackupEnded { end: end.clone() })
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Leadershi
 use pgstead_types::{Epoch, Finding};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Plan> {
-    let promised = newest_promise(cluster, observed, policy).filter(|promised| *promised > cluster.epoch)?;
+    let promised = unrecorded_promise(cluster, observed, policy)?;
     let text = format!(
         "a member has promised epoch {promised}, but the record ends at {}: the next epoch will be higher than both",
         cluster.epoch
@@ -30,14 +30,12 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     Some(plan.with(finding))
 }
 
-fn newest_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Epoch> {
+fn unrecorded_promise(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Epoch> {
+    let fresh = cluster.members.keys().filter_map(|member| observed.fresh(cluster, *member, policy));
+    let promised = fresh.map(|report| report.promised).max().filter(|promised| *promised > cluster.epoch)?;
     // A promise for an unknown epoch does not prove that the record has lost changes if some node has applied a newer revision. This
     // controller is then new, and has yet to apply the rest of the Raft log.
-    if observed.nodes.values().any(|seen| seen.report.revision > observed.revision) {
-        return None;
-    }
-    let fresh = cluster.members.keys().filter_map(|member| observed.fresh(cluster, *member, policy));
-    fresh.map(|report| report.promised).max()
+    observed.nodes.values().all(|seen| seen.report.revision <= observed.revision).then_some(promised)
 }
 
 #[cfg(test)]

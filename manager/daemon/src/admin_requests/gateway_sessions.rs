@@ -50,7 +50,7 @@ impl NodeBackend {
     /// Lets the gateway that has the session of this backend cancel its statement. Returns whether a gateway has it.
     pub(super) async fn cancel_at_gateway(&self, member: MemberId, pid: u32) -> Result<bool, String> {
         let record = self.consensus.record();
-        let cluster = record.clusters.values().find(|cluster| cluster.members.contains_key(&member));
+        let cluster = record.cluster_of_member(member).filter(|cluster| cluster.members.contains_key(&member));
         let Some(cluster) = cluster.map(|cluster| cluster.id) else { return Ok(false) };
         let nodes = record.serving_nodes(cluster).into_iter();
         let asking = Vec::from_iter(nodes.map(|node| self.cancel_at(node, cluster, member, pid)));

@@ -3,7 +3,7 @@
 use super::node_backend::NodeBackend;
 use pgstead_api::backend::Rejected;
 use pgstead_core::{RegionMemory, RegionStep, decide_regions};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Record, Refusal};
+use pgstead_types::record::{Chore, ClusterChange, ClusterRecord, Record, Refusal};
 use pgstead_types::{ClusterId, Finding, MemberId, OperationId, Severity, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use uuid::Uuid;
 
 /// A lost region or a broken line takes longer than this to show in the reports, so no such break in a stream is missed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval grows with the watched clusters, to 2 s for 10,000.
+const INTERVAL_PER_CLUSTER: Duration = Duration::from_micros(200);
 
 /// The state of one cluster that has regions in its spec.
 #[derive(Default)]
@@ -25,14 +27,15 @@ struct Watched {
 impl NodeBackend {
     /// Runs until `stop`. It acts only on the controller, and sets no timer while no cluster has regions in its spec.
     pub async fn run_home_regions(self, mut stop: watch::Receiver<bool>) {
-        let is_used = |record: &Record| record.clusters.values().any(|cluster| cluster.spec.names_home());
+        let is_used = |record: &Record| record.has_chore(Chore::HomeRegions);
         let (mut changes, mut watched) = (self.consensus.watch_record(), BTreeMap::new());
         loop {
             let record = changes.get();
             self.region_findings.send_replace(self.follow_regions(&record, &mut watched));
+            let interval = CHECK_INTERVAL.max(INTERVAL_PER_CLUSTER * u32::try_from(watched.len()).unwrap_or(0));
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(CHECK_INTERVAL), if is_used(&record) => {}
+                () = tokio::time::sleep(interval), if is_used(&record) => {}
                 changed = changes.wait_until(|next| is_used(next)), if !is_used(&record) => if changed.is_err() { return },
             }
         }
@@ -47,7 +50,7 @@ impl NodeBackend {
             return self.region_findings.borrow().clone();
         }
         let mut findings = Vec::new();
-        for cluster in record.clusters.values().filter(|cluster| cluster.spec.names_home()) {
+        for cluster in record.clusters_with_chore(Chore::HomeRegions) {
             let Watched { memory, attempt } = watched.entry(cluster.id).or_default();
             match attempt.try_join_next() {
                 Some(Ok((step, Ok(())))) => {

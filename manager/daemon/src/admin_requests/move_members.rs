@@ -4,7 +4,6 @@
 use super::in_progress::drains::Key;
 use super::leader_changes::AskedBy;
 use super::node_backend::NodeBackend;
-use crate::controller::View;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
 use pgstead_core::{
     Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place,
@@ -23,6 +22,9 @@ use uuid::Uuid;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The most moves away from one node at a time. Each move copies all of a cluster's data from its leader.
 const MOVES_MAX: usize = 2;
+/// The pause after an attempt to move a member, for each cluster of the deployment. A placement reads all clusters, and after the loss of
+/// a zone thousands of members are due at once.
+const PAUSE_PER_CLUSTER: Duration = Duration::from_micros(5);
 
 impl NodeBackend {
     pub(crate) async fn begin_move(
@@ -155,13 +157,15 @@ impl NodeBackend {
         let record = self.consensus.record();
         let leaving = self.leaving(&record);
         self.draining.retain(|key| {
-            leaving.contains_key(&key.node) && record.clusters_on(key.node).any(|(held, _)| held.id == key.cluster)
+            leaving.contains_key(&key.node)
+                && record.clusters.get(&key.cluster).is_some_and(|held| held.member_on(key.node).is_some())
         });
         for node in leaving.into_keys() {
             let clusters: Vec<ClusterId> = record.clusters_on(node).map(|(cluster, _)| cluster.id).collect();
             for cluster in clusters {
                 self.drain_member(node, cluster).await;
             }
+            tokio::task::yield_now().await;
         }
     }
 
@@ -169,16 +173,17 @@ impl NodeBackend {
     /// handling the node's previous member may have taken a while.
     async fn drain_member(&self, node: NodeId, cluster: ClusterId) {
         let record = self.consensus.record();
-        let Some(why) = self.leaving(&record).remove(&node) else { return };
-        let Some((cluster, member)) = record.clusters_on(node).find(|(held, _)| held.id == cluster) else { return };
+        let (Some(view), Some(cluster)) = (self.controller.view(), record.clusters.get(&cluster)) else { return };
+        let why = record.nodes.get(&node).and_then(|node| evacuation_reason(node, &view.observed, &self.policy));
+        let (Some(why), Some(member)) = (why, cluster.member_on(node)) else { return };
         let leads = cluster.leadership.leader() == Some(member.id);
         let key = Key { node, cluster: cluster.id, leads };
-        let may_leave = |view: &View| may_leave(cluster, member, why, &view.observed, &self.policy);
-        if !self.controller.view().as_deref().is_some_and(may_leave) {
+        if !may_leave(cluster, member, why, &view.observed, &self.policy) {
             self.draining.is_not_due(key);
             self.copy_early(&record, cluster, member).await;
             return;
         }
+        drop(view);
         if self.draining.waits_still(key, Tick::now()) {
             return;
         }
@@ -201,6 +206,7 @@ impl NodeBackend {
             }
             Err(why) => self.draining.refused(key, why.to_string(), Tick::now()),
         }
+        tokio::time::sleep(PAUSE_PER_CLUSTER * u32::try_from(record.clusters.len()).unwrap_or(0)).await;
     }
 
     /// Starts a switchover to a member whose node is reachable and still accepts members.

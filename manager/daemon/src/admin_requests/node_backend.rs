@@ -41,6 +41,7 @@ pub struct NodeBackend {
     pub consensus: Consensus<TokioRuntime>,
     pub controller: ControllerHandle,
     pub peers: Peers,
+    pub ca_dates: crate::pki::ca_dates::CaDates,
     pub revision: watch::Receiver<u64>,
     /// The controller's time limits, which decide when a node counts as unreachable.
     pub policy: Policy,

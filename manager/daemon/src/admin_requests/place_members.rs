@@ -42,7 +42,8 @@ impl NodeBackend {
         let is_awaited = |observed: &Observed| {
             let has_not_reported = |node: &NodeId| !observed.nodes.contains_key(node) && !observed.ended.contains(node);
             let record = self.consensus.record();
-            Tick::now().since(observed.elected) < self.policy.suspicion.min(NODES_TIMEOUT)
+            let patience = self.policy.suspicion.max(self.policy.at_size(record.nodes.len()).first_report);
+            Tick::now().since(observed.elected) < patience.min(NODES_TIMEOUT)
                 && record.accepted_nodes().any(|node| has_not_reported(&node.id))
         };
         while self.controller.view().is_some_and(|view| is_awaited(&view.observed)) {

@@ -106,7 +106,7 @@ impl NodeBackend {
         }
         let mut wait = CHECK_INTERVAL;
         if let Some(view) = self.controller.view() {
-            for cluster in record.clusters.keys() {
+            for cluster in &Vec::from_iter(record.paired_clusters().map(|cluster| cluster.id)) {
                 let closed = are_clients_held(&record, *cluster)
                     .then(|| self.rollbacks.closed_since(*cluster).unwrap_or_else(Tick::now));
                 if closed.is_some() {

@@ -96,7 +96,8 @@ impl Keeper {
             // A worker gets only some events, and keeps no journal.
             if record.next_event != next && !record.is_excerpt() {
                 let mut unwritten = self.unwritten();
-                unwritten.extend(record.events.iter().filter(|event| event.sequence >= next).cloned());
+                let known = record.events.partition_point(|event| event.sequence < next);
+                unwritten.extend(record.events.range(known..).cloned());
                 let surplus = unwritten.len().saturating_sub(UNWRITTEN_MAX);
                 unwritten.drain(..surplus);
                 next = record.next_event;

@@ -7,7 +7,7 @@ use crate::pki::Pair;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_core::{decide_stages, has_stages_left};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};
+use pgstead_types::record::{Chore, ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};
 use pgstead_types::trust::change::TrustChange;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,10 @@ pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandl
     loop {
         let record = changes.get();
         if consensus.leadership().am_leader {
-            for cluster in record.clusters.values().filter(|cluster| !cluster.secrets.trust.stage.has_own_leaves()) {
+            for cluster in record
+                .clusters_with_chore(Chore::TrustStage)
+                .filter(|cluster| !cluster.secrets.trust.stage.has_own_leaves())
+            {
                 renew(&consensus, &record, cluster).await;
             }
             raise_stages(&consensus, &controller).await;
@@ -64,7 +67,8 @@ async fn raise_stages(consensus: &Consensus<TokioRuntime>, controller: &Controll
 }
 
 fn has_other_names(next: &Record, before: &Record) -> bool {
-    server_hosts(next) != server_hosts(before) || next.network != before.network
+    let has_other_hosts = || !next.nodes.same_as(&before.nodes) && server_hosts(next) != server_hosts(before);
+    next.has_chore(Chore::TrustStage) && (has_other_hosts() || next.network != before.network)
 }
 
 /// The names that the cluster's shared certificate lacks. A removed host stays in the certificate: the extra name is harmless, whereas a

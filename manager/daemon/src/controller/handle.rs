@@ -1,43 +1,83 @@
 //! The handle through which the rest of the daemon passes reports to the controller and reads the controller's view.
 
+use super::state::State;
 use pgstead_core::Observed;
 use pgstead_types::lease::LeaseGrant;
-use pgstead_types::report::NodeReport;
-use pgstead_types::{ClusterId, Finding, Tick};
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
-use tokio::sync::{mpsc, oneshot};
+use pgstead_types::report::update::{NeedsWholeReport, ReportUpdate};
+use pgstead_types::{ClusterId, Finding, NodeId, SharedMap, WallTime};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::oneshot;
 
-/// A node's report, with the time and the connection of its arrival.
-#[derive(Debug)]
-pub struct Arrived {
-    pub report: NodeReport,
-    pub at: Tick,
-    /// The id of the connection that carried the report; 0 for the controller's own node.
-    pub connection: u64,
-    /// The channel for the lease grant, if the report asks for a lease.
-    pub grant: Option<oneshot::Sender<LeaseGrant>>,
-}
+/// How long the task that delivers a report to the controller waits for the lease grant.
+pub const GRANT_TIME_MAX: Duration = Duration::from_millis(2500);
+/// The limit of queued lease requests. It exceeds the size of any deployment, and a node whose request is dropped asks again.
+const LEASE_REQUESTS_MAX: usize = 8192;
 
 #[derive(Clone)]
-pub struct ControllerHandle {
-    pub(super) reports: mpsc::Sender<Arrived>,
-    pub(super) view: Arc<Mutex<Option<Arc<View>>>>,
-}
+pub struct ControllerHandle(pub(super) Arc<State>);
 
-/// The controller's observations and findings, for the API. A view exists only while this node is the controller.
+/// The controller's observations and findings at one moment. A view exists only while this node is the controller.
+///
+/// Taking a view copies no report. While a view is held, the controller copies each node's report once before it changes it.
 #[derive(Clone, Debug, Default)]
 pub struct View {
     pub observed: Observed,
-    pub findings: BTreeMap<ClusterId, Vec<Finding>>,
+    /// A cluster without findings has no entry.
+    pub findings: SharedMap<ClusterId, Vec<Finding>>,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum ReportRefused {
+    #[error("this node is not the controller")]
+    NotController,
+    #[error(transparent)]
+    NeedsWhole(#[from] NeedsWholeReport),
+}
+
+/// Shows that the controller of one Raft term has taken a node's report.
+pub struct Receipt {
+    node: NodeId,
+    term: u64,
 }
 
 impl ControllerHandle {
-    pub fn arrived(&self, report: Arrived) {
-        // A full queue means that the controller is behind. Dropping the report is safe, because the node's next report repeats it.
-        let _ = self.reports.try_send(report);
+    /// Takes a node's report. `connection` is the id of the connection that carried it, or 0 for the controller's own node.
+    pub fn receive(&self, node: NodeId, update: ReportUpdate, connection: u64) -> Result<Receipt, ReportRefused> {
+        let received = self.0.with_term(|term, now| -> Result<Receipt, ReportRefused> {
+            if term.agenda.on_update(node, update, now)? {
+                term.connections.insert(node, connection);
+                // The notice of a closed connection may overtake the last report on it.
+                if term.closed.get(&node) == Some(&connection) {
+                    term.agenda.on_closed(node, now);
+                }
+            }
+            Ok(Receipt { node, term: term.number })
+        });
+        received.ok_or(ReportRefused::NotController)?
     }
+
+    /// Asks for a lease for the node that has just reported. `None` if no Raft quorum confirms this controller in time.
+    pub async fn lease(&self, receipt: Receipt) -> Option<LeaseGrant> {
+        let (answer, granted) = oneshot::channel();
+        self.0.with_term(move |term, _| {
+            if term.number == receipt.term && term.lease_requests.len() < LEASE_REQUESTS_MAX {
+                term.lease_requests.push((receipt.node, answer));
+            }
+        })?;
+        self.0.lease_wanted.notify_one();
+        tokio::time::timeout(GRANT_TIME_MAX, granted).await.ok()?.ok()
+    }
+
     pub fn view(&self) -> Option<Arc<View>> {
-        self.view.lock().expect("nothing panics while it holds the view").clone()
+        self.0.with_term(|term, now| {
+            // Decide first, so that the findings agree with the reports and the record that the caller sees.
+            let is_behind = term.agenda.observed().revision < self.0.consensus.record().revision;
+            if is_behind || term.agenda.next_turn().is_some_and(|at| at <= now) {
+                self.0.take_turn(term, now);
+            }
+            let observed = Observed { now, wall: WallTime::now(), ..term.agenda.observed().clone() };
+            Arc::new(View { observed, findings: term.agenda.findings().clone() })
+        })
     }
 }

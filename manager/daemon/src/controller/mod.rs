@@ -4,7 +4,7 @@ pub mod certificates;
 pub mod clocks;
 mod handle;
 mod keepers;
-pub mod lease_grants;
+mod lease_grants;
 pub mod lock_outs;
 pub mod node_keys;
 pub mod raft_leader_death;
@@ -12,6 +12,7 @@ pub mod raft_membership;
 pub mod record_format;
 mod run;
 mod seat;
+mod state;
 
-pub use handle::{Arrived, ControllerHandle, View};
+pub use handle::{ControllerHandle, GRANT_TIME_MAX, ReportRefused, View};
 pub use run::start;

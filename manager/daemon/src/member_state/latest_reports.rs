@@ -2,7 +2,7 @@
 
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::{MemberId, Tick};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use tokio::sync::Notify;
 
@@ -11,6 +11,8 @@ use tokio::sync::Notify;
 pub struct Reports {
     members: Arc<Mutex<BTreeMap<MemberId, MemberReport>>>,
     pub changed: Arc<Notify>,
+    /// The members whose WAL positions alone have changed since `moved` last returned, and the signal for that.
+    moved: Arc<(Mutex<BTreeSet<MemberId>>, Notify)>,
     /// When each report was put. A long step puts none until it ends.
     put_at: Arc<Mutex<BTreeMap<MemberId, Tick>>>,
     /// For each member, the signal that wakes its task to observe it again.
@@ -22,11 +24,24 @@ impl Reports {
     pub fn put(&self, report: MemberReport) {
         self.put_at.lock().expect("nothing panics while it holds the times").insert(report.member, Tick::now());
         let mut members = self.members.lock().expect("nothing panics while it holds the reports");
-        let news = members.get(&report.member).is_none_or(|held| without_clocks(held) != without_clocks(&report));
-        members.insert(report.member, report);
-        if news {
+        let (member, mut new) = (report.member, without_clocks(&report));
+        let old = members.insert(member, report).map(|held| without_clocks(&held));
+        drop(members);
+        if old.as_ref() == Some(&new) {
+            return;
+        }
+        if old.is_some_and(|mut old| old.differs_only_in_gauges(&mut new)) {
+            self.moved.0.lock().expect("nothing panics while it holds the members").insert(member);
+            self.moved.1.notify_one();
+        } else {
             self.changed.notify_one();
         }
+    }
+    /// Waits until WAL positions have moved, and returns the reports of those members.
+    pub async fn moved(&self) -> Vec<MemberReport> {
+        self.moved.1.notified().await;
+        let moved = std::mem::take(&mut *self.moved.0.lock().expect("nothing panics while it holds the members"));
+        moved.into_iter().filter_map(|member| self.get(member)).collect()
     }
     /// Updates the progress of the member's running step.
     pub fn progress(&self, member: MemberId, percent: u8) {

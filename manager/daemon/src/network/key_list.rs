@@ -98,9 +98,15 @@ impl KeyList {
     /// Adds keys and removals. Open connections are then checked again.
     pub fn merge(&self, other: &ListedKeys) {
         self.state.send_if_modified(|state| {
+            // Read only the new roots: a join would otherwise read those of all nodes.
+            let is_new = |(node, root): &(&NodeId, &String)| state.listed.roots.get(*node) != Some(*root);
+            let new: BTreeMap<NodeId, String> =
+                other.roots.iter().filter(is_new).map(|(node, root)| (*node, root.clone())).collect();
             let changed = state.listed.merge(other);
             if changed {
-                state.keys = keys_of(&state.listed.roots);
+                state.keys.retain(|node, _| !new.contains_key(node));
+                state.keys.extend(keys_of(&new));
+                state.keys.retain(|node, _| state.listed.roots.contains_key(node));
             }
             changed
         });

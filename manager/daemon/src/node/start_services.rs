@@ -219,6 +219,7 @@ impl<'a> Services<'a> {
             consensus: self.consensus.clone(),
             controller: self.controller.clone(),
             peers: self.peers.clone(),
+            ca_dates: Default::default(),
             revision,
             policy: policy(self.host),
             instances: self.instances.clone(),

@@ -2,6 +2,7 @@
 //! cluster's own CA proves Postgres to its clients.
 
 pub mod authority;
+pub mod ca_dates;
 pub mod cluster;
 mod error;
 pub mod follower;

@@ -1,5 +1,6 @@
 //! Reports this node's state to the controller, and renders the Prometheus metrics.
 
+mod delivery;
 pub mod gateway_metrics;
 mod health_metrics;
 pub mod line_metrics;

@@ -20,8 +20,6 @@ const LIST_EVERY: Duration = Duration::from_secs(30);
 /// How often the software is listed while a leader on this node could not yet be asked which extensions, libraries and locales its cluster
 /// uses.
 const LIST_SOON: Duration = Duration::from_secs(2);
-/// An unchanged software list is sent again after this many reports, because the controller may have dropped the report that carried it.
-const RESEND_EVERY: u32 = 600;
 
 /// The latest list of installed and used software. Clones share it.
 #[derive(Clone, Default)]
@@ -32,9 +30,6 @@ struct Held {
     seen: Arc<SoftwareSeen>,
     /// A counter that increases whenever the list of installed and used software changes. It is 0 before the first listing.
     change: u64,
-    /// The controller that last received the software list, its Raft term, and the value of `change` for that list.
-    told: Option<((NodeId, u64), u64)>,
-    reports: u32,
 }
 
 impl Software {
@@ -42,18 +37,10 @@ impl Software {
         self.0.lock().expect("nothing panics while it holds what was seen")
     }
 
-    /// Returns the list of installed and used software with its change counter, if this controller does not have that list yet. After the
-    /// delivery, pass the counter to `told`.
-    pub fn news_for(&self, controller: (NodeId, u64)) -> Option<(u64, Arc<SoftwareSeen>)> {
-        let mut held = self.held();
-        held.reports += 1;
-        let is_known = held.told == Some((controller, held.change)) && held.reports < RESEND_EVERY;
-        (held.change > 0 && !is_known).then(|| (held.change, Arc::clone(&held.seen)))
-    }
-
-    pub fn told(&self, controller: (NodeId, u64), change: u64) {
-        let mut held = self.held();
-        (held.told, held.reports) = (Some((controller, change)), 0);
+    /// The list of installed and used software. `None` before the first listing.
+    pub fn latest(&self) -> Option<Arc<SoftwareSeen>> {
+        let held = self.held();
+        (held.change > 0).then(|| Arc::clone(&held.seen))
     }
 
     fn put(&self, seen: SoftwareSeen) {
@@ -206,18 +193,14 @@ mod tests {
     }
 
     #[test]
-    fn a_controller_is_told_once_and_again_when_something_has_changed() {
-        let (software, one, two) = (Software::default(), (NodeId::from_u128(1), 5), (NodeId::from_u128(1), 6));
-        assert!(software.news_for(one).is_none(), "nothing was looked at");
+    fn the_list_is_replaced_only_when_something_has_changed() {
+        let software = Software::default();
+        assert!(software.latest().is_none(), "nothing was looked at");
         software.put(SoftwareSeen::default());
-        let (change, _) = software.news_for(one).expect("it is new");
-        assert!(software.news_for(one).is_some(), "it did not arrive");
-        software.told(one, change);
-        assert!(software.news_for(one).is_none());
+        let first = software.latest().unwrap();
         software.put(SoftwareSeen::default());
-        assert!(software.news_for(one).is_none(), "nothing has changed");
-        assert!(software.news_for(two).is_some(), "in another term it has forgotten");
+        assert!(Arc::ptr_eq(&first, &software.latest().unwrap()));
         software.put(SoftwareSeen { locales: ["C.utf8".to_string()].into(), ..SoftwareSeen::default() });
-        assert!(software.news_for(one).is_some());
+        assert_ne!(software.latest(), Some(first));
     }
 }

@@ -370,7 +370,7 @@ pub(super) struct Due {
 }
 
 pub(super) fn due(record: &Record, node: NodeId, taken: &[SnapshotSeen], now: WallTime) -> Vec<Due> {
-    let led = record.clusters.values().filter_map(|cluster| {
+    let led = record.clusters_on(node).filter_map(|(cluster, _)| {
         let SnapshotSchedule::Every { every, keep } = cluster.spec.snapshots else { return None };
         let leader = cluster.leadership.leader().filter(|_| cluster.is_confirmed() && cluster.deleted().is_none())?;
         let member = cluster.members.get(&leader).filter(|member| member.node == node)?;

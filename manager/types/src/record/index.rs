@@ -19,6 +19,7 @@ pub(super) enum Key {
     Scales,
     /// The node has a volume of the cluster.
     Node(NodeId),
+    Chore(super::chores::Chore),
     /// A current or departed member.
     Member(MemberId),
     /// The cluster has fewer readers and warm standbys than it should.
@@ -33,6 +34,7 @@ pub(super) enum Key {
 fn keys_of(cluster: &ClusterRecord) -> BTreeSet<Key> {
     let members = cluster.members.values().chain(cluster.departed.values().map(|departed| &departed.member));
     let mut keys: BTreeSet<Key> = members.flat_map(|member| [Key::Node(member.node), Key::Member(member.id)]).collect();
+    keys.extend(super::chores::Chore::all_of(cluster).map(Key::Chore));
     keys.extend([Key::Name(cluster.spec.name.clone()), Key::Survives(cluster.spec.survive)]);
     keys.extend(cluster.ports.all().map(Key::Port));
     keys.extend(

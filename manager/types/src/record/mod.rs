@@ -3,6 +3,7 @@
 //! `state` has the recorded data, and `command` the entries of the Raft log. `transitions` applies an entry, which is the only way in which
 //! the record changes.
 
+mod chores;
 mod command;
 mod directory;
 pub mod excerpt;
@@ -15,6 +16,7 @@ mod shared_events;
 mod state;
 mod transitions;
 
+pub use chores::Chore;
 pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
 pub use node_loads::NodeLoad;
@@ -323,6 +325,12 @@ impl Record {
     }
     fn cluster_ids_with(&self, key: Key) -> Vec<ClusterId> {
         self.index.find(&self.clusters, &key).keys().copied().collect()
+    }
+    pub fn clusters_with_chore(&self, chore: Chore) -> std::vec::IntoIter<&ClusterRecord> {
+        self.clusters_with(Key::Chore(chore))
+    }
+    pub fn has_chore(&self, chore: Chore) -> bool {
+        !self.index.find(&self.clusters, &Key::Chore(chore)).is_empty()
     }
     pub fn node_named(&self, name: &str) -> Option<&NodeRecord> {
         self.nodes.values().find(|node| node.name == name)

@@ -6,6 +6,7 @@ pub(crate) mod member_trouble;
 pub mod sessions;
 pub mod software;
 pub mod storage;
+pub mod update;
 
 use crate::backups::BackupsSeen;
 use crate::finding::Finding;
@@ -27,7 +28,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::StorageSeen;
 
-/// A node's complete report. It is sent immediately after a change, and in a short form at every heartbeat.
+/// A node's complete report. The node sends its changed parts (see [`update`]), at once or with the next heartbeat.
 #[derive(Clone, PartialEq, Debug, Serialize, Deserialize)]
 pub struct NodeReport {
     pub node: NodeId,

@@ -36,10 +36,12 @@ pub(super) fn of(fleet: &Fleet, record: &Record) -> Observations {
     for cluster in record.clusters.values() {
         for held in cluster.members.values() {
             let leads = cluster.leadership.leader() == Some(held.id);
-            let like = &sample.members[&member(if leads { 1 } else { 2 })].report;
+            let like = &*sample.members[&member(if leads { 1 } else { 2 })].report;
             let report = report(fleet, cluster, held, lost, like);
             let reachable = Some(held.node) != lost;
-            observed.members.insert(held.id, MemberSeen { report, age_ms: age_ms(held.node), reachable });
+            observed
+                .members
+                .insert(held.id, MemberSeen { report: report.into(), age_ms: age_ms(held.node), reachable });
             if !reachable {
                 let message = format!("{} is not streaming: its node does not report", held.name);
                 observed

@@ -5,7 +5,7 @@ use crate::caller::Caller;
 use crate::view::{FindingView, World, edge, finding};
 use pgstead_types::network::edges::EdgeSeen;
 use pgstead_types::record::{ClusterRecord, NodeRecord, NodeService};
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId, Severity};
+use pgstead_types::{ClusterId, Finding, NodeId, Severity};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
@@ -52,16 +52,14 @@ pub(super) fn collect(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> 
         let of_edge = edge::findings(world, *id, held, edges.get(id));
         all.extend(of_edge.into_iter().map(|finding| Listed { finding, audience: Audience::Deployment }));
     }
-    let mut owners: BTreeMap<MemberId, ClusterId> = BTreeMap::new();
     for cluster in world.record.clusters.values() {
         let held = || cluster.members.keys().chain(cluster.departed.keys());
-        owners.extend(held().map(|member| (*member, cluster.id)));
         let reported = held().filter_map(|member| world.seen(*member)).flat_map(|seen| &seen.report.findings);
         let own = reported.cloned().chain(finding::voters_too_close(world, cluster));
         all.extend(own.map(|finding| Listed { finding, audience: Audience::Cluster(cluster.id) }));
     }
     all.extend(observed.findings.iter().map(|finding| {
-        let cluster = finding.cluster.or_else(|| owners.get(&finding.member?).copied());
+        let cluster = finding.cluster.or_else(|| Some(world.record.cluster_of_member(finding.member?)?.id));
         Listed { finding: finding.clone(), audience: cluster.map_or(Audience::Deployment, Audience::Cluster) }
     }));
     all

@@ -12,6 +12,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A forecast names this many clusters. With 30 hosts in 30 zones, the forecasts then take under 60 kB.
 const CLUSTERS_NAMED: usize = 5;
+/// Once the quorum is lost, the loss of any host concerns every cluster. Beyond this many such areas, a host's forecast names only its
+/// own clusters.
+const INDIRECT_MAX: usize = 64;
 
 /// The clusters that one loss would affect.
 pub(super) struct Forecast {
@@ -44,12 +47,19 @@ impl Forecasts {
         let areas: BTreeSet<Area> = world.record.nodes.values().flat_map(Area::around).collect();
         let areas = Vec::from_iter(areas);
         let indexes = |node: &NodeRecord| Area::around(node).map(|area| areas.partition_point(|other| *other < area));
-        let of_node = world.record.nodes.values().map(|node| (node.id, indexes(node))).collect();
-        let all: Vec<Forecast> = areas.into_iter().map(|area| Forecast::new(world, area)).collect();
+        let of_node: BTreeMap<NodeId, [usize; 3]> =
+            world.record.nodes.values().map(|node| (node.id, indexes(node))).collect();
+        let reachable = of_node.iter().filter(|(node, _)| world.is_reachable(**node) != Some(false));
+        let alive: BTreeSet<usize> = reachable.flat_map(|(_, areas)| *areas).collect();
+        let forecast = |(index, area)| Forecast { is_alive: alive.contains(&index), ..Forecast::new(world, area) };
+        let all: Vec<Forecast> = areas.into_iter().enumerate().map(forecast).collect();
         let is_indirect = |forecast: &Forecast| {
             forecast.is_alive && (forecast.loses_quorum == Some(true) || forecast.area.takes_every_relay(world.record))
         };
-        let indirect = (0..all.len()).filter(|index| is_indirect(&all[*index])).collect();
+        let mut indirect: Vec<usize> = (0..all.len()).filter(|index| is_indirect(&all[*index])).collect();
+        if indirect.len() > INDIRECT_MAX {
+            indirect.retain(|index| all[*index].area.node.is_none());
+        }
         Self { all, of_node, indirect }
     }
 
@@ -114,12 +124,11 @@ impl Hit {
 
 impl Forecast {
     fn new(world: &World<'_>, area: Area) -> Self {
-        let nodes = || world.record.nodes.values();
-        let is_alive = nodes().any(|node| area.has(node) && world.is_reachable(node.id) != Some(false));
-        let left = nodes().filter(|node| !area.has(node) && world.raft.voters.contains(&node.id));
+        let left =
+            world.raft.voters.iter().filter_map(|voter| world.record.nodes.get(voter)).filter(|node| !area.has(node));
         let left = left.filter(|node| world.is_reachable(node.id) == Some(true)).count();
         let loses_quorum = world.observed.map(|_| 2 * left <= world.raft.voters.len());
-        Self { area, is_alive, loses_quorum, hits: Vec::new() }
+        Self { area, is_alive: true, loses_quorum, hits: Vec::new() }
     }
 
     /// The forecast for the clusters that the caller sees. `None` if the area is lost already.

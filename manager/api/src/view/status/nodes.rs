@@ -7,7 +7,7 @@ use crate::view::{NetworkView, PoolView, RegionLineView, World};
 use pgstead_types::record::{Lifecycle, NodeRecord, NodeService};
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{ClusterId, NodeId, WallTime};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A node as all callers see it, and the clusters that have a member on it.
 pub(super) struct Surveyed {
@@ -108,13 +108,13 @@ fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime>
 pub(super) fn region_lines(world: &World<'_>, mut measured: MeasuredLines) -> Vec<RegionLineView> {
     let nodes = || world.record.nodes.values();
     let is_lost = |node: &NodeRecord| world.is_reachable(node.id) == Some(false);
-    let has_neighbour = |lost: &NodeRecord| nodes().any(|node| node.region == lost.region && !is_lost(node));
-    for lost in nodes().filter(|node| is_lost(node) && has_neighbour(node)) {
-        measured.matrix.remove(&lost.id);
-        for row in measured.matrix.values_mut() {
-            row.remove(&lost.id);
-        }
-    }
+    let alive: BTreeSet<&String> = nodes().filter(|node| !is_lost(node)).map(|node| &node.region).collect();
+    let lost: BTreeSet<NodeId> =
+        nodes().filter(|node| is_lost(node) && alive.contains(&node.region)).map(|node| node.id).collect();
+    measured.matrix.retain(|from, row| {
+        row.retain(|to, _| !lost.contains(to));
+        !lost.contains(from)
+    });
     let mut lines = NetworkView::new(world, &measured, &BTreeMap::new()).regions;
     lines.retain(|line| line.from != line.to);
     lines

@@ -5,9 +5,9 @@ use crate::backups::status::reported;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, RestoreBody, RestorePurpose};
 use pgstead_types::backups::{ArchiveSeen, BackupNote, Moment, RestoreEnd};
-use pgstead_types::record::{ClusterRecord, Command, Record, Restored, SAFEGUARDS};
+use pgstead_types::record::{Chore, ClusterRecord, Command, Record, Restored, SAFEGUARDS};
 use pgstead_types::{ClusterId, OperationId, Tick, WallTime};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -30,9 +30,9 @@ fn is_due(record: &Record, seen: &ArchiveSeen) -> bool {
 impl NodeBackend {
     pub async fn run_drills(self, mut stop: watch::Receiver<bool>) {
         let mut record = self.consensus.watch_record();
-        let has_work = |cluster: &ClusterRecord| cluster.restoring().is_some() || cluster.spec.drills.0.is_some();
+        let has_work = |record: &Record| record.has_chore(Chore::Restore) || record.has_chore(Chore::Drills);
         let work = async {
-            while record.wait_until(|record| record.clusters.values().any(has_work)).await.is_ok() {
+            while record.wait_until(|record| has_work(record)).await.is_ok() {
                 tokio::time::sleep(CHECK_EVERY).await;
                 self.end_restores().await;
                 self.begin_drill().await;
@@ -53,7 +53,7 @@ impl NodeBackend {
                 ended.insert(*cluster, RestoreEnd { took_ms: 0, failure: Some(failure) });
             }
         }
-        for drill in record.clusters.values().filter(|cluster| cluster.is_drill()) {
+        for drill in record.clusters_with_chore(Chore::Restore).filter(|cluster| cluster.is_drill()) {
             let last_report = drill
                 .leader()
                 .and_then(|member| nodes.get(&member.node))
@@ -95,11 +95,12 @@ impl NodeBackend {
     }
 
     async fn begin_drill(&self) {
-        let (Some(view), Ok(facts)) = (self.controller.view(), self.facts()) else { return };
+        let Some(view) = self.controller.view() else { return };
         let (record, now) = (self.consensus.record(), Tick::now());
         let due = reported(&record, &view.observed, now).into_iter().filter(|seen| is_due(&record, seen));
-        let due: Vec<_> = due.map(|seen| (seen.cluster, seen.repository)).collect();
+        let due: BTreeSet<_> = due.map(|seen| (seen.cluster, seen.repository)).collect();
         self.drills.0.send_modify(|refused| refused.retain(|key, _| due.contains(key)));
+        let Some(Ok(facts)) = (!due.is_empty()).then(|| self.facts()) else { return };
         // Count only drills on reachable hosts, so that a drill on a lost host does not block all later drills.
         let runs = |cluster: &ClusterRecord| {
             cluster.is_drill()
@@ -108,7 +109,7 @@ impl NodeBackend {
         };
         let next =
             due.into_iter().find(|key| self.drills.0.borrow().get(key).is_none_or(|(at, _)| now.since(*at) >= RETRY));
-        let Some(key) = next.filter(|_| !record.clusters.values().any(runs)) else { return };
+        let Some(key) = next.filter(|_| !record.clusters_with_chore(Chore::Restore).any(runs)) else { return };
         let asked =
             RestoreBody { purpose: RestorePurpose::Drill, repository: Some(key.1.clone()), ..RestoreBody::default() };
         let begun = self.begin_restore(&key.0.to_string(), None, asked, None).await;

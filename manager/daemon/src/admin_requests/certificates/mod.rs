@@ -124,7 +124,7 @@ impl NodeBackend {
                 continue;
             }
             let (record, now) = (self.consensus.record(), self.peers.clock().now());
-            for (cluster, step) in schedule::decide_due_steps(&record, now) {
+            for (cluster, step) in schedule::decide_due_steps(&record, &self.ca_dates, now) {
                 // An expiring CA must not wait for a host that is off.
                 let reports = self.trust_reports().unwrap_or_default();
                 let is_off = |node: &NodeId| !reports.get(node).is_some_and(|heard| heard.reachable);

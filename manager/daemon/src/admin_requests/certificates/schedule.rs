@@ -1,5 +1,6 @@
 //! Decides when a CA is rotated without a request, and raises the findings about the age of CAs.
 
+use crate::pki::ca_dates::CaDates;
 use crate::pki::summary::Summary;
 use pgstead_api::certificates::CaStep;
 use pgstead_types::record::Record;
@@ -15,8 +16,16 @@ const SWITCH_DAYS_LEFT: i64 = 30;
 /// The CAs of pgstead 0.2.0 last until 2124.
 const LIFE_DAYS_MAX: i64 = 20 * 365;
 
-fn all_cas(record: &Record) -> impl Iterator<Item = (Option<ClusterId>, Authorities<'_>)> {
-    let owners = [None].into_iter().chain(record.clusters.keys().copied().map(Some));
+/// The deployment's CA, and those of the clusters that may need a step or a finding.
+fn notable_cas<'a>(
+    record: &'a Record,
+    dates: &CaDates,
+    now: WallTime,
+) -> impl Iterator<Item = (Option<ClusterId>, Authorities<'a>)> {
+    let clusters = dates.notable(record, |valid| {
+        days(now, valid.end) < ANNOUNCE_DAYS_LEFT || days(valid.start, valid.end) > LIFE_DAYS_MAX
+    });
+    let owners = [None].into_iter().chain(clusters.into_iter().map(Some));
     owners.filter_map(|cluster| Some((cluster, record.authorities_of(cluster)?)))
 }
 
@@ -24,8 +33,8 @@ fn days(from: WallTime, until: WallTime) -> i64 {
     until.0.saturating_sub(from.0).div_euclid(DAY_MS)
 }
 
-pub fn decide_due_steps(record: &Record, now: WallTime) -> Vec<(Option<ClusterId>, CaStep)> {
-    let possible = all_cas(record).filter(|(cluster, _)| record.check_can_rotate(*cluster).is_ok());
+pub fn decide_due_steps(record: &Record, dates: &CaDates, now: WallTime) -> Vec<(Option<ClusterId>, CaStep)> {
+    let possible = notable_cas(record, dates, now).filter(|(cluster, _)| record.check_can_rotate(*cluster).is_ok());
     possible.filter_map(|(cluster, held)| Some((cluster, decide_step(held, now)?))).collect()
 }
 
@@ -46,8 +55,8 @@ fn decide_step(held: Authorities<'_>, now: WallTime) -> Option<CaStep> {
 }
 
 /// A finding about the deployment's CA is shown with the node `controller`.
-pub fn findings(record: &Record, controller: NodeId, now: WallTime) -> Vec<Finding> {
-    let each = all_cas(record).filter_map(|(cluster, held)| {
+pub fn findings(record: &Record, dates: &CaDates, controller: NodeId, now: WallTime) -> Vec<Finding> {
+    let each = notable_cas(record, dates, now).filter_map(|(cluster, held)| {
         let finding = find(record, cluster, held, now)?;
         Some(match cluster {
             Some(cluster) => finding.on_cluster(cluster),
@@ -108,11 +117,14 @@ mod tests {
     }
 
     fn due(record: &Record, count: i64) -> Option<CaStep> {
-        decide_due_steps(record, day(count)).into_iter().find(|(cluster, _)| cluster.is_none()).map(|(_, step)| step)
+        decide_due_steps(record, &CaDates::default(), day(count))
+            .into_iter()
+            .find(|(cluster, _)| cluster.is_none())
+            .map(|(_, step)| step)
     }
 
     fn codes(record: &Record, count: i64) -> Vec<String> {
-        let all = findings(record, NodeId::default(), day(count));
+        let all = findings(record, &CaDates::default(), NodeId::default(), day(count));
         all.into_iter().filter(|finding| finding.cluster.is_none()).map(|finding| finding.code).collect()
     }
 
@@ -121,7 +133,7 @@ mod tests {
         let mut record = record();
         assert_eq!((due(&record, 8 * 365), codes(&record, 8 * 365)), (None, Vec::new()));
         let both = [(None, CaStep::Rotate), (Some(app(&record)), CaStep::Rotate)];
-        assert_eq!(decide_due_steps(&record, day(2924)), both);
+        assert_eq!(decide_due_steps(&record, &CaDates::default(), day(2924)), both);
 
         announce_at(&mut record, None, day(2924));
         assert_eq!(codes(&record, 2925), ["ca_rotating"]);

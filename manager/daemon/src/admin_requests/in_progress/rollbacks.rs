@@ -22,7 +22,7 @@ pub(crate) struct Waits {
 impl PendingRollbacks {
     /// Returns findings about clusters that are kept aside, and about rollbacks that are waiting.
     pub fn findings(&self, record: &Record) -> Vec<Finding> {
-        let kept = record.clusters.values().filter_map(|cluster| {
+        let kept = record.paired_clusters().filter_map(|cluster| {
             let to = record.clusters.get(&cluster.aside?.to)?;
             let (name, by) = (&cluster.spec.name, &to.spec.name);
             let text = match record.pending_rollback_of(cluster.id) {

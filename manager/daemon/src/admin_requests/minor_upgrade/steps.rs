@@ -6,7 +6,7 @@ use crate::admin_requests::node_backend::{NodeBackend, node_of};
 use pgstead_api::backend::{ForkAsked, ForkOf, Rejected};
 use pgstead_core::{MinorStep, decide_minor};
 use pgstead_types::record::minor_version::{MinorChange, MinorUpgrade};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Record};
+use pgstead_types::record::{Chore, ClusterChange, ClusterRecord, Record};
 use pgstead_types::{ClusterId, MemberId, OperationId};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +17,7 @@ use uuid::Uuid;
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 fn has_work(record: &Record) -> bool {
-    let mut all = record.clusters.values().map(|cluster| &cluster.planned.minor);
-    all.any(|minor| minor.running().is_some() || minor.rehearses.is_some())
+    record.has_chore(Chore::MinorUpgrade)
 }
 
 impl NodeBackend {
@@ -32,7 +31,7 @@ impl NodeBackend {
             tokio::time::sleep(CHECK_EVERY).await;
             busy.retain(|_, step| !step.is_finished());
             let (record, Some(view)) = (self.consensus.record(), self.controller.view()) else { continue };
-            for cluster in record.clusters.values() {
+            for cluster in record.clusters_with_chore(Chore::MinorUpgrade) {
                 let Some(step) = decide_minor(&record, cluster, &view.observed, &self.policy) else { continue };
                 // A fork may be a long copy, which must not hold up other clusters.
                 busy.entry(cluster.id)

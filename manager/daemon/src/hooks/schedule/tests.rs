@@ -23,7 +23,7 @@ impl Host {
         let reports = |id: MemberId| {
             let state = self.fake.state();
             let members = &state.observed.as_ref()?.members;
-            members.get(&id).or(members.get(&member(2))).map(|seen| seen.report.clone())
+            members.get(&id).or(members.get(&member(2))).map(|seen| (*seen.report).clone())
         };
         self.schedule.decide(record, self.node, &reports, &Hook::ALL.into())
     }

@@ -12,7 +12,7 @@ use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
 use crate::record::state::event_data::{EventData, Evidence};
 use crate::record::{
-    ACCESS, NodeRecord, NodeService, OPERATIONS_MAX, OperationKind, OperationRecord, OperationState, Record, Standing,
+    ACCESS, NodeRecord, NodeService, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
 use crate::time::WallTime;
 use crate::webhooks::recorded::WebhookChange;
@@ -295,13 +295,7 @@ impl Record {
         cluster: ClusterId,
         name: &str,
     ) {
-        if self.operations.len() >= OPERATIONS_MAX {
-            // Ids are v7 UUIDs, which sort by time, so the first ended operation is the oldest.
-            let oldest = self.operations.iter().find(|(_, held)| held.state != OperationState::Running);
-            if let Some(oldest) = oldest.map(|(id, _)| *id) {
-                self.operations.remove(&oldest);
-            }
-        }
+        self.make_room_for_operation(cluster);
         let state = OperationState::Running;
         let cluster_name = name.to_string();
         self.operations.insert(id, OperationRecord { id, kind, cluster, cluster_name, started_at: at, state });

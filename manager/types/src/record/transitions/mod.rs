@@ -30,6 +30,7 @@ mod moves;
 mod network;
 mod node_keys;
 mod notices;
+mod old_operations;
 pub(super) mod operator_requests;
 mod outcome;
 mod own_certificate;

@@ -14,7 +14,7 @@ impl Record {
     /// The mesh without the nodes that were removed or locked out.
     pub fn mesh(&self) -> Option<MeshSettings> {
         let mut mesh = self.network.mesh.clone()?;
-        mesh.nodes.retain(|id, _| self.accepted_nodes().any(|node| node.id == *id));
+        mesh.nodes.retain(|id, _| self.nodes.contains_key(id) && !self.removed_nodes.contains(id));
         Some(mesh)
     }
 

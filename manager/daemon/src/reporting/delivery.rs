@@ -1,0 +1,185 @@
+//! Delivers this node's reports to the controller, and takes the lease grants from the answers.
+
+use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
+use crate::lease::{HeldLease, Leases};
+use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
+use crate::network::reachability::Reachability;
+use http::StatusCode;
+use pgstead_agent::lease::renews_lease;
+use pgstead_types::lease::LeaseGrant;
+use pgstead_types::record::Record;
+use pgstead_types::report::NodeReport;
+use pgstead_types::report::update::{ReportEncoder, ReportUpdate, UPDATE_PATH, awaits_positions, calc_gauge_pause};
+use pgstead_types::{NodeId, Tick};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::{Notify, Semaphore};
+
+/// The time limit for sending a report, plus one round trip. One hanging report and its retry take much less than the silence after which
+/// the controller suspects a node.
+const SEND_TIMEOUT: Duration = Duration::from_millis(700);
+/// A new controller reads the whole reports of all nodes at once. A node that gave up and sent its report again would add to that load.
+const WHOLE_TIMEOUT_PER_NODE: Duration = Duration::from_millis(3);
+/// How soon a report is sent again after its delivery has failed.
+pub const RETRY: Duration = Duration::from_millis(100);
+/// From this round trip on, a report does not wait for the answer to the previous one. Nearer nodes wait, which spares a busy controller.
+const FAR: Duration = Duration::from_millis(5);
+/// The most unanswered reports to a far controller. A promise makes about five.
+const IN_FLIGHT_MAX: usize = 16;
+/// A controller of an older build may drop a report that it has acknowledged, so it gets the inventories again after this many.
+const RESEND_EVERY: u64 = 20;
+
+/// The reports in flight share it.
+pub struct Delivery {
+    controller: ControllerHandle,
+    peers: Peers,
+    leases: Leases,
+    reachability: Reachability,
+    /// Wakes the task that makes the next report.
+    again: Arc<Notify>,
+    encoder: Mutex<ReportEncoder>,
+    in_flight: Arc<Semaphore>,
+}
+
+struct Request {
+    to: PeerAddress,
+    path: String,
+    body: Vec<u8>,
+    sequence: u64,
+    limit: Duration,
+}
+
+impl Delivery {
+    pub fn new(
+        controller: ControllerHandle,
+        peers: Peers,
+        leases: Leases,
+        reachability: Reachability,
+        again: Arc<Notify>,
+    ) -> Arc<Self> {
+        let in_flight = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+        Arc::new(Self { controller, peers, leases, reachability, again, encoder: Mutex::default(), in_flight })
+    }
+
+    /// A controller forgets all reports in a new Raft term.
+    pub fn on_new_term(&self) {
+        self.encoder().restart();
+    }
+
+    /// Returns false if the report is known not to have arrived.
+    pub async fn send(self: &Arc<Self>, report: NodeReport, leader: NodeId, record: &Record) -> bool {
+        let sent = Tick::now();
+        let wants_lease = asks_for_lease(record, &report);
+        let asks = || wants_lease && self.leases.is_due(sent, crate::lease::times(record));
+        let this = self.clone();
+        if leader == report.node {
+            let update = self.encode(report, record, sent);
+            let sequence = update.sequence();
+            let Ok(receipt) = self.controller.receive(leader, update, 0) else {
+                self.encoder().on_refused(sequence);
+                return false;
+            };
+            self.encoder().on_accepted(sequence);
+            if asks() {
+                tokio::spawn(async move { this.take(sent, this.controller.lease(receipt).await) });
+            }
+            return true;
+        }
+        let Some(mut request) = self.request(report, leader, record, sent) else { return false };
+        if asks() {
+            // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
+            request.path.push_str("?lease=true");
+            request.limit += GRANT_TIME_MAX;
+            tokio::spawn(async move {
+                let answer = this.post(request).await;
+                this.take(sent, answer.as_ref().and_then(|body| serde_json::from_slice(body).ok()));
+                if answer.is_none() {
+                    this.retry().await;
+                }
+            });
+            return true;
+        }
+        if self.peers.round_trips().to(leader).is_none_or(|took| took < FAR) {
+            return self.post(request).await.is_some();
+        }
+        // A promise must not wait for the answer to the report before it. The controller ignores a report that a later one has overtaken.
+        let permit = self.in_flight.clone().acquire_owned().await;
+        tokio::spawn(async move {
+            if this.post(request).await.is_none() {
+                this.retry().await;
+            }
+            drop(permit);
+        });
+        true
+    }
+
+    fn encoder(&self) -> MutexGuard<'_, ReportEncoder> {
+        self.encoder.lock().expect("nothing panics while it holds the encoder")
+    }
+
+    fn encode(&self, report: NodeReport, record: &Record, now: Tick) -> ReportUpdate {
+        let pause = calc_gauge_pause(report.members.len());
+        self.encoder()
+            .encode(report, now, pause, |member| awaits_positions(record.clusters.get(&member.cluster), member))
+    }
+
+    fn request(&self, report: NodeReport, leader: NodeId, record: &Record, now: Tick) -> Option<Request> {
+        let sequence = report.sequence;
+        let mut limit = self.peers.with_round_trips(SEND_TIMEOUT, 1, leader);
+        let (path, body) = if record.knows_fleet() {
+            let update = self.encode(report, record, now);
+            if update.is_whole() {
+                limit += WHOLE_TIMEOUT_PER_NODE * u32::try_from(record.nodes.len()).unwrap_or(0);
+            }
+            (UPDATE_PATH, serde_json::to_vec(&update))
+        } else {
+            let mut encoder = self.encoder();
+            if sequence % RESEND_EVERY == RESEND_EVERY - 1 {
+                encoder.restart();
+            }
+            ("/internal/report", serde_json::to_vec(&encoder.encode_for_older_build(report, now)))
+        };
+        let body = body.inspect_err(|error| tracing::error!(%error, "a report cannot be written")).ok()?;
+        // Only now, because the encoder must have seen the inventories in this report.
+        let to = PeerAddress::from(record.nodes.get(&leader)?);
+        Some(Request { to, path: path.to_string(), body, sequence, limit })
+    }
+
+    /// Returns the body of the answer if the controller has accepted the report.
+    async fn post(&self, Request { to, path, body, sequence, limit }: Request) -> Option<bytes::Bytes> {
+        let answer = self.peers.post_json(&to, Lane::Report, &path, body, limit).await;
+        let answer = answer.inspect_err(|error| tracing::debug!(%error, "cannot report to the controller")).ok()?;
+        // A controller that reaches this node may still reach too few voters.
+        let no_quorum = answer.headers().get(&NO_QUORUM).and_then(|why| why.to_str().ok());
+        self.reachability.note_controller_quorum(no_quorum.map(str::to_string));
+        if answer.status() == StatusCode::CONFLICT {
+            self.encoder().on_refused(sequence);
+        }
+        answer.status().is_success().then(|| {
+            self.encoder().on_accepted(sequence);
+            answer.into_body()
+        })
+    }
+
+    async fn retry(&self) {
+        tokio::time::sleep(RETRY).await;
+        self.again.notify_one();
+    }
+
+    /// Stores the controller's answer to a lease request. A granted lease runs from the time at which the report was sent.
+    fn take(&self, sent: Tick, grant: Option<LeaseGrant>) {
+        match grant {
+            Some(grant) => {
+                let end = sent + Duration::from_millis(grant.lease_ms);
+                self.leases.granted(HeldLease { end, revision: grant.revision });
+            }
+            None => self.leases.was_not_granted(),
+        }
+    }
+}
+
+/// Whether this node hosts a leader that needs its lease renewed. Other nodes ask for no lease.
+fn asks_for_lease(record: &Record, report: &NodeReport) -> bool {
+    let counted = |member| report.members.iter().any(|seen| seen.member == member && seen.lease.is_some());
+    record.clusters_on(report.node).any(|(cluster, member)| renews_lease(cluster, member.id, counted(member.id)))
+}
