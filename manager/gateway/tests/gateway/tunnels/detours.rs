@@ -90,6 +90,13 @@ async fn a_dead_host_is_no_cut_line_although_a_peer_is_still_said_to_reach_it() 
     assert!(busy_reader.hear_end().await.contains("a transaction was open"), "the probe has found the host silent");
     assert_ne!(idle_reader.value("select pg_backend_pid()").await, backend);
     assert_eq!(writer.value("select 1").await, "1", "it stays for the failover");
+    // If the other standby's first sample was slow, the reader has moved to the leader for a while.
+    soon("the reader is on a standby", async {
+        while idle_reader.value("select pg_is_in_recovery()").await != "t" {
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    })
+    .await;
 
     // The host lives after all, and the other gateway proves it.
     change(&mut pair.world, |routes| node_mut(routes, A).host = "127.0.0.8".into()).await;
