@@ -6,6 +6,7 @@ mod diagnostics;
 pub mod figures;
 pub mod fixtures;
 mod foreign_postgres;
+pub mod idle_usage;
 mod lab;
 pub mod outage;
 mod place;

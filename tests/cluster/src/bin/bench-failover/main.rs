@@ -1,10 +1,10 @@
 //! `make bench-failover` measures how long writes stop when the leader dies, how many rows are lost, and what pgstead costs when idle.
 //! The reference is a plain pair of Postgres servers whose standby is promoted the instant the primary dies.
 
-mod idle_usage;
 mod report;
 
 use anyhow::bail;
+use pgstead_cluster_tests::idle_usage;
 use pgstead_cluster_tests::figures::rounds_or;
 use pgstead_cluster_tests::outage::{
     ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, measure_pgstead, measure_reference, warm_up, wind_down,

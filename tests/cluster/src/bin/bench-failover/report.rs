@@ -1,6 +1,6 @@
 //! The results of the failover benchmark, printed as a table and saved as JSON.
 
-use crate::idle_usage::Usage;
+use pgstead_cluster_tests::idle_usage::Usage;
 use pgstead_cluster_tests::outage::{Fault, Outage};
 use serde::Serialize;
 use std::fmt;
