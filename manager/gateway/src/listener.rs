@@ -37,7 +37,6 @@ pub struct Listeners {
 }
 
 struct Accepting {
-    to: Served,
     /// Empty until the address is bound.
     socket: Arc<OnceLock<TcpListener>>,
     task: JoinHandle<()>,
@@ -113,9 +112,8 @@ impl Listeners {
             let socket = Arc::new(inherited.remove(&address).map_or_else(OnceLock::new, OnceLock::from));
             let (tried, first_try) = oneshot::channel();
             let (status, connections) = (self.status.clone(), self.connections.clone());
-            let task =
-                listen(self.shared.clone(), address.clone(), to.clone(), socket.clone(), status, connections, tried);
-            self.tasks.insert(address, Accepting { to, socket, task: tokio::spawn(task) });
+            let task = listen(self.shared.clone(), address.clone(), to, socket.clone(), status, connections, tried);
+            self.tasks.insert(address, Accepting { socket, task: tokio::spawn(task) });
             let _ = tokio::time::timeout(FIRST_TRY_WAIT, first_try).await;
         }
     }

@@ -156,6 +156,5 @@ fn placement_is_no_slower_beside_ten_thousand_clusters() {
         all.record.clusters.insert(copy.id, copy);
     }
     let crowded = fastest(&all);
-    eprintln!("{crowded:?} against {alone:?}");
     assert!(crowded < 10 * alone, "{crowded:?} against {alone:?}");
 }
