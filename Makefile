@@ -207,7 +207,7 @@ bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks a
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
 
-# With BUILD=debug, `bench-upgrade` uses the build of `make test`.
+# With BUILD=debug, `bench-upgrade` and `bench-scale` use the build of `make test`.
 BUILD ?= release
 
 .PHONY: bench-upgrade
@@ -215,6 +215,12 @@ bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup 
 	@scripts/setup.sh build postgres pinned
 	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-upgrade)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
+
+.PHONY: bench-scale
+bench-scale: ## Measure idle nodes, a wake from sleep, and a warm standby (PARTS=idle,wake for some)
+	@scripts/setup.sh build postgres
+	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-scale)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) target/$(BUILD)/bench-scale
 
 # The size of the database of `bench-backup`. It needs five times as much disk space.
 GIGABYTES ?= 2
