@@ -28,10 +28,15 @@ pub(crate) fn rank(
     electable_except(&cluster.configs, &all, over)?;
     let suspect = cluster.configs.last().map(|config| config.leader);
     let acknowledged_alone = lease::asynchronous_config(cluster).is_some();
-    // Extra standbys have acknowledged nothing. They stand for election only if the record cannot tell which members have all commits.
+    // Extra standbys have acknowledged nothing. They stand for election only if the record cannot tell which members have all commits,
+    // or if a full member is unfit to lead.
     let is_wanted = |one: &Incarnation| !cluster.is_extra(one.member) || preferred == Some(one.member);
     let full: BTreeSet<Incarnation> = all.iter().copied().filter(is_wanted).collect();
-    if !acknowledged_alone && cluster.recovering().is_none() && electable_except(&cluster.configs, &full, over).is_ok()
+    let are_fit = full.iter().all(|one| !unfit.contains(&one.member));
+    if are_fit
+        && !acknowledged_alone
+        && cluster.recovering().is_none()
+        && electable_except(&cluster.configs, &full, over).is_ok()
     {
         all = full;
     }

@@ -6,6 +6,7 @@ use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{Aside, ClusterChange, ClusterRecord, Leadership, Record};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, SetBy};
+use pgstead_types::sleep::SleepStep;
 use pgstead_types::{ClusterId, Finding};
 use std::time::Duration;
 
@@ -46,6 +47,11 @@ pub fn decide_rollback(
         return wait(replacement, why);
     }
     let Some(aside) = of.aside.filter(|aside| aside.to == replacement.id) else {
+        // A worker may not know of the replacement, and then lets the old cluster fall asleep.
+        if of.sleeps() {
+            let step = SleepStep::Wake { at: observed.wall, why: "a rollback replaces it".into() };
+            return Some(change(of, ClusterChange::Sleep { step }));
+        }
         // The old cluster is set aside only if its leader can report that it holds clients. Otherwise it keeps serving them.
         if primary(of, observed, policy).is_none() {
             return wait(

@@ -69,6 +69,17 @@ fn an_election_neither_waits_for_an_extra_standby_nor_chooses_it() {
 }
 
 #[test]
+fn an_extra_standby_that_is_ahead_is_elected_instead_of_an_unfit_member() {
+    let open = with_warm(&["b"]).gone("a").electing(EpochReason::NodeLost, None);
+    let open = open.promised("b", 2, at(2, 6000)).promised("w", 2, at(2, 7000));
+    let answers = open.observed.nodes.values().filter_map(|seen| seen.report.members[0].answer);
+    let (promises, unfit) = (answers.map(|answer| (answer.incarnation, answer)).collect(), [member("b")].into());
+    let chosen =
+        crate::assessments::candidate_ranking::rank(&open.record, &promises, None, &unfit, &Default::default());
+    assert_eq!(chosen.ok().map(|answer| answer.incarnation.member), Some(member("w")));
+}
+
+#[test]
 fn an_extra_standby_fills_in_only_when_commits_would_wait() {
     let fills_in = |mut world: World| world.decide().change == Some(assigned("w", Duty::Full));
     assert!(!fills_in(lose(with_warm(&["b"]), "b")), "it may return");

@@ -126,3 +126,13 @@ fn a_rollback_is_cancelled_if_the_old_cluster_is_gone() {
     };
     assert_eq!(cluster, NEW);
 }
+
+#[test]
+fn a_sleeping_cluster_is_woken_for_its_replacement() {
+    let checkpoint = crate::observed::testing::at(2, 1000);
+    let asleep = old().recorded(|record| record.leadership = Leadership::Asleep { last: member("a"), checkpoint });
+    let Some(RollbackStep::Change { cluster, change, .. }) = next(&asleep, &new()) else {
+        panic!("the rollback waits")
+    };
+    assert!(cluster == OLD && matches!(change, ClusterChange::Sleep { step: SleepStep::Wake { .. } }), "{change:?}");
+}
