@@ -11,12 +11,14 @@ const CORE: &[&[&str]] = &[
     &["assessments"],
     &["situations", "placement"],
     &["rebalance", "decide"],
+    &["agenda"],
 ];
 
 const DAEMON: &[&[&str]] = &[
     &["error_chain", "printing", "stop_signal", "pki"],
     &["host"],
     &["network", "member_state"],
+    &["usage"],
     &["lease", "storage", "io_limits", "audit", "backups", "gateway", "history", "mesh", "hooks", "webhooks"],
     &["controller", "member"],
     &["reporting"],

@@ -77,6 +77,11 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
                     ask(&api, &earlier, &format!("PUT {path}"), &changing_body(&format!("enable{feature}")), &[]).await;
                 assert!(on.status.is_success(), "{name}: {}", on.text);
             }
+            if name == "wakeCluster" {
+                let earlier = fake.add_token("earlier", Role::Admin, Scope::Deployment, None);
+                let slept = ask(&api, &earlier, &line.replace("/wake", "/sleep"), &body, &[]).await;
+                assert!(slept.status.is_success(), "{name}: {}", slept.text);
+            }
             let first = ask(&api, &token, &line, &body, &[("idempotency-key", "k")]).await;
             let events = caused(&fake, "ci");
             assert!(!events.concat().contains("hunter2"), "{name}: {events:?}");

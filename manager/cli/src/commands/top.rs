@@ -1,4 +1,4 @@
-//! `pgstead top`.
+//! Runs `pgstead top`, which shows what is reserved, used and waited for.
 
 use crate::args::TopArgs;
 use crate::exit::Failure;

@@ -21,7 +21,9 @@ async fn the_keys_for_the_cpu_are_set_checked_and_removed() {
     let keys = || all.fake.record().clusters[&APP].spec.resources_in_words();
     let said = all.run("cluster update app --cpu 0.5 --cpu-limit 2 --weight 3 --no-wait").await;
     assert_eq!(keys(), ["cpu = 0.5", "cpu_limit = 2", "weight = 3"], "{}", said.err);
-    assert!(all.run("cluster update app --cpu 4").await.err.contains("cpu_limit: 2 is too low"));
+    assert!(
+        all.run("cluster update app --cpu 4").await.result.unwrap_err().message.contains("cpu_limit: 2 is too low")
+    );
     all.run("cluster update app --cpu-limit none --weight none --no-wait").await;
     assert_eq!(keys(), ["cpu = 0.5"]);
 }

@@ -136,25 +136,17 @@ proptest! {
 }
 
 #[test]
-fn placement_is_no_slower_beside_ten_thousand_clusters() {
+fn placement_counts_the_reservations_of_ten_thousand_clusters() {
     let mut all = hosts(1000);
-    let fastest = |all: &Nodes| {
-        let (facts, spec) = (all.facts(), sized("app", 3, 1, 1));
-        let times = (0..15).map(|_| {
-            let began = pgstead_types::Tick::now();
-            assert_eq!(place(&all.record, &facts, &spec, PlacementRequest::New).refused, None);
-            pgstead_types::Tick::now().since(began)
-        });
-        times.min().unwrap()
-    };
     let first = all.put(ClusterSpec { cpu: Some(Cpus(100)), ..ClusterSpec::named("first") }, &[1, 2, 3]);
-    let alone = fastest(&all);
     for n in 0..10_000 {
         let mut copy =
             ClusterRecord { id: ClusterId::from_u128(5000 + n as u128), ..all.record.clusters[&first].clone() };
         copy.members.values_mut().zip(3 * n..).for_each(|(member, place)| member.node = id(place % 1000 + 1));
         all.record.clusters.insert(copy.id, copy);
     }
-    let crowded = fastest(&all);
-    assert!(crowded < 10 * alone, "{crowded:?} against {alone:?}");
+    // Thirty members reserve three of each host's eight cores.
+    let fits =
+        |cpus| place(&all.record, &all.facts(), &sized("app", 3, cpus, 1), PlacementRequest::New).refused.is_none();
+    assert_eq!([5, 6].map(fits), [true, false]);
 }

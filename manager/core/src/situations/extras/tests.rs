@@ -100,6 +100,7 @@ fn an_early_copy_stays_until_the_silent_member_reports() {
     };
     assert_eq!(lose(early(), "b").decide().change, None);
     let mut back = early();
+    back.memory.healthy.clear();
     assert_eq!(back.decide_and_apply(), Ok(Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None })));
     assert_eq!(back.decide().change, None, "the full members have not been healthy for long");
     assert_eq!(
