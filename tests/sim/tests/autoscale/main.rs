@@ -1,4 +1,4 @@
-//! Autoscaling under traces of load. `--nocapture` prints the figures of decision 0116.
+//! Autoscaling under traces of load. `--nocapture` prints the changes and the overload of each.
 
 mod limits;
 mod traces;

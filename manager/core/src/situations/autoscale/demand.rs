@@ -1,4 +1,4 @@
-//! Calculates the amount of each resource that a cluster's load asks for at one moment. Decision 0116 has the trials of the constants.
+//! Calculates the amount of each resource that a cluster's load asks for at one moment.
 
 use super::load::reader_lead;
 use pgstead_types::autoscale::{Autoscale, Gauge, Load, MemberLoad, MemoryLoad, Resource, Role, Size, Target, Trend};
