@@ -122,9 +122,9 @@ pub(crate) fn fall_asleep(
         SleepStage::Stopping => {
             match observed.last(cluster, leader).map(|report| &report.postgres) {
                 Some(PostgresSeen::Down { clean: Some(clean) }) if clean.timeline == timeline => {
+                    let checkpoint = Position { timeline, lsn: clean.checkpoint };
                     // A position beyond the start of the shutdown checkpoint means that the standby has that last record.
                     if have(pgstead_types::Lsn(clean.checkpoint.0.saturating_add(1))) {
-                        let checkpoint = Position { timeline, lsn: clean.checkpoint };
                         return take(SleepStep::NoteAsleep { at: observed.wall, checkpoint });
                     }
                 }
