@@ -196,7 +196,7 @@ async fn work_that_fails_or_outlasts_the_wait_ends_with_its_own_code() {
     assert!(message.contains("goes on") && message.contains("pgstead operation wait"), "{message}");
     assert!(said.err.contains("0 of 3 members restarted"), "progress is told: {}", said.err);
     all.fake.change(ClusterChange::EndRestart { failure: Some("app-2 did not come back".into()) }).unwrap();
-    let id = all.fake.record().operations.keys().last().copied().unwrap();
+    let id = all.fake.record().operations.keys().next_back().copied().unwrap();
     let failed = all.run(&format!("operation wait {id}")).await;
     assert_eq!(failed.exit(), Exit::Failed);
     assert!(failed.result.unwrap_err().message.contains("app-2 did not come back"));

@@ -34,7 +34,10 @@ fn kind_of(title: &str) -> Option<Kind> {
     if activity.starts_with("parallel worker ") {
         return Some(Kind::ParallelWorker);
     }
-    Some(if is_client_title(title) && !activity.starts_with("pgstead_") { Kind::Session } else { Kind::Background })
+    // The daemon's probe logs in as the superuser, on the Unix socket.
+    let is_own =
+        activity.starts_with("pgstead_") || (activity.starts_with("postgres ") && activity.contains(" [local]"));
+    Some(if is_client_title(title) && !is_own { Kind::Session } else { Kind::Background })
 }
 
 /// The CPU time of a process and of its reaped children: `utime`, `stime`, `cutime` and `cstime` of proc_pid_stat(5).
@@ -156,7 +159,12 @@ mod tests {
         let of = |activity| kind_of(&format!("postgres: {incarnation}: {activity}"));
         assert_eq!([of("app app 10.0.0.7(41022) idle"), of("app app [local] SELECT")], [Some(Kind::Session); 2]);
         assert_eq!(of("parallel worker for PID 7"), Some(Kind::ParallelWorker));
-        for other in ["checkpointer ", "startup recovering 01", "pgstead_gateway postgres [local] idle"] {
+        for other in [
+            "checkpointer ",
+            "startup recovering 01",
+            "pgstead_gateway postgres [local] idle",
+            "postgres postgres [local] idle",
+        ] {
             assert_eq!(of(other), Some(Kind::Background), "{other}");
         }
         assert_eq!(kind_of("/usr/lib/postgresql/15/bin/postgres"), None);

@@ -50,7 +50,7 @@ struct Change {
     directory_revision: u64,
     trust_serial: u64,
     /// Each route is without its keys, which come along only if they have changed.
-    clusters: Vec<(ClusterRoute, Option<Keys>)>,
+    clusters: Vec<(ClusterRoute, Option<RouteKeys>)>,
     removed: Vec<ClusterId>,
     directory: DirectoryDelta,
     lines: Option<Lines>,
@@ -63,14 +63,14 @@ struct ChangeLine {
 
 /// The large part of a route, which changes about once a day.
 #[derive(PartialEq, Serialize, Deserialize)]
-struct Keys {
+struct RouteKeys {
     certificate_pem: String,
     key_pem: Secret,
     ca_pem: String,
     own_certificate: Option<OwnCertificate>,
 }
 
-impl Keys {
+impl RouteKeys {
     fn split_off(route: &ClusterRoute) -> (ClusterRoute, Self) {
         let mut route = route.clone();
         let keys = Self {
@@ -126,7 +126,7 @@ impl RouteSet {
         }
         let (mut clusters, mut removed) = (Vec::new(), Vec::new());
         for id in self.clusters.differing_from(&old.clusters) {
-            match self.clusters.get(&id).map(Keys::split_off) {
+            match self.clusters.get(&id).map(RouteKeys::split_off) {
                 Some((route, keys)) => {
                     clusters.push((route, Some(keys).filter(|keys| old.keys_of(id).as_ref() != Some(keys))))
                 }
@@ -145,8 +145,8 @@ impl RouteSet {
         Some(line_of(&ChangeLine { change }))
     }
 
-    fn keys_of(&self, cluster: ClusterId) -> Option<Keys> {
-        self.clusters.get(&cluster).map(|route| Keys::split_off(route).1)
+    fn keys_of(&self, cluster: ClusterId) -> Option<RouteKeys> {
+        self.clusters.get(&cluster).map(|route| RouteKeys::split_off(route).1)
     }
 
     /// Reads either kind of line. `before` are the routes of the previous line, if that was read.

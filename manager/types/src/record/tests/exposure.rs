@@ -63,6 +63,7 @@ const COVERED: &[(&str, &str)] = &[
 
 /// The types with secrets that are not part of the record: commands, messages, and borrowed views.
 const NOT_RECORDED: &[&str] = &[
+    "RouteKeys",
     "Authority",
     "ClusterChange",
     "ClusterRoute",

@@ -122,7 +122,7 @@ async fn a_worker_replaces_a_lost_voter_and_all_become_keepers_again() -> anyhow
         insist(&bed, line).await?;
     }
     bed.kill_node(2)?;
-    insist(&bed, "node remove n2 --yes").await?;
+    insist(&bed, "node remove n2").await?;
     wait_for_keepers(&bed, 5, "n1 n3 n4", 1).await?;
 
     // The next entries need the vote of node 4.

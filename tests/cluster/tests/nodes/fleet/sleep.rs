@@ -67,7 +67,8 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
     let mut check = tokio::net::TcpStream::connect((bed.node(1).host.as_str(), asleep.ports.read_write)).await?;
     check.shutdown().await?;
     check.read_to_end(&mut Vec::new()).await?;
-    bed.expect_output("status", &["No cluster is awake"]).await?;
+    bed.expect_output("status", &["(asleep)"]).await?;
+    ensure!(bed.client()?.status().await?.verdict.writes == "No cluster is awake.");
     bed.expect_output("cluster show app", &["asleep since"]).await?;
     bed.run_command("backup list app").await?;
     let is_calm = |view: &ClusterView| {
