@@ -1,8 +1,8 @@
 //! Measures the memory and CPU time that the daemon, the guards and the gateway of an idle node use.
 
-use anyhow::Context;
 use crate::processes::Process;
 use crate::testbed::Testbed;
+use anyhow::Context;
 use pgstead_types::Tick;
 use serde::Serialize;
 use std::fs;

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Inside the machine: two clusters compete for the CPU, one with 2 busy sessions and one with 16. Prints their shares by cpu.stat.
 set -euo pipefail
+# shellcheck source=tests/vm/scripts/common.sh
 . /payload/common.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead/secrets/admin.json
 members=/sys/fs/cgroup/members

@@ -2,6 +2,7 @@
 # Inside the machine: one cluster floods the disk of a node that holds another's standby. The flood is limited, and replication is not.
 # Then a leader gets no CPU at all, and its guard still ends its lease.
 set -euo pipefail
+# shellcheck source=tests/vm/scripts/common.sh
 . /payload/common.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead-1/secrets/admin.json
 groups=/sys/fs/cgroup
