@@ -4,8 +4,8 @@
 mod report;
 
 use anyhow::bail;
-use pgstead_cluster_tests::idle_usage;
 use pgstead_cluster_tests::figures::rounds_or;
+use pgstead_cluster_tests::idle_usage;
 use pgstead_cluster_tests::outage::{
     ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, measure_pgstead, measure_reference, warm_up, wind_down,
 };
