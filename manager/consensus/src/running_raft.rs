@@ -181,7 +181,7 @@ fn raft_config(deployment: DeploymentId, timing: Timing, log: LogPolicy) -> Resu
         enable_pre_vote: Some(true),
         // A restarted leader must be elected again, because its record may be older than the one that it had applied.
         enable_leader_restore: Some(false),
-        // A node that was a worker for a moment may erase its log after the leader has matched it again.
+        // A node that was a worker for a moment may erase its Raft log after the controller has matched that log again.
         allow_log_reversion: Some(true),
         ..openraft::Config::default()
     };

@@ -39,7 +39,7 @@ impl<R: AsyncRuntime> Consensus<R> {
         })
     }
 
-    /// Replaces the Raft store in `file` by one that has only the vote. Returns false, and keeps the store, if its log goes beyond
+    /// Replaces the Raft store in `file` by one that has only the vote. Returns false, and keeps the store, if its Raft log goes beyond
     /// `released_at`: the node may then be a voter again, and a commit may count on its copy.
     pub async fn erase_log(&self, file: &Path, released_at: LogPosition) -> io::Result<bool> {
         let (inner, old) = (&self.inner, self.running());

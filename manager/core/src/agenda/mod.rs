@@ -1,5 +1,5 @@
 //! Chooses the clusters about which the controller decides next. The work for a report, a change or a timer does not grow with the
-//! deployment, and one turn is short. The daemon adds the clock, Raft and the log.
+//! deployment, and one turn is short. The daemon adds the clock, Raft and logging.
 
 mod proposals;
 mod timers;

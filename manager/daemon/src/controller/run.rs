@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, mpsc, watch};
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(3);
-/// The loss of a zone raises findings in thousands of clusters. The API shows all of them, and the log gets this many a second.
+/// The loss of a zone raises findings in thousands of clusters. The API shows all of them, and the daemon logs this many a second.
 const FINDINGS_LOGGED_MAX: usize = 200;
 
 /// Starts the controller's task. The task acts only while this node leads Raft.
