@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, mpsc, watch};
+use tokio::sync::{Semaphore, SemaphorePermit, TryAcquireError, mpsc, watch};
 use tokio_rustls::server::TlsStream;
 
 /// The limit of connections without a node's certificate; further ones are closed at once. It bounds memory, and is far above what
@@ -71,6 +71,18 @@ struct Places {
     edges: Semaphore,
 }
 
+impl Places {
+    fn new() -> Self {
+        Self { anonymous: Semaphore::new(ANONYMOUS_MAX), edges: Semaphore::new(FROM_EDGES_MAX) }
+    }
+
+    /// A node's connection takes no place.
+    fn take(&self, peer: Option<NodeId>, is_edge: bool) -> Result<Option<SemaphorePermit<'_>>, TryAcquireError> {
+        let free = if is_edge { &self.edges } else { &self.anonymous };
+        peer.is_none().then(|| free.try_acquire()).transpose()
+    }
+}
+
 /// The notice that a connection from another node has closed.
 #[derive(Clone, Copy, Debug)]
 pub struct Closed {
@@ -89,7 +101,7 @@ pub async fn serve(
 ) {
     let acceptor = tokio_rustls::TlsAcceptor::from(tls);
     let handshakes = Arc::new(Semaphore::new(HANDSHAKES_MAX));
-    let places = Arc::new(Places { anonymous: Semaphore::new(ANONYMOUS_MAX), edges: Semaphore::new(FROM_EDGES_MAX) });
+    let places = Arc::new(Places::new());
     // Raft's snapshots of the record are the largest request bodies between nodes. The public API has its own, smaller limit.
     let router = router.layer(DefaultBodyLimit::max(64 << 20));
     // This builds each handler with its layers once. Otherwise axum builds them for every request.
@@ -146,12 +158,10 @@ async fn connection(
     // Any other refused node is served like an anonymous client. The internal routes then tell it why.
     let peer = presented.as_ref().filter(|_| matches!(verdict, Some(Ok(_)))).map(|presented| presented.node);
     let is_edge = matches!(verdict, Some(Err(NotAPeer::Edge(_))));
-    let permit = if is_edge { places.edges.try_acquire() } else { places.anonymous.try_acquire() };
-    if peer.is_none() && permit.is_err() {
+    let Ok(_place) = places.take(peer, is_edge) else {
         tracing::warn!("too many connections without a node's certificate; closed one");
         return;
-    }
-    let _permit = if peer.is_none() { permit.ok() } else { None };
+    };
     let id = NEXT_CONNECTION.fetch_add(1, Ordering::Relaxed);
     let connection =
         Arc::new(Connection { id, peer, presented, reports: AtomicBool::new(false), raft: AtomicBool::new(false) });
@@ -209,5 +219,19 @@ async fn connection(
     }
     if connection.raft.load(Ordering::Relaxed) {
         let _ = listeners.raft.send(closed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_connections_of_a_thousand_nodes_leave_all_places_to_operators() {
+        let places = Places::new();
+        let of_nodes = Vec::from_iter((0..2000).map(|node| places.take(Some(NodeId::from_u128(node)), false).unwrap()));
+        let of_operators = Vec::from_iter(std::iter::from_fn(|| places.take(None, false).ok()).take(of_nodes.len()));
+        assert_eq!(of_operators.len(), ANONYMOUS_MAX);
+        assert!(places.take(Some(NodeId::from_u128(1)), false).is_ok() && places.take(None, true).is_ok());
     }
 }
