@@ -1,6 +1,7 @@
 //! The steady rise of a figure, for forecasts of load and of disk space.
 //!
-//! The rise is that of the slowest third of the window. A single jump, such as one bulk load, lies in at most two thirds and is no trend.
+//! The window has four quarters, and the rise is the slowest one from the mean of a quarter to that of the next. A single jump, such as
+//! one bulk load, raises at most two of these three steps and is no trend. Means are compared because single values are too noisy.
 
 use crate::time::Tick;
 use std::collections::VecDeque;
@@ -11,7 +12,25 @@ const INTERVALS: u32 = 24;
 
 #[derive(Clone, Debug, Default)]
 pub struct Trend {
-    samples: VecDeque<(Tick, u64)>,
+    /// The start of each interval, with the sums of its samples.
+    samples: VecDeque<(Tick, Sums)>,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Sums {
+    count: u128,
+    values: u128,
+    times_ms: u128,
+}
+
+impl Sums {
+    fn plus(self, more: Self) -> Self {
+        Self {
+            count: self.count + more.count,
+            values: self.values + more.values,
+            times_ms: self.times_ms + more.times_ms,
+        }
+    }
 }
 
 impl Trend {
@@ -20,22 +39,29 @@ impl Trend {
         while self.samples.front().is_some_and(|(at, _)| now.since(*at) > window) {
             self.samples.pop_front();
         }
-        if self.samples.back().is_none_or(|(at, _)| now.since(*at) >= window / INTERVALS) {
-            self.samples.push_back((now, value));
+        let sample = Sums { count: 1, values: value.into(), times_ms: now.as_millis().into() };
+        match self.samples.back_mut().filter(|(at, _)| now.since(*at) < window / INTERVALS) {
+            Some((_, sums)) => *sums = sums.plus(sample),
+            None => self.samples.push_back((now, sample)),
         }
     }
 
     /// The expected rise during `time`. It is 0 for a falling figure, and until a quarter of the window has samples.
     pub fn rise_in(&self, time: Duration) -> u64 {
-        let intervals = self.samples.len().saturating_sub(1);
-        if intervals < INTERVALS as usize / 4 {
+        let intervals = self.samples.len();
+        if intervals <= INTERVALS as usize / 4 {
             return 0;
         }
-        let rises = [0, 1, 2].map(|third| {
-            let [(began, from), (ended, to)] = [third, third + 1].map(|edge| self.samples[intervals * edge / 3]);
-            u128::from(to.saturating_sub(from)).saturating_mul(time.as_millis()) / ended.since(began).as_millis().max(1)
+        let quarters = [0, 1, 2, 3].map(|quarter| {
+            let part = self.samples.range(intervals * quarter / 4..intervals * (quarter + 1) / 4);
+            part.fold(Sums::default(), |all, (_, sums)| all.plus(*sums))
         });
-        rises.into_iter().min().map_or(0, |rise| rise.try_into().unwrap_or(u64::MAX))
+        let rises = quarters.array_windows().map(|[from, to]| {
+            // Both differences of means are multiplied by both counts, so nothing is rounded.
+            let between = |figure: fn(&Sums) -> u128| (figure(to) * from.count).saturating_sub(figure(from) * to.count);
+            between(|sums| sums.values).saturating_mul(time.as_millis()) / between(|sums| sums.times_ms).max(1)
+        });
+        rises.min().map_or(0, |rise| rise.try_into().unwrap_or(u64::MAX))
     }
 }
 
