@@ -3,7 +3,7 @@
 use crate::visit::{Visit, lacking_role};
 use crate::widgets::{Icon, paths};
 use maud::{Markup, html};
-use pgstead_api::view::{ClusterView, Health, Phase};
+use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use pgstead_types::access::tokens::Role;
 
 /// An action on a cluster.
@@ -37,7 +37,7 @@ impl Button {
             _ if !cluster.observed => Some("The controller does not answer, so nothing can be changed."),
             Health::Deleted | Health::Deleting if self != Self::Restore => Some("The cluster is deleted."),
             Health::Creating => Some("The cluster is still being created."),
-            _ if self == Self::Restart && cluster.phase == Phase::Following => {
+            _ if self == Self::Restart && cluster.mode == Some(Mode::Following) => {
                 Some("Restart a standby cluster with pgstead cluster restart.")
             }
             _ if needs_leader && cluster.standby.is_some() => {

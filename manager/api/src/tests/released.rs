@@ -111,3 +111,18 @@ fn what_a_release_took_and_answered_is_taken_and_answered() {
     }
     assert!(releases > 0);
 }
+
+/// Released clients refuse a whole answer that has a word which they do not know. A new state therefore needs a new field.
+#[test]
+fn answers_have_no_new_word_in_a_released_field() {
+    let description = serde_json::to_value(openapi::description()).unwrap();
+    for (schema, released) in [
+        ("Phase", "electing chosen promoted confirmed"),
+        ("MemberState", "primary stray_primary streaming waiting starting down unresponsive"),
+        ("Health", "healthy degraded writes_wait no_leader creating deleted deleting unknown"),
+        ("DataState", "absent partial lost present foreign"),
+    ] {
+        let words = description["components"]["schemas"][schema]["enum"].as_array().unwrap();
+        assert_eq!(Vec::from_iter(words.iter().map(|word| word.as_str().unwrap())).join(" "), released);
+    }
+}

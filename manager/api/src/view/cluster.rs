@@ -62,11 +62,13 @@ pub struct ClusterView {
     #[schema(value_type = u64)]
     pub epoch: Epoch,
     pub phase: Phase,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
     /// The reason for the election, in snake case; `null` if no election is open.
     #[schema(value_type = Option<String>)]
     pub electing_because: Option<EpochReason>,
     pub leader: Option<MemberRef>,
-    /// Set in the phases `following` and `sealed`.
+    /// Set in the modes `following` and `sealed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub standby: Option<StandbyView>,
     /// Set from a physical import until it is finished.
@@ -131,6 +133,8 @@ pub struct ClusterSummary {
     #[schema(value_type = u64)]
     pub epoch: Epoch,
     pub phase: Phase,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<Mode>,
     pub leader: Option<MemberRef>,
     /// Number of healthy members; `null` if the controller is unreachable.
     pub members_well: Option<u32>,
@@ -165,7 +169,7 @@ pub enum Health {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Phase {
-    /// An election is open, and no member leads.
+    /// No member leads. An election is open, unless the cluster has a `mode`.
     Electing,
     /// The leader is named and promotes.
     Chosen,
@@ -173,12 +177,22 @@ pub enum Phase {
     Promoted,
     /// Clients are let in.
     Confirmed,
+}
+
+/// A lasting state in which a cluster needs no leader. Later versions may add modes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+#[schema(as = ClusterMode)]
+pub enum Mode {
     /// A standby cluster replays the WAL of its source, and serves only reads.
     Following,
     /// The cluster has stopped writing for a successor.
     Sealed,
     /// All members are stopped until the next login.
     Asleep,
+    /// A mode of a later version.
+    #[serde(other)]
+    Other,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -288,8 +302,9 @@ impl ClusterView {
             },
             epoch: cluster.epoch,
             phase: Phase::of(cluster),
+            mode: Mode::of(cluster),
             electing_because: match cluster.leadership {
-                Leadership::Electing { reason, .. } => Some(reason),
+                Leadership::Electing { reason, .. } => Some(nearest_released(reason)),
                 _ => None,
             },
             leader: cluster.leader().map(member_ref),
@@ -331,6 +346,7 @@ impl ClusterSummary {
             postgres_major: cluster.postgres_major,
             epoch: cluster.epoch,
             phase: Phase::of(cluster),
+            mode: Mode::of(cluster),
             leader: cluster.leader().map(member_ref),
             project: cluster.spec.project.clone(),
             members_well: world.observed.map(|_| count(members.iter().filter(|member| member.is_well()))),
@@ -358,6 +374,18 @@ fn operation(cluster: &ClusterRecord) -> Option<OperationId> {
     }
 }
 
+/// Released clients cannot parse an answer with a reason that they do not know. The election's event has the exact one.
+fn nearest_released(reason: EpochReason) -> EpochReason {
+    use EpochReason::*;
+    match reason {
+        LockedOut => NodeLost,
+        FollowingEnded | Unsealed | Woken => Restart,
+        Created | PostgresEnded | NodeLost | NodeSilent | CutFromStandbys | PostgresHung | StorageFailed
+        | DataCorruption | SyncSetChange | PromotionFailed | Switchover | Restart | Forced | RecordBehind
+        | Undeleted => reason,
+    }
+}
+
 impl Phase {
     fn of(cluster: &ClusterRecord) -> Self {
         match cluster.leadership {
@@ -365,9 +393,19 @@ impl Phase {
             Leadership::Chosen { .. } => Phase::Chosen,
             Leadership::Promoted { .. } => Phase::Promoted,
             Leadership::Confirmed { .. } => Phase::Confirmed,
-            Leadership::Following { .. } => Phase::Following,
-            Leadership::Sealed { .. } => Phase::Sealed,
-            Leadership::Asleep { .. } => Phase::Asleep,
+            // Released clients cannot parse a list of clusters with any other phase.
+            Leadership::Following { .. } | Leadership::Sealed { .. } | Leadership::Asleep { .. } => Phase::Electing,
+        }
+    }
+}
+
+impl Mode {
+    fn of(cluster: &ClusterRecord) -> Option<Self> {
+        match cluster.leadership {
+            Leadership::Following { .. } => Some(Mode::Following),
+            Leadership::Sealed { .. } => Some(Mode::Sealed),
+            Leadership::Asleep { .. } => Some(Mode::Asleep),
+            _ => None,
         }
     }
 }

@@ -57,6 +57,9 @@ pub struct MemberObserved {
     /// The report is too old to be reliable.
     pub stale: bool,
     pub state: MemberState,
+    /// The member is `down` with its data, until its cluster wakes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asleep: bool,
     /// The reason for the state, if there is one.
     pub why: Option<String>,
     pub data: DataState,
@@ -101,8 +104,6 @@ pub enum MemberState {
     Waiting,
     Starting,
     Down,
-    /// Stopped with its data, until its cluster wakes.
-    Asleep,
     /// Neither alive nor dead.
     Unresponsive,
 }
@@ -187,9 +188,7 @@ impl MemberView {
             Role::Leader => MemberState::Primary,
             Role::Standby => MemberState::Streaming,
         };
-        self.observed
-            .as_ref()
-            .is_some_and(|observed| !observed.stale && [wanted, MemberState::Asleep].contains(&observed.state))
+        self.observed.as_ref().is_some_and(|observed| !observed.stale && (observed.state == wanted || observed.asleep))
     }
 }
 
@@ -201,12 +200,10 @@ impl MemberObserved {
         let mut replayed_lsn = None;
         let mut access = None;
         let mut why = None;
+        let stops = cluster.is_asleep() || (cluster.sleeps() && cluster.sleep.stage == Some(SleepStage::Stopping));
+        let asleep = stops && report.identity().is_some();
         let state = match &report.postgres {
-            _ if (cluster.is_asleep() || (cluster.sleeps() && cluster.sleep.stage == Some(SleepStage::Stopping)))
-                && report.identity().is_some() =>
-            {
-                MemberState::Asleep
-            }
+            _ if asleep => MemberState::Down,
             PostgresSeen::Down { .. } => MemberState::Down,
             PostgresSeen::Starting => MemberState::Starting,
             PostgresSeen::Unresponsive { why: reason } => {
@@ -239,6 +236,7 @@ impl MemberObserved {
             age_ms: seen.age_ms,
             stale,
             state,
+            asleep,
             why,
             data: match &report.data {
                 DataSeen::Absent => DataState::Absent,

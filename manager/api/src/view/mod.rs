@@ -67,7 +67,9 @@ pub use backups::{
 };
 pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
 pub use clients::{AdmissionView, ClientRulesSchema, ClientsView, SessionView, TlsSchema};
-pub use cluster::{ClusterSummary, ClusterView, Health, HistoryView, Phase, PortsView, RpoState, RpoView, SyncSetView};
+pub use cluster::{
+    ClusterSummary, ClusterView, Health, HistoryView, Mode, Phase, PortsView, RpoState, RpoView, SyncSetView,
+};
 pub use connection::{
     CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView, SYSTEM_CAS,
 };

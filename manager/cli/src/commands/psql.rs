@@ -17,7 +17,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 pub async fn run(args: &PsqlArgs, client: &Client) -> Result<(), Failure> {
     if args.superuser {
-        if client.cluster(&args.name).await?.phase == pgstead_api::view::Phase::Asleep {
+        if client.cluster(&args.name).await?.mode == Some(pgstead_api::view::Mode::Asleep) {
             client.wake_cluster(&args.name).await?;
         }
         let environment = super::superuser::environment(args, &client.cluster(&args.name).await?)?;

@@ -4,7 +4,7 @@ use super::layout::{age, findings, keys_and_values, or_dash, pairs, size, table,
 use super::{leaders, slots};
 use pgstead_api::view::{
     Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, LossView, MemberObserved, MemberState,
-    MemberView, Phase, RpoState, WorkingView,
+    MemberView, Mode, Phase, RpoState, WorkingView,
 };
 use pgstead_types::record::Standing;
 use pgstead_types::spec::{Cascade, ClusterSpec, DEFAULT_PROJECT};
@@ -28,7 +28,7 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
                 one.leader
                     .as_ref()
                     .map(|leader| leader.name.clone())
-                    .or((one.phase == Phase::Asleep).then(|| "(asleep)".to_string())),
+                    .or((one.mode == Some(Mode::Asleep)).then(|| "(asleep)".to_string())),
             ),
             format!("{well}/{}", one.members),
             rpo_word(one.rpo.state).to_string(),
@@ -77,7 +77,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         (Some(leader), Phase::Confirmed) => leader.name.clone(),
         (Some(leader), Phase::Chosen) => format!("{} (chosen, to be promoted)", leader.name),
         (Some(leader), _) => format!("{} (promoted, not confirmed yet)", leader.name),
-        (None, Phase::Asleep) => "none while it is asleep".to_string(),
+        (None, _) if view.mode == Some(Mode::Asleep) => "none while it is asleep".to_string(),
         (None, _) => {
             let because = view.electing_because.as_ref().map(words).unwrap_or_default();
             format!("none: election open because of {because}")
@@ -304,6 +304,7 @@ fn version(seen: &MemberObserved) -> Option<String> {
 
 fn state(seen: &MemberObserved) -> String {
     let mut text = match (seen.state, seen.data) {
+        _ if seen.asleep => "asleep".to_string(),
         (MemberState::Down, DataState::Absent) => "no data yet".to_string(),
         (MemberState::Down, DataState::Partial) => "copy incomplete".to_string(),
         (MemberState::Down, DataState::Lost) => "data lost".to_string(),

@@ -60,7 +60,6 @@ impl Failover {
                 )
             }
             Phase::Confirmed => (2000, ClusterChange::Confirm { epoch: EPOCH }),
-            Phase::Following | Phase::Sealed | Phase::Asleep => unreachable!("no failover has this phase"),
         };
         let (at, revision) = (WallTime(self.silent_since.0 + after_ms), cluster.revision);
         let command = Command::ChangeLeader { at, cluster: cluster.id, revision, change, evidence };

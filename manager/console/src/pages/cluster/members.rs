@@ -130,7 +130,7 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
         (_, _) if member.role == Role::Leader && cluster.phase == Phase::Chosen => {
             (Tone::Info, "being promoted".into())
         }
-        (MemberState::Asleep, _) => return (Tone::Plain, "Asleep".into()),
+        _ if seen.asleep => return (Tone::Plain, "Asleep".into()),
         (MemberState::Primary, _) if is_changing => (Tone::Info, "waits for standbys".into()),
         (MemberState::Primary, _) => return (Tone::Info, role.to_string()),
         (MemberState::Streaming, _) if is_behind => {

@@ -8,7 +8,7 @@ use crate::widgets::{Tone, badge, health_word, paths, units};
 use maud::{Markup, html};
 use pgstead_api::Code;
 use pgstead_api::percent::encode;
-use pgstead_api::view::{ClusterView, Health, Phase};
+use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use pgstead_types::access::tokens::Role;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -93,7 +93,7 @@ impl Shell {
         match &self.cluster {
             Err(_) if self.is_gone() => (Tone::Plain, "Not found"),
             Err(_) => (Tone::Unknown, "Unknown"),
-            Ok(cluster) if cluster.health == Health::NoLeader && cluster.phase == Phase::Sealed => {
+            Ok(cluster) if cluster.health == Health::NoLeader && cluster.mode == Some(Mode::Sealed) => {
                 (Tone::Info, "Upgrading")
             }
             Ok(cluster) if cluster.health == Health::NoLeader && cluster.phase != Phase::Confirmed => {

@@ -6,7 +6,7 @@ use crate::buttons::lacks_quorum;
 use crate::visit::Part;
 use crate::widgets::{Tone, figure, prose, sentence, units};
 use maud::{Markup, html};
-use pgstead_api::view::{ClusterView, Health, Phase, RpoState};
+use pgstead_api::view::{ClusterView, Health, Mode, Phase, RpoState};
 use pgstead_types::{Severity, WallTime};
 
 /// A change of leader takes a few seconds. After this time the gateways have stopped holding clients, and an operator should look.
@@ -59,12 +59,12 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
     let Some(cluster) = cluster else { return format!("{name} cannot be read.") };
     match (cluster.health, leader) {
         (Health::Healthy | Health::Degraded, _) if cluster.kept_aside_by.is_some() => format!("{name} is kept aside."),
-        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Following => {
+        (Health::Healthy | Health::Degraded, _) if cluster.mode == Some(Mode::Following) => {
             format!("{name} is a standby cluster.")
         }
-        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Sealed => format!("{name} is demoted."),
-        (Health::Healthy | Health::Degraded, _) if cluster.phase == Phase::Asleep => format!("{name} is asleep."),
-        (Health::NoLeader, _) if cluster.phase == Phase::Sealed => format!("{name} pauses for its upgrade."),
+        (Health::Healthy | Health::Degraded, _) if cluster.mode == Some(Mode::Sealed) => format!("{name} is demoted."),
+        (Health::Healthy | Health::Degraded, _) if cluster.mode == Some(Mode::Asleep) => format!("{name} is asleep."),
+        (Health::NoLeader, _) if cluster.mode == Some(Mode::Sealed) => format!("{name} pauses for its upgrade."),
         (Health::Healthy | Health::Degraded, Some(leader))
             if change.and_then(LeaderChange::old_leader) == Some(leader) =>
         {
@@ -100,16 +100,16 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
             say(Tone::Bad, "Commits may be lost.")
         }
         _ if open.is_some() => say(Tone::Good, "No action is needed yet."),
-        Health::NoLeader if cluster.phase == Phase::Sealed && errors == 0 => {
+        Health::NoLeader if cluster.mode == Some(Mode::Sealed) && errors == 0 => {
             say(Tone::Info, "No action is needed yet.")
         }
         Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
         _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
         _ if warnings > 0 => (Tone::Warn, format!("Check {}.", units::plural(warnings, "warning"))),
-        Health::Healthy if cluster.phase == Phase::Sealed && cluster.kept_aside_by.is_none() => {
+        Health::Healthy if cluster.mode == Some(Mode::Sealed) && cluster.kept_aside_by.is_none() => {
             say(Tone::Info, "Check that its successor is promoted.")
         }
-        Health::Healthy if cluster.phase == Phase::Asleep => say(Tone::Good, "The next login wakes it."),
+        Health::Healthy if cluster.mode == Some(Mode::Asleep) => say(Tone::Good, "The next login wakes it."),
         Health::Healthy => say(Tone::Good, "No action is needed."),
         Health::Creating => say(Tone::Info, "No action is needed."),
         Health::Degraded => say(Tone::Warn, "It is degraded."),

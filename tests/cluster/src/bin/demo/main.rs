@@ -333,7 +333,7 @@ fn describe(member: &MemberView) -> String {
         MemberState::Streaming if member.in_sync_set => "streams from the new leader, and its disk counts again",
         MemberState::Streaming => "streams from the new leader",
         MemberState::Starting => "starting",
-        MemberState::Down | MemberState::Asleep => "not running",
+        MemberState::Down => "not running",
         MemberState::Waiting => "runs as a standby and waits",
         MemberState::Primary | MemberState::StrayPrimary => "runs as a primary",
         MemberState::Unresponsive => "does not answer",

@@ -7,7 +7,7 @@ mod upkeep;
 
 use crate::support::{SOON, session};
 use anyhow::{Context, ensure};
-use pgstead_api::view::{Health, Phase};
+use pgstead_api::view::{Health, Mode};
 use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
 use pgstead_types::Tick;
 use steps::{bed, contents, fill, import, kept_everything, refused, run, source_says, writers};
@@ -117,7 +117,7 @@ async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::R
     let both = uri.replace("/app", &format!(",{}:{}/app", stopped.host(), stopped.port()));
     import(&bed, &source, &both, "").await?;
     let view = bed.health("app", Health::Healthy).await?;
-    ensure!(view.phase == Phase::Following && view.why.contains(&stopped.port().to_string()), "{}", view.why);
+    ensure!(view.mode == Some(Mode::Following) && view.why.contains(&stopped.port().to_string()), "{}", view.why);
     refused(&bed, "cluster import app --finish", &["still needs its source"]).await?;
     run(&bed, "cluster delete app --now --yes").await?;
     source_says(&bed, &source, TRACES, "").await

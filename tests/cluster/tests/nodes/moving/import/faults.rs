@@ -4,7 +4,7 @@ mod long {
     use super::super::steps::*;
     use crate::support::{Bed, SOON};
     use anyhow::{Context, ensure};
-    use pgstead_api::view::{ClusterView, Phase};
+    use pgstead_api::view::{ClusterView, Mode};
     use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
     use pgstead_types::Tick;
 
@@ -95,7 +95,9 @@ mod long {
         second.stop("fast").await?;
         let waits =
             |view: &ClusterView| view.findings.iter().any(|found| found.message.contains("each host must refuse"));
-        ensure!(wait_until(&bed, "the promotion waits for the silent host", waits).await?.phase == Phase::Following);
+        ensure!(
+            wait_until(&bed, "the promotion waits for the silent host", waits).await?.mode == Some(Mode::Following)
+        );
         drop(silent);
         before.ensure_kept(&kept_everything(&bed, writers).await?)
     }

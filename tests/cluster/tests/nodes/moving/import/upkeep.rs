@@ -2,7 +2,7 @@
 
 use super::steps::{bed, caught_up, contents, fill, import, kept_everything, run, wait_until, writers};
 use anyhow::{Context, ensure};
-use pgstead_api::view::{ClusterView, Phase};
+use pgstead_api::view::{ClusterView, Mode};
 use pgstead_cluster_tests::ForeignPostgres;
 
 mod long {
@@ -46,7 +46,7 @@ mod long {
         run(&bed, "cluster undelete app --no-wait").await?;
         let are_rebuilt =
             |view: &ClusterView| view.operation.is_none() && view.members.iter().all(|member| member.incarnation > 1);
-        ensure!(wait_until(&bed, "the members are copied again", are_rebuilt).await?.phase == Phase::Following);
+        ensure!(wait_until(&bed, "the members are copied again", are_rebuilt).await?.mode == Some(Mode::Following));
         caught_up(&bed, &source).await?;
 
         bed.pgstead(&["cluster", "promote", "app", "--stop-source", &source.stop_command()]).await?.output()?;
