@@ -225,7 +225,7 @@ async fn an_abandoned_promotion_leaves_no_history_files_of_skipped_timelines() {
     cluster.join(&leader, &one, 1).await;
     cluster.join(&leader, &two, 1).await;
     assert!(matches!(
-        one.instance.prepare_promotion(Epoch(2), Timeline(7), &set_of(&[], 0), &incarnations(&[])).await,
+        one.instance.prepare_promotion(Epoch(2), Timeline(7), Timeline(1), &set_of(&[], 0), &incarnations(&[])).await,
         Err(InstanceError::NotCut { epoch: Epoch(1) })
     ));
     for standby in [&one, &two] {

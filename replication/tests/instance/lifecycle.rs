@@ -262,7 +262,9 @@ fn every_step_can_run_on_a_task_of_its_own() {
     can_be_spawned(|it| async move { it.start_standby(HOLDING).await });
     can_be_spawned(|it| async move { it.fence().await });
     can_be_spawned(|it| async move { it.promote(Epoch(1), Timeline(1)).await });
-    can_be_spawned(|it| async move { it.prepare_promotion(Epoch(1), Timeline(1), &set_of(&[], 0), &[].into()).await });
+    can_be_spawned(|it| async move {
+        it.prepare_promotion(Epoch(1), Timeline(1), Timeline(1), &set_of(&[], 0), &[].into()).await
+    });
     can_be_spawned(|it| async move { it.update_sync_set(Epoch(1), &set_of(&[], 0), &[].into()).await });
     can_be_spawned(|it| async move { it.hold_clients().await });
     can_be_spawned(|it| async move { it.discard_superseded().await });

@@ -35,7 +35,7 @@ async fn take_over_in(old: &Member, new: &Member, epoch: u64) -> Divergence {
     // A rewound member returns as a new incarnation, so the new leader admits incarnation 2 of the old leader.
     old.become_incarnation(2);
     let (set, timeline) = (set_of(&[old], 1), Timeline(epoch as u32 + 1));
-    new.instance.prepare_promotion(Epoch(epoch), timeline, &set, &set.members).await.unwrap();
+    new.instance.prepare_promotion(Epoch(epoch), timeline, Timeline(1), &set, &set.members).await.unwrap();
     let promoted = new.instance.promote(Epoch(epoch), timeline).await.unwrap();
     Divergence { timeline, fork: Some(promoted.fork_lsn) }
 }

@@ -65,7 +65,7 @@ async fn each_incarnation_has_its_own_wal_directory_and_none_is_left_over() {
 
     old.become_incarnation(2);
     let set = set_of(&[&old], 1);
-    new.instance.prepare_promotion(Epoch(2), Timeline(3), &set, &set.members).await.unwrap();
+    new.instance.prepare_promotion(Epoch(2), Timeline(3), Timeline(1), &set, &set.members).await.unwrap();
     let fork = Some(new.instance.promote(Epoch(2), Timeline(3)).await.unwrap().fork_lsn);
     let made = old.instance.make_safety_copy(PLENTY, &|_| ()).await.unwrap();
     assert!(matches!(made, SafetyCopy::Made { .. }), "{made:?}");

@@ -305,7 +305,8 @@ impl Member {
     /// Prepares the promotion, and retries while the standby is still replaying WAL. Postgres looks for more WAL periodically, so a refusal
     /// can recur.
     pub async fn prepared(&self, epoch: Epoch, timeline: Timeline, set: &SyncSet, admitted: &BTreeSet<Incarnation>) {
-        let prepared = async || match self.instance.prepare_promotion(epoch, timeline, set, admitted).await {
+        let prepared = async || match self.instance.prepare_promotion(epoch, timeline, Timeline(1), set, admitted).await
+        {
             Err(InstanceError::StillReplaying) => None,
             done => Some(done),
         };

@@ -21,11 +21,13 @@ const PROMOTE_TIME_MAX: Duration = Duration::from_secs(120);
 
 impl Instance {
     /// Prepares a standby for promotion. Clients are rejected and disconnected. The epoch's standbys get slots and replication access, and
-    /// commits will wait for `sync_set`. Placeholder history files make Postgres choose exactly `timeline`.
+    /// commits will wait for `sync_set`. Placeholder history files make Postgres choose exactly `timeline`. No standby
+    /// may be on a timeline before `oldest`.
     pub async fn prepare_promotion(
         &self,
         epoch: Epoch,
         timeline: Timeline,
+        oldest: Timeline,
         sync_set: &SyncSet,
         admitted: &BTreeSet<Incarnation>,
     ) -> Result<(), InstanceError> {
@@ -71,12 +73,12 @@ impl Instance {
                 own: existing.last().copied().unwrap_or(own).max(own),
             });
         }
-        // Create a history file for every lower timeline, not only those above this member's own. A standby on an older timeline requests
+        // Create a history file for every lower timeline from `oldest` on, not only those above this member's own. A standby on an older timeline requests
         // each history file on the way, and a copied data directory lacks the old ones.
         on_disk("burn timelines in", &pg_wal.clone(), move || {
             let missing = |number: &Timeline| !existing.contains(number);
             let (beyond, before): (Vec<_>, Vec<_>) =
-                (2..timeline.0).map(Timeline).filter(missing).partition(|number| *number > own);
+                (oldest.min(own).0.max(2)..timeline.0).map(Timeline).filter(missing).partition(|number| *number > own);
             for (numbers, parent) in [(before, Timeline(1)), (beyond, own)] {
                 let paths: Vec<_> =
                     numbers.iter().map(|number| pg_wal.join(timelines::history_name(*number))).collect();

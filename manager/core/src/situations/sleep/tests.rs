@@ -151,3 +151,15 @@ fn two_thousand_wakes_leave_a_bounded_history() {
     }
     assert_eq!((world.record.sleep.wakes, world.record.history.len()), (2000, TIMELINES_KEPT as usize));
 }
+
+#[test]
+fn a_cluster_whose_wake_would_need_every_standby_stays_awake() {
+    let mut two = idle().recorded(|cluster| {
+        cluster.members.remove(&member("c"));
+        cluster.spec.members = 2;
+    });
+    let refused = two.apply(ClusterChange::Sleep { step: SleepStep::Close }).unwrap_err();
+    assert!(refused.to_string().contains("add a member or a warm standby"), "{refused}");
+    two.record.spec.durability = pgstead_types::spec::Durability::Available;
+    two.apply(ClusterChange::Sleep { step: SleepStep::Close }).unwrap();
+}

@@ -162,7 +162,8 @@ impl Executor<'_> {
             Action::FetchLog { epoch, from, upto } => self.fetch_wal(*epoch, *from, *upto).await,
             Action::Fence => Ok(self.instance.fence().await?),
             Action::Promote { epoch, timeline, sync_set, admitted } => {
-                self.instance.prepare_promotion(*epoch, *timeline, sync_set, admitted).await?;
+                let oldest = self.cluster.oldest_needed_timeline();
+                self.instance.prepare_promotion(*epoch, *timeline, oldest, sync_set, admitted).await?;
                 self.pass(When::After, Step::PreparePromotion);
                 self.pass(When::Before, Step::Promote);
                 self.instance.promote(*epoch, *timeline).await?;

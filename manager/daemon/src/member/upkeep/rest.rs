@@ -224,6 +224,9 @@ impl Sampler {
             }
             tokio::time::sleep(CLOSING_AGAIN).await;
         }
+        if let Err(error) = self.context.backups.release_sent_wal(self.cluster, &self.instance).await {
+            tracing::debug!(cluster = %self.cluster, "the member keeps its sent WAL during this sleep: {error:#}");
+        }
         if !self.leads {
             return Ok(Lsn(0));
         }

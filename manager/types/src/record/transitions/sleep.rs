@@ -1,12 +1,13 @@
 //! Records sleep: the cluster closes, its leader stops cleanly, and the standbys follow. A wake after that stop is an ordinary election.
 
 use super::outcome::Outcome;
-use crate::position::Position;
+use crate::position::{Position, Timeline};
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochReason, Leadership};
 use crate::record::state::member::Standing;
 use crate::sleep::{SleepStage, SleepStep, TIMELINES_KEPT};
+use crate::spec::Durability;
 use crate::time::WallTime;
 
 impl ClusterRecord {
@@ -25,6 +26,10 @@ impl ClusterRecord {
         let minor = &self.planned.minor;
         let is_unsettled = self.members.values().any(|member| member.standing != Standing::Settled);
         let changes_set = self.config().is_some_and(|config| config.target.is_some());
+        // An epoch that `k` standbys have not confirmed changes no members.
+        let needed = usize::from(self.spec.needed());
+        let lacks_spare_standby =
+            self.spec.durability == Durability::Strict && needed > 0 && self.members.len() <= needed + 1;
         Some(match () {
             () if self.leadership.head().is_some() || self.seal.is_some() => "it follows a source, or has a successor",
             () if self.creating.is_some() || self.is_drill() => "it is being created or restored",
@@ -36,6 +41,9 @@ impl ClusterRecord {
             // A wake would start all members with them at once, and no running member could take them back.
             () if self.unproven.is_some() => "changed settings wait for a restart",
             () if self.moving.is_some() || is_unsettled || changes_set => "members are joining or leaving",
+            () if lacks_spare_standby => {
+                "its wake would need every standby, and a lost one could not be replaced; add a member or a warm standby"
+            }
             () if self.takes_place.is_some() => "a rollback is under way",
             () if minor.running().is_some() || minor.rehearses.is_some() => "an upgrade is under way",
             () if !self.followers.all.is_empty() || !self.guests.is_empty() => "it has followers",
@@ -43,6 +51,11 @@ impl ClusterRecord {
             () if !self.secrets.roles.waiting.is_empty() => "a new password is being set",
             () => return None,
         })
+    }
+
+    /// No member is on an older timeline than this, because each had the newest one when the cluster last stopped for sleep.
+    pub fn oldest_needed_timeline(&self) -> Timeline {
+        self.history.first().filter(|_| self.sleep.wakes > 0).map_or(Timeline(1), |first| first.timeline)
     }
 
     pub(super) fn take_sleep_step(&mut self, step: &SleepStep, outcome: &mut Outcome) -> Result<(), Refusal> {

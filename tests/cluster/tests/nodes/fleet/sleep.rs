@@ -2,7 +2,7 @@
 
 use crate::support::{Bed, LATER, LONG_LEASE, session};
 use anyhow::{Context, ensure};
-use pgstead_api::view::{ClusterView, Health, MemberState, Phase};
+use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::sleep::TIMELINES_KEPT;
 use pgstead_types::{Severity, Tick};
@@ -60,7 +60,7 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
     tokio::time::sleep(Duration::from_secs(5)).await;
     let last_login = Tick::now();
     bed.insert(1).await?;
-    let asleep = until_view(&bed, "the cluster sleeps", |view| view.phase == Phase::Asleep).await?;
+    let asleep = until_view(&bed, "the cluster sleeps", |view| view.mode == Some(Mode::Asleep)).await?;
     ensure!(Tick::now().since(last_login) >= Duration::from_secs(10), "the short session was missed");
     until_no_process(&bed).await?;
 
@@ -75,7 +75,7 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
         view.health == Health::Healthy && view.findings.iter().all(|one| one.severity == Severity::Info)
     };
     let view = until_view(&bed, "the sleeping cluster has no finding", is_calm).await?;
-    ensure!((view.phase, view.revision) == (Phase::Asleep, asleep.revision), "{view:?}");
+    ensure!((view.mode, view.revision) == (Some(Mode::Asleep), asleep.revision), "{view:?}");
 
     ensure!(count_rows(&read_only).await? == 1);
     bed.run_command("cluster update app --sleep-after off").await?;
@@ -133,9 +133,7 @@ async fn a_client_during_the_last_step_is_held_and_a_lost_host_wakes_the_cluster
     let launcher = launcher.context("the leader has no launcher")?;
     launcher.signal(Signal::STOP);
     let arrives = async {
-        let stops = |view: &ClusterView| {
-            view.members.iter().flat_map(|one| &one.observed).any(|seen| seen.state == MemberState::Asleep)
-        };
+        let stops = |view: &ClusterView| view.members.iter().flat_map(|one| &one.observed).any(|seen| seen.asleep);
         until_view(&bed, "the leader is stopping", stops).await?;
         let resumes = async {
             let woken = until_view(&bed, "the wake is recorded", |view| view.epoch > epoch).await;
