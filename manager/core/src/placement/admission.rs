@@ -36,22 +36,23 @@ fn is_repair(before: Option<&ClusterRecord>, after: &ClusterRecord) -> bool {
 }
 
 /// The claims of a change. It has none if nothing grows, if it is a repair, or if its spec only gets a warning.
-pub fn calc_claims(before: &Record, after: &Record, is_reachable: impl Fn(NodeId) -> bool) -> Vec<Claim> {
+pub fn calc_claims(before: &Record, after: &Record, is_broken: impl Fn(&MemberRecord) -> bool) -> Vec<Claim> {
     let mut claims = Vec::new();
     for cluster in after.clusters.changed_since(&before.clusters).filter_map(|id| after.clusters.get(&id)) {
         let former = before.clusters.get(&cluster.id);
         if !cluster.spec.must_fit() || is_repair(former, cluster) {
             continue;
         }
-        let replaces_lost = |member: &MemberRecord| {
-            let replaced = cluster.moves().find(|moving| moving.to == member.id);
-            replaced.and_then(|moving| cluster.members.get(&moving.member)).is_some_and(|old| !is_reachable(old.node))
+        let replaces_broken = |member: &MemberRecord| {
+            let moved = cluster.moves().find(|moving| moving.to == member.id).map(|moving| moving.member);
+            let replaced = moved.or(cluster.extras.early_copies.get(&member.id).copied());
+            replaced.and_then(|old| cluster.members.get(&old)).is_some_and(&is_broken)
         };
         for member in cluster.members.values() {
             let held = former
                 .filter(|former| former.lifecycle == Lifecycle::Active && former.members.contains_key(&member.id));
             let more = cluster.reservation().minus(held.map_or(Reservation::NONE, ClusterRecord::reservation));
-            if more != Reservation::NONE && (held.is_some() || !replaces_lost(member)) {
+            if more != Reservation::NONE && (held.is_some() || !replaces_broken(member)) {
                 claims.push(Claim { member: member.name.clone(), node: member.node, more, is_resize: held.is_some() });
             }
         }

@@ -2,7 +2,7 @@
 
 use super::node_facts::Facts;
 use super::request::PlacementRequest;
-use pgstead_types::record::{ClusterRecord, MemberRecord};
+use pgstead_types::record::ClusterRecord;
 use pgstead_types::resources::Reservation;
 use pgstead_types::spec::ClusterSpec;
 
@@ -15,10 +15,11 @@ pub(super) struct Need {
 impl Need {
     pub fn of(facts: &Facts, spec: &ClusterSpec, request: PlacementRequest<'_>) -> Self {
         let with_spec = |cluster: &ClusterRecord| ClusterRecord { spec: spec.clone(), ..cluster.clone() }.reservation();
-        let is_lost = |member: &MemberRecord| !facts.is_reachable(member.node);
         let is_repair = match request {
             PlacementRequest::Restore { .. } | PlacementRequest::Fork { is_repair: true, .. } => true,
-            PlacementRequest::Replacement { cluster, member, .. } => cluster.members.get(&member).is_some_and(is_lost),
+            PlacementRequest::Replacement { cluster, member, .. } => {
+                cluster.members.get(&member).is_some_and(|old| facts.is_broken(old))
+            }
             _ => false,
         };
         Self {

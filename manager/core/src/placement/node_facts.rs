@@ -3,11 +3,12 @@
 use crate::assessments::missing_software;
 use crate::observed::{Connection, Observed};
 use crate::timeouts::Policy;
-use pgstead_types::report::NodeReport;
+use pgstead_types::record::MemberRecord;
+use pgstead_types::report::{MemberReport, NodeReport};
 use pgstead_types::resources::NodeCapacity;
 use pgstead_types::software::{SoftwareSeen, SoftwareUsed};
 use pgstead_types::storage::StorageSeen;
-use pgstead_types::{ClusterId, NodeId, Severity, Tick};
+use pgstead_types::{ClusterId, MemberId, NodeId, Severity, Tick, Trouble};
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -33,6 +34,8 @@ pub struct NodeFacts {
     pub warnings: usize,
     /// The number of the node's members that report a fault.
     pub troubled: usize,
+    /// The node's members that are unfit to lead.
+    pub unfit: Vec<MemberId>,
 }
 
 impl Facts {
@@ -61,6 +64,11 @@ impl Facts {
         self.0.get(&node).is_some_and(|seen| seen.reachable)
     }
 
+    /// Whether replacing the member is a repair: its node is unreachable, or it is unfit to lead.
+    pub fn is_broken(&self, member: &MemberRecord) -> bool {
+        !self.is_reachable(member.node) || self.of(member.node).unfit.contains(&member.id)
+    }
+
     /// The extensions, libraries and locales that a cluster is known to use.
     pub(super) fn used(&self, cluster: ClusterId) -> Option<&SoftwareUsed> {
         missing_software::used(self.0.values().filter_map(|seen| seen.software.as_deref()), cluster)
@@ -75,6 +83,7 @@ impl Facts {
 impl NodeFacts {
     fn from_report(report: &NodeReport, reachable: bool) -> Self {
         let count = |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
+        let is_unfit = |member: &&MemberReport| member.troubles.iter().any(Trouble::disqualifies_as_leader);
         Self {
             reachable,
             storage: report.storage.as_ref().map(StorageSeen::alone),
@@ -84,6 +93,7 @@ impl NodeFacts {
             errors: count(Severity::Error),
             warnings: count(Severity::Warning),
             troubled: report.members.iter().filter(|member| !member.troubles.is_empty()).count(),
+            unfit: report.members.iter().filter(is_unfit).map(|member| member.member).collect(),
         }
     }
 }

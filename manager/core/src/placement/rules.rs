@@ -15,14 +15,16 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
     #[error(
-        "{}{others}; add nodes, uncordon some, or ask for fewer members (`pgstead placement explain --members {asked}` names \
-         every node)",
-        too_few(*.asked, *.found)
+        "{}{others}; add nodes, uncordon some, or ask for {} (`pgstead placement explain --members {asked}`{} names every node)",
+        too_few(*.asked, *.found),
+        .others.smaller_request(),
+        .others.options_to_repeat()
     )]
     TooFewNodes { asked: usize, found: usize, others: ExcludedNodes },
     #[error(
-        "{}{others}; add nodes, uncordon some, or ask for fewer members (`pgstead placement explain {cluster}` names every node)",
-        too_few(*.asked, *.found)
+        "{}{others}; add nodes, uncordon some, or ask for {} (`pgstead placement explain {cluster}` names every node)",
+        too_few(*.asked, *.found),
+        .others.smaller_request()
     )]
     TooFewMore { cluster: String, asked: usize, found: usize, others: ExcludedNodes },
     #[error(
@@ -52,6 +54,20 @@ fn too_few(asked: usize, found: usize) -> String {
 /// The number of nodes that each rule excludes, by the rule's code.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExcludedNodes(pub BTreeMap<&'static str, usize>);
+
+impl ExcludedNodes {
+    fn lack_reservable(&self) -> bool {
+        self.0.contains_key("no_cpu") || self.0.contains_key("no_memory")
+    }
+
+    fn smaller_request(&self) -> &'static str {
+        if self.lack_reservable() { "less CPU or memory" } else { "fewer members" }
+    }
+
+    fn options_to_repeat(&self) -> &'static str {
+        if self.lack_reservable() { " with the same --cpu and --memory" } else { "" }
+    }
+}
 
 impl std::fmt::Display for ExcludedNodes {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {

@@ -325,6 +325,12 @@ fn members_stay_in_the_regions_and_reach_the_zones_that_are_asked_for() {
 }
 
 #[test]
+fn a_refusal_for_lack_of_memory_advises_less_of_it() {
+    let refused = PlacementError::TooFewNodes { asked: 3, found: 0, others: others(&[("no_memory", 3)]) }.to_string();
+    assert!(refused.contains("less CPU or memory") && refused.contains("the same --cpu and --memory"), "{refused}");
+}
+
+#[test]
 fn when_no_node_is_left_the_rule_that_excluded_them_is_named() {
     let mut all = nodes(&["eu/a", "eu/b", "eu/c"]);
     let us = ClusterSpec { regions: ["us".to_string()].into(), ..spec(3) };

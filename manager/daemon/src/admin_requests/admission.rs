@@ -57,7 +57,7 @@ impl NodeBackend {
         let before = self.consensus.record();
         let mut after = Record::clone(&before);
         after.clusters.insert(held.id, ClusterRecord { spec: spec.clone(), ..held.clone() });
-        self.check_claims_fit(&before, &calc_claims(&before, &after, |_| true))
+        self.check_claims_fit(&before, &calc_claims(&before, &after, |_| false))
     }
 
     fn claims_of(&self, command: &Command) -> Vec<Claim> {
@@ -66,7 +66,7 @@ impl NodeBackend {
         if after.apply(command).is_err() {
             return Vec::new();
         }
-        calc_claims(&before, &after, |node| self.facts().is_ok_and(|facts| facts.is_reachable(node)))
+        calc_claims(&before, &after, |old| self.facts().ok().is_none_or(|facts| facts.is_broken(old)))
     }
 
     fn check_claims_fit(&self, record: &Record, claims: &[Claim]) -> Result<(), Rejected> {

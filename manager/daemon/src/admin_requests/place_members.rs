@@ -28,8 +28,10 @@ impl NodeBackend {
         let until = Tick::now() + NODES_TIMEOUT;
         loop {
             let (record, facts) = (self.consensus.record(), self.facts().unwrap_or_default());
-            let all = facts.clone().with_all(record.nodes.keys().copied());
-            let may_come = can_place(&record, &all) && !can_place(&record, &facts);
+            let have_all_reported = record.nodes.keys().all(|node| facts.is_reachable(*node));
+            let may_come = !have_all_reported
+                && !can_place(&record, &facts)
+                && can_place(&record, &facts.with_all(record.nodes.keys().copied()));
             if !(may_come || self.begins(&record)) || Tick::now() >= until {
                 return;
             }

@@ -111,7 +111,8 @@ impl SoftwareUsed {
 impl SoftwareSeen {
     /// The software that a member of this major version would lack on this host. Incomplete lists are not compared.
     pub fn lacks(&self, major: u16, used: &SoftwareUsed) -> Vec<Lacking> {
-        let installed = self.postgres.get(&major).cloned().unwrap_or_default();
+        let unknown = Installation::default();
+        let installed = self.postgres.get(&major).unwrap_or(&unknown);
         let is_whole = |listed: usize| (1..NAMES_MAX).contains(&listed);
         let mut lacking = Vec::new();
         if is_whole(installed.extensions.len()) {

@@ -27,7 +27,7 @@ impl Nodes {
     fn admits(&self, cluster: ClusterId, change: impl FnOnce(&mut ClusterRecord)) -> Result<(), NoRoom> {
         let mut after = self.record.clone();
         change(after.clusters.get_mut(&cluster).unwrap());
-        let claims = calc_claims(&self.record, &after, |node| self.facts[&node].reachable);
+        let claims = calc_claims(&self.record, &after, |old| self.facts().is_broken(old));
         check_claims(&self.record, &claims, |node| self.facts[&node].capacity)
     }
 }
@@ -77,9 +77,15 @@ fn a_full_node_takes_repairs_and_restores_but_no_move_or_fork() {
         cluster.moving = Some(Moving { operation: OperationId::from_u128(9), member: old.id, to });
     };
     let replacement = PlacementRequest::Replacement { cluster, member: old.id, to: None };
+    let copied_early = |cluster: &mut ClusterRecord| {
+        moved(cluster);
+        cluster.extras.early_copies.extend(cluster.moving.take().map(|moving| (moving.to, moving.member)));
+    };
     assert!(!fits(&all, replacement) && all.admits(app, moved).is_err());
-    all.fact(2).reachable = false;
+    all.fact(2).unfit = vec![old.id];
     assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
+    (all.fact(2).unfit, all.fact(2).reachable) = (Vec::new(), false);
+    assert!(fits(&all, replacement) && all.admits(app, moved).is_ok() && all.admits(app, copied_early).is_ok());
 }
 
 #[test]
