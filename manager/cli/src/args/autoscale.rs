@@ -56,9 +56,12 @@ impl AutoscaleKeyArgs {
         for given in &self.autoscale_keys {
             match given.split_once('=') {
                 Some((key, text)) => {
-                    keys.insert(key.to_string(), if text == "none" { Value::Null } else { text.into() });
+                    keys.insert(
+                        key.replace('-', "_"),
+                        if matches!(text, "none" | "off") { Value::Null } else { text.into() },
+                    );
                 }
-                None if given == "off" => keys.clear(),
+                None if given == "off" || given == "none" => keys.clear(),
                 None => return Err(format!("--autoscale {given:?} has no value; expected KEY=VALUE, or off")),
             }
         }

@@ -13,6 +13,9 @@ async fn options_change_single_keys_and_a_file_replaces_the_table() {
     assert!(all.run("cluster show app").await.out.contains("cpu 1, readers 0"));
     assert!(all.run("autoscale explain app").await.out.contains("unmeasured"));
 
+    all.run("cluster update app --autoscale grow-after=30s --autoscale mode=off --no-wait").await.result.unwrap();
+    assert_eq!(table(), r#"{"cpu":"1..4","grow_after":"30s"}"#);
+
     let file = tempfile::Builder::new().suffix(".toml").tempfile().unwrap();
     std::fs::write(file.path(), "[autoscale]\nreaders = '1..2'").unwrap();
     all.run(&format!("cluster update app --file {} --no-wait", file.path().display())).await.result.unwrap();

@@ -2,6 +2,7 @@
 
 use crate::autoscale::{Autoscale, Target};
 use crate::spec::{ClusterSpec, READERS_MAX, SpecError};
+use crate::spec_values::wait::Wait;
 
 fn refuse(key: &'static str, why: impl Into<String>) -> Result<(), SpecError> {
     Err(SpecError::OutOfBounds { key, why: why.into() })
@@ -19,8 +20,8 @@ impl ClusterSpec {
         if let Some(bounds) = cpu {
             if self.cpu.is_none_or(|cpu| bounds.clamp(cpu) != cpu) {
                 let why = format!(
-                    "the cluster starts with its `cpu`, which must be within {bounds}; set cpu to {}, for example",
-                    bounds.min
+                    "the cluster starts with its `cpu`, which must be within {bounds}; set cpu to {}, or change the bounds",
+                    self.cpu.map_or(bounds.min, |cpu| bounds.clamp(cpu))
                 );
                 return refuse("autoscale.cpu", why);
             }
@@ -40,9 +41,9 @@ impl ClusterSpec {
         }
         let (grow, shrink) = (self.autoscale.grow_after(), self.autoscale.shrink_after());
         if grow.as_secs() == 0 || shrink < grow {
-            let why = format!(
-                "{grow:?} would let the size flap; expected at least 1s, and at most shrink_after ({shrink:?})"
-            );
+            let (grow, shrink) = (Wait(grow), Wait(shrink));
+            let why =
+                format!("{grow} would let the size flap; expected at least 1s, and at most shrink_after ({shrink})");
             return refuse("autoscale.grow_after", why);
         }
         self.check_autoscaled_readers()
@@ -55,16 +56,16 @@ impl ClusterSpec {
                 "autoscale.target",
                 format!("\"{target}\" scales only readers; add bounds for readers, or give a percentage"),
             ),
+            (Some(_), _) if self.members == 1 => refuse(
+                "autoscale.readers",
+                "readers follow the load of standbys, and one member has none; expected at least 2 members",
+            ),
             (Some(_), Target::CpuPercent(percent)) if self.cpu.is_none() => {
                 let why = format!(
                     "{percent}% is a share of `cpu`, which is not set; set cpu, or a target such as \"200 sessions\""
                 );
                 refuse("autoscale.target", why)
             }
-            (Some(_), _) if self.members == 1 => refuse(
-                "autoscale.readers",
-                "readers follow the load of standbys, and one member has none; expected at least 2 members",
-            ),
             (Some(bounds), _) if bounds.max > READERS_MAX => refuse(
                 "autoscale.readers",
                 format!("{} readers are too many; expected at most {READERS_MAX}", bounds.max),
@@ -115,10 +116,11 @@ mod tests {
             (json!({ "cpu": 2, "cpu_limit": 4, "autoscale": { "cpu": "1..8" } }), "above cpu_limit"),
             (json!({ "memory": "16GB", "autoscale": { "memory": "8GB..32GB" } }), "set memory to 8GB"),
             (json!({ "autoscale": { "readers": "0..3" } }), "share of `cpu`"),
-            (json!({ "cpu": 1, "members": 1, "autoscale": { "readers": "0..3" } }), "at least 2 members"),
+            (json!({ "members": 1, "autoscale": { "readers": "0..3" } }), "at least 2 members"),
             (json!({ "cpu": 1, "autoscale": { "readers": "0..255" } }), "expected at most"),
             (json!({ "cpu": 1, "autoscale": { "cpu": "1..2", "target": "5 posted" } }), "scales only readers"),
             (json!({ "cpu": 1, "autoscale": { "cpu": "1..2", "shrink_after": "10s" } }), "flap"),
+            (json!({ "cpu": 1, "autoscale": { "cpu": "1..2", "grow_after": "0" } }), ": 0s would"),
         ] {
             let refused = spec(fields).check().unwrap_err().to_string();
             assert!(refused.starts_with("autoscale") && refused.contains(expected), "{refused}");

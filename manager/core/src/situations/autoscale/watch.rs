@@ -143,7 +143,7 @@ impl Watch {
                 Verdict::Steady,
                 format!("the load asks for {}, which is above the bounds", resource.show(demand.amount)),
             ),
-            std::cmp::Ordering::Equal => (Verdict::Steady, "the amount fits the load".to_string()),
+            std::cmp::Ordering::Equal => (Verdict::Steady, format!("{} fits the load", resource.show(held))),
         })
     }
 

@@ -23,6 +23,27 @@ async fn until(bed: &Bed, what: &str, holds: impl Fn(&AutoscaleView) -> bool) ->
     bed.wait_for(what, SOON, check).await
 }
 
+/// Posts the figures again whenever the controller lacks them. A new controller may hand over once more, and its successor knows no post.
+async fn post_until(
+    bed: &Bed,
+    figures: &str,
+    what: &str,
+    holds: impl Fn(&AutoscaleView) -> bool,
+) -> anyhow::Result<AutoscaleView> {
+    let client = bed.client()?;
+    let check = async || {
+        let view = client.explain_autoscale("app").await.map_err(|error| error.to_string())?;
+        if holds(&view) {
+            return Ok(view);
+        }
+        if view.posted.is_none() {
+            bed.run_command(&format!("autoscale post app {figures}")).await.map_err(|error| error.to_string())?;
+        }
+        Err(format!("{view:?}"))
+    };
+    bed.wait_for(what, SOON, check).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sessions_on_a_standby_get_advice_and_then_a_reader_that_leaves_with_them() -> anyhow::Result<()> {
     let bed = start("--autoscale readers=0..1 --autoscale target=3sessions").await?;
@@ -54,11 +75,13 @@ async fn a_session_outlives_growth_a_new_controller_and_shrinking() -> anyhow::R
     let identity = "SELECT pg_backend_pid() || ' ' || current_setting('shared_buffers')";
     let before: String = open.query_one(identity, &[]).await?.get(0);
 
-    bed.run_command("autoscale post app --cpu 4000 --memory 1GB").await?;
     let is_full = |view: &AutoscaleView| {
         view.scaled.size.memory_bytes == Some(1 << 30) && view.resources[0].verdict == Verdict::NoRoom
     };
-    let grown = until(&bed, "the cluster has all the CPU of its hosts", is_full).await?.scaled.size;
+    let grown = post_until(&bed, "--cpu 4000 --memory 1GB", "the cluster has all the CPU of its hosts", is_full)
+        .await?
+        .scaled
+        .size;
     ensure!(grown.cpu_millicores.is_some_and(|cpu| (501..4_000_000).contains(&cpu)), "{grown:?}");
     bed.finding("app", "autoscale_no_room").await?;
     println!("{}", bed.run_command("autoscale explain app").await?);
@@ -73,11 +96,10 @@ async fn a_session_outlives_growth_a_new_controller_and_shrinking() -> anyhow::R
     ensure!(until(&bed, "the new controller watches the load", waits).await?.scaled.size == grown);
 
     bed.run_command("cluster update app --autoscale shrink_after=3s").await?;
-    bed.run_command("autoscale post app --memory 512MB").await?;
     let is_small = |view: &AutoscaleView| {
         (view.scaled.size.cpu_millicores, view.scaled.size.memory_bytes) == (Some(500), Some(512 << 20))
     };
-    until(&bed, "the cluster is back at its lower bounds", is_small).await?;
+    post_until(&bed, "--memory 512MB", "the cluster is back at its lower bounds", is_small).await?;
     ensure!(open.query_one(identity, &[]).await?.get::<_, String>(0) == before);
     Ok(())
 }
