@@ -8,6 +8,7 @@ use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_backups::Catalog;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::gateway::GatewaySpec;
 use serde_json::Value;
 
 const WORKERS: &str = "max_logical_replication_workers";
@@ -52,6 +53,13 @@ pub fn for_restore(
             storage_class: None,
             // The source's project may be gone, or belong to another deployment.
             project: source.project.clone().filter(|name| record.quotas_of(name).is_some()),
+            // The first restore after a disaster must not wait for the shared port and the domain.
+            gateway: GatewaySpec {
+                own_ports: source.gateway.own_ports
+                    || record.network.shared_port.is_none()
+                    || record.network.domain.is_none(),
+                ..source.gateway.clone()
+            },
             ..source.clone()
         },
     };
@@ -141,6 +149,14 @@ mod tests {
             let gateway = for_restore(&Record::default(), None, &source, &asked).unwrap().0.gateway;
             assert_eq!((gateway.shared_port, gateway.edges), (keeps, keeps));
         }
+    }
+
+    #[test]
+    fn a_deployment_without_the_shared_port_restores_a_cluster_with_ports_of_its_own() {
+        let mut source = ClusterSpec::named("app");
+        (source.gateway.shared_port, source.gateway.own_ports) = (true, false);
+        let gateway = for_restore(&Record::default(), None, &source, &RestoreBody::default()).unwrap().0.gateway;
+        assert_eq!((gateway.shared_port, gateway.own_ports), (false, true));
     }
 
     #[test]

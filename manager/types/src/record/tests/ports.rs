@@ -43,6 +43,16 @@ fn added_ranges_carry_ten_thousand_clusters_and_freed_ports_are_used_again() {
 }
 
 #[test]
+fn clusters_that_come_and_go_stay_in_the_first_range() {
+    let mut record = deployment();
+    network(&mut record, NetworkChange::AddPorts("20000-25999".parse().unwrap())).unwrap();
+    for number in 2..=300 {
+        assert!(create(&mut record, number, |_| {}).unwrap().postgres < 6012);
+        record.clusters.remove(&ClusterId::from_u128(1000 + number - 1));
+    }
+}
+
+#[test]
 fn taken_ports_are_refused_while_an_older_node_may_apply_the_entry() {
     let mut record = Record { form: MOVING, ..deployment() };
     assert!(create(&mut record, 2, |_| {}).unwrap_err().to_string().contains("belongs to another cluster"));

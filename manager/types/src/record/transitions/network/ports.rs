@@ -11,6 +11,9 @@ use crate::time::WallTime;
 /// Each range needs rules in the mesh and in firewalls.
 const RANGES_MAX: usize = 16;
 
+/// The size of the first default range.
+const LOWEST_PORTS: usize = 600;
+
 impl Record {
     /// The clusters' ranges, in ascending order.
     pub fn port_ranges(&self) -> Vec<PortRange> {
@@ -24,7 +27,8 @@ impl Record {
     }
 
     /// Finds a free port for the members, and before it two for the gateways if the spec wants them.
-    /// The search begins after the newest cluster's ports, where it nearly always ends at once.
+    /// The lowest ports go first, because a firewall may open only those. Above them the search begins after the newest cluster's ports,
+    /// where it nearly always ends at once.
     pub fn free_ports(&self, spec: &ClusterSpec) -> Result<ClusterPorts, Refusal> {
         let has_own = spec.gateway.own_ports;
         if !has_own && (self.network.shared_port.is_none() || self.network.domain.is_none()) {
@@ -42,8 +46,12 @@ impl Record {
             false => ClusterPorts { read_write: 0, read_only: 0, postgres },
         };
         let newest = self.clusters.values().next_back().map_or(0, |cluster| cluster.ports.postgres);
-        let free =
-            from(newest).chain(from(0)).map(ports).find(|ports| !ports.all().any(|port| self.is_port_taken(port)));
+        let free = from(0)
+            .take(LOWEST_PORTS)
+            .chain(from(newest))
+            .chain(from(0))
+            .map(ports)
+            .find(|ports| !ports.all().any(|port| self.is_port_taken(port)));
         free.ok_or_else(|| {
             let ranges = Vec::from_iter(ranges.iter().map(PortRange::to_string)).join(", ");
             let what = if has_own { "no three ports in a row are" } else { "no port is" };
