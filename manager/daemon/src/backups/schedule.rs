@@ -94,11 +94,7 @@ async fn apply_retention(keeper: &Keeper) -> anyhow::Result<()> {
     let now = Moment::from(WallTime::now());
     let (archive, cluster) = (keeper.archive().await?, keeper.nodes.cluster(keeper.cluster)?);
     let record = keeper.nodes.consensus.record();
-    let is_read = record
-        .clusters
-        .values()
-        .filter_map(|other| other.restoring())
-        .any(|from| from.cluster == cluster.id && from.repository == keeper.repository.name);
+    let is_read = record.is_restored_from(cluster.id, &keeper.repository.name);
     let may_delete = !is_read && !keeper.repository.location.append_only;
     let catalog = stoppable(&Arc::default(), move |progress| {
         if may_delete {

@@ -85,6 +85,9 @@ pub struct DirectoryCluster {
     /// The cluster is asleep or falling asleep.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub sleeps: bool,
+    /// The cluster whose backup this one is reading. A worker that leads the source learns it only here.
+    #[serde(skip_serializing_if = "is_default")]
+    pub restores_from: Option<ClusterId>,
     pub continuity: Option<Continuity>,
     #[serde(skip_serializing_if = "is_default")]
     pub change: Option<PlannedChange>,

@@ -1,7 +1,7 @@
 //! Derives the directory from the record.
 
 use super::{ClusterRecord, Leadership, Lifecycle, NodeRecord, NodeService, Record};
-use crate::ids::{MemberId, NodeId, RecoveryId};
+use crate::ids::{ClusterId, MemberId, NodeId, RecoveryId};
 use crate::network::directory::{
     Directory, DirectoryCluster, DirectoryKeepers, DirectoryNode, DirectoryVersion, IssuedDirectory,
 };
@@ -59,6 +59,14 @@ impl Record {
     /// The cluster's entry in the directory. It depends only on the cluster and on the nodes of its members.
     pub fn directory_entry(&self, cluster: &ClusterRecord) -> Option<DirectoryCluster> {
         (!cluster.lifecycle.is_deleting()).then(|| directory_cluster(cluster, self.readers(cluster)))
+    }
+
+    /// Whether a restore may be reading the backups of `source` in this repository. A worker knows no repository of a foreign cluster.
+    pub fn is_restored_from(&self, source: ClusterId, repository: &str) -> bool {
+        let mut restores = self.clusters.values().filter_map(ClusterRecord::restoring);
+        let mut listed = self.listed.iter().flat_map(|listed| listed.values());
+        restores.any(|from| from.cluster == source && from.repository == repository)
+            || listed.any(|cluster| cluster.restores_from == Some(source))
     }
 
     /// Whether the cluster has members in more than one region.
@@ -131,6 +139,7 @@ fn directory_cluster(cluster: &ClusterRecord, readers: BTreeSet<MemberId>) -> Di
         }),
         is_aside: cluster.aside.is_some(),
         sleeps: takes_clients && cluster.sleeps(),
+        restores_from: cluster.restoring().map(|from| from.cluster),
         continuity: cluster.sessions.as_ref().map(|sessions| sessions.continuity),
         change: cluster.planned_change().filter(|_| takes_clients),
         timeline: cluster.config().map(|config| config.timeline),

@@ -83,3 +83,36 @@ fn frames_arrive_in_any_pieces_and_a_bad_header_is_refused_at_once() {
         assert!(reader.next_frame().is_err());
     }
 }
+
+#[test]
+fn a_worker_sees_that_a_foreign_cluster_restores_the_backups_of_its_own() {
+    let mut record = with_twin();
+    assert!(!excerpt_of(&record, 1).is_restored_from(APP, "near"));
+    record.clusters.get_mut(&TWIN).unwrap().restored = Some(Restored {
+        repository: "near".into(),
+        cluster: APP,
+        name: "app".into(),
+        backup: Default::default(),
+        stop: Default::default(),
+        moment: crate::backups::Moment(0),
+        last_timeline: Timeline(2),
+        size: Default::default(),
+        wal: Default::default(),
+        keeps_passwords: false,
+        verifiers: None,
+        drill: false,
+        sql: None,
+    });
+    let worker = excerpt_of(&record, 1);
+    assert!(!worker.clusters.contains_key(&TWIN) && worker.is_restored_from(APP, "near"));
+    assert!(record.is_restored_from(APP, "near") && !record.is_restored_from(APP, "far"));
+}
+
+/// Lines may be added, and must never change.
+#[test]
+fn the_entries_for_fleets_keep_their_stored_form() {
+    for line in include_str!("../../../../consensus/golden/entries-fleet.jsonl").lines() {
+        let command: Command = serde_json::from_str(line).unwrap();
+        assert_eq!(serde_json::json!(command), serde_json::from_str::<serde_json::Value>(line).unwrap());
+    }
+}
