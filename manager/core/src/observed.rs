@@ -4,7 +4,7 @@ use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::update::{Applied, NeedsWholeReport, ReportUpdate};
-use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, StandbySeen, Upstream};
+use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, SenderSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;
 use pgstead_types::{Epoch, MemberId, NodeId, SharedMap, Tick, WallTime};
 use std::collections::BTreeSet;
@@ -197,7 +197,12 @@ impl Observed {
                 let reports = self.nodes.get_mut(&member.node).into_iter().flat_map(|seen| &mut seen.report.members);
                 for report in reports.filter(|report| report.cluster == cluster.id) {
                     if let PostgresSeen::Primary(primary) = &mut report.postgres {
-                        primary.senders.retain(|sender| sender.incarnation.is_none_or(|of| of.member != locked.id));
+                        // The sender keeps its place in the list, because the node's next gauges count on it.
+                        let is_locked =
+                            |sender: &&mut SenderSeen| sender.incarnation.is_some_and(|of| of.member == locked.id);
+                        for sender in primary.senders.iter_mut().filter(is_locked) {
+                            (sender.incarnation, sender.streaming) = (None, false);
+                        }
                     }
                 }
             }

@@ -155,7 +155,10 @@ impl ConnectionView {
         let host_of = |node: &pgstead_types::NodeId| {
             record.nodes.get(node).filter(|_| !record.is_locked_out(*node)).map(|at| at.host.clone())
         };
-        let members: Vec<String> = cluster.members.values().filter_map(|member| host_of(&member.node)).collect();
+        // A string has room for every full member, and so for the leader, but not for all extra standbys.
+        let extras = cluster.members.values().filter(|member| cluster.is_extra(member.id));
+        let members: Vec<String> =
+            cluster.full_members().chain(extras).filter_map(|member| host_of(&member.node)).collect();
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
         let others = record.keeper_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).chain(entry.edges(record, cluster)).collect();

@@ -150,7 +150,8 @@ impl ImportPlan {
 
     fn check_replication(&mut self, facts: &SourceFacts) {
         // The cluster inherits `max_wal_senders`. All standbys may be copied at once, and the former source may follow.
-        let needed = SENDERS_PER_COPY * u32::from(self.spec.members) + 2;
+        let members = [self.spec.members, self.spec.warm, self.spec.autoscale.readers_max()].map(u32::from);
+        let needed = SENDERS_PER_COPY * members.iter().sum::<u32>() + 2;
         if facts.max_wal_senders < needed || facts.free_wal_senders < SENDERS_PER_COPY.into() {
             let problem = format!(
                 "the source has {} WAL senders, of which {} are free; the import needs {needed}, and {SENDERS_PER_COPY} free",

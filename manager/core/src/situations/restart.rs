@@ -57,7 +57,9 @@ pub(crate) fn plan(
             .until(deadline);
     }
     if lowers == Some(true) {
-        let absent = cluster.members.values().find(|member| member.id != leader && !streams(primary, member));
+        let mut standbys =
+            cluster.members.values().filter(|member| !cluster.extras.early_copies.contains_key(&member.id));
+        let absent = standbys.find(|member| member.id != leader && !streams(primary, member));
         return match absent {
             Some(absent) => wait_for(cluster, &absent.name, late, deadline),
             None => Plan::change(ClusterChange::RestartLeader { to: leader }),

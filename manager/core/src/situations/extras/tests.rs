@@ -108,3 +108,13 @@ fn an_early_copy_stays_until_the_silent_member_reports() {
         Some(ClusterChange::RemoveMember { member: member("w"), lost: false })
     );
 }
+
+#[test]
+fn a_restart_does_not_wait_for_an_early_copy() {
+    let mut world = with_warm(&["b", "c"]).recorded(|record| {
+        record.spec.warm = 0;
+        record.extras.early_copies.insert(member("w"), member("b"));
+    });
+    world.apply(ClusterChange::RequestRestart { operation: crate::observed::testing::OPERATION }).unwrap();
+    assert_eq!(world.record.restart.unwrap().remaining, ["a", "b", "c"].map(member).into());
+}

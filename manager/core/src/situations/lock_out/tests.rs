@@ -163,3 +163,11 @@ fn a_new_password_waits_for_every_member_that_could_pass_it_on() {
     assert!(behind(told().down("c", None)).is_empty());
     assert!(behind(told().report("c", |report| report.trust_serial = 6)).is_empty());
 }
+
+#[test]
+fn a_hidden_sender_keeps_its_place_so_that_the_next_gauges_fit() {
+    let world = lock_out(three(), "b");
+    let senders = &world.observed.last(&world.record, member("a")).unwrap().as_primary().unwrap().senders;
+    let seen = Vec::from_iter(senders.iter().map(|sender| (sender.incarnation, sender.streaming)));
+    assert_eq!(seen, [(None, false), (Some(incarnation("c", 1)), true)]);
+}

@@ -176,7 +176,8 @@ impl ClusterRecord {
         }
         self.restart = Some(Restart {
             operation,
-            remaining: self.members.keys().copied().collect(),
+            // An early copy may copy for hours, and goes again if its member is back.
+            remaining: self.members.keys().copied().filter(|id| !self.extras.early_copies.contains_key(id)).collect(),
             current: None,
             leader_restarted_in: None,
         });
