@@ -17,8 +17,10 @@ use std::path::PathBuf;
 const CPU_PERIOD_US: u64 = 100_000;
 /// The kernel refuses a smaller quota.
 const CPU_QUOTA_US_MIN: u64 = 1000;
-/// The kernel's highest weight, for the processes that must act on time on a busy host.
-const URGENT_WEIGHT: &str = "10000";
+/// The kernel's highest weight, because a guard must end a lease on time on a busy host.
+const GUARD_WEIGHT: &str = "10000";
+/// As much as all members together. Backups and copies run in the daemon's cgroup, and with more they would starve the members.
+const DAEMON_WEIGHT: &str = "1000";
 /// Ten times the weight of the member's sessions.
 const REPLICATION_WEIGHT: &str = "1000";
 /// Room for workers and for the threads of extensions. The limit is only meant to stop runaway forking.
@@ -85,8 +87,9 @@ impl Share {
             }
         }
         replication.ensure_value("cpu.weight", REPLICATION_WEIGHT)?;
-        for urgent in [Some(member.of_guard()), member.of_daemon()].into_iter().flatten() {
-            urgent.ensure_value("cpu.weight", URGENT_WEIGHT)?;
+        member.of_guard().ensure_value("cpu.weight", GUARD_WEIGHT)?;
+        if let Some(daemon) = member.of_daemon() {
+            daemon.ensure_value("cpu.weight", DAEMON_WEIGHT)?;
         }
         // The limit never falls, because Postgres keeps a higher `max_connections` until its restart.
         let held = member.read("pids.max").ok().and_then(|text| text.trim().parse::<u64>().ok());
