@@ -74,17 +74,20 @@ impl World {
 pub fn unsettled(world: &World, leader: usize) -> Option<String> {
     let cluster = world.cluster()?;
     let members = world.member_machines();
-    let standbys = members.len().saturating_sub(1);
     let asynchronous = cluster.config().is_some_and(|config| config.asynchronous);
     let zone_of_leader = zone(leader);
-    let others = members.iter().filter(|n| zone(**n) != zone_of_leader).count();
-    let spare = match asynchronous {
-        true => standbys,
-        false => standbys.saturating_sub(usize::from(cluster.spec.needed()) + 1),
-    };
-    let wanted = match cluster.spec.cascade {
-        Cascade::None => 0,
-        Cascade::Zone => others.saturating_sub(1).min(spare),
+    let is_full = |n: &&usize| !cluster.is_extra(member_id(**n));
+    let others = || members.iter().filter(|n| zone(**n) != zone_of_leader);
+    let full_others = others().filter(is_full).count();
+    // The sync set keeps `k + 1` standbys, and a relay is one of them. Extra standbys are never in it.
+    let spare = members.iter().filter(is_full).count().checked_sub(usize::from(cluster.spec.needed()) + 2);
+    let wanted = match (cluster.spec.cascade, spare) {
+        (Cascade::None, _) => 0,
+        (Cascade::Zone, _) if asynchronous => others().count().saturating_sub(1),
+        (Cascade::Zone, Some(spare)) if full_others > 0 => {
+            (full_others - 1).min(spare) + others().count() - full_others
+        }
+        (Cascade::Zone, _) => 0,
     };
     let fed: Vec<usize> = members.iter().copied().filter(|n| cluster.relay_of(member_id(*n)).is_some()).collect();
     if fed.len() != wanted {
