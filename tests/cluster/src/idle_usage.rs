@@ -60,6 +60,16 @@ fn cpu_ticks(pid: i32) -> anyhow::Result<u64> {
     Ok(fields[11].parse::<u64>()? + fields[12].parse::<u64>()?)
 }
 
+/// The user and system CPU time of a process since its start, in steps of 10 ms.
+pub fn cpu_time(pid: i32) -> anyhow::Result<Duration> {
+    Ok(Duration::from_secs_f64(cpu_ticks(pid)? as f64 / TICKS_PER_SECOND))
+}
+
+/// The resident memory of a process, with all pages that it shares.
+pub fn resident_kib(pid: i32) -> anyhow::Result<u64> {
+    memory(pid).map(|memory| memory.private + memory.shared)
+}
+
 pub async fn measure(bed: &Testbed, time: Duration) -> anyhow::Result<Vec<Usage>> {
     let begun = Tick::now();
     let mut before = Vec::new();

@@ -5,6 +5,7 @@ mod command;
 mod diagnostics;
 pub mod figures;
 pub mod fixtures;
+pub mod fleet;
 mod foreign_postgres;
 pub mod idle_usage;
 mod lab;

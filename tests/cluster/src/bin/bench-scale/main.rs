@@ -1,22 +1,33 @@
-//! `make bench-scale` measures the cost at rest, a wake from sleep, and a warm standby.
+//! `make bench-scale` measures the controller of a large deployment, the cost at rest, a wake from sleep, and a warm standby.
 //!
-//! `PARTS` names some of the parts, and `ROUNDS` repeats their measurements.
+//! `PARTS` names some of the parts, and `ROUNDS` repeats their measurements. `NODES` lists the sizes of the large deployments.
 
+mod fleet;
 mod idle;
 mod wake;
 mod warm;
 
-use anyhow::bail;
+use anyhow::{Context, bail};
 use pgstead_cluster_tests::figures;
 
-const PARTS: &str = "idle,wake,warm";
+const PARTS: &str = "fleet,idle,wake,warm";
+const NODES: &str = "100,1000";
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let names = std::env::var("PARTS").ok().filter(|names| !names.is_empty()).unwrap_or_else(|| PARTS.to_string());
+    let setting =
+        |name, default: &str| std::env::var(name).ok().filter(|text| !text.is_empty()).unwrap_or(default.into());
+    let (names, sizes) = (setting("PARTS", PARTS), setting("NODES", NODES));
+    let sizes: Option<Vec<usize>> = sizes.split(',').map(|size| size.parse().ok().filter(|size| *size >= 3)).collect();
+    let sizes = sizes.context("NODES must list numbers from 3 on, such as 100,1000")?;
     let rounds = figures::rounds_or(3)?;
     for part in names.split(',') {
         match part {
+            "fleet" => {
+                for nodes in &sizes {
+                    fleet::measure(*nodes, rounds).await?;
+                }
+            }
             "idle" => idle::measure(rounds).await?,
             "wake" => wake::measure(rounds).await?,
             "warm" => warm::measure(rounds).await?,

@@ -2,7 +2,9 @@
 
 use crate::support::{Bed, LATER};
 use anyhow::Context;
+use pgstead_cluster_tests::fleet::Fleet;
 use pgstead_types::spec::ClusterSpec;
+use std::time::Duration;
 
 const CLUSTERS: [&str; 5] = ["app", "billing", "catalog", "docs", "events"];
 
@@ -47,5 +49,27 @@ async fn full_nodes_report_positions_switch_over_and_survive_the_controller() ->
     }
     positions_move(&bed).await?;
     bed.nothing_is_lost(writers).await?;
+    Ok(())
+}
+
+/// The counts of `make bench-scale`, in a deployment that is just large enough to have workers.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn simulated_workers_write_without_an_entry_and_survive_the_loss_of_a_zone() -> anyhow::Result<()> {
+    let mut fleet = Fleet::start().await?;
+    fleet.join(18).await?;
+    fleet.create(0..60).await?;
+    fleet.wait_until_settled(Duration::from_secs(1)).await?;
+    fleet.set_writing(true);
+    // The record could not rest for this long if positions, measurements or leases caused entries.
+    fleet.wait_until_settled(Duration::from_secs(7)).await?;
+
+    let voter = fleet.controller().await? % 3 + 1;
+    let (lost, leaders, before) = (fleet.workers_in_zone_of(voter), fleet.leaders(), fleet.counts());
+    let led: usize = lost.iter().map(|worker| leaders[worker]).sum();
+    fleet.bed.kill_node(voter)?;
+    fleet.kill(&lost).await;
+    fleet.wait_until_serving().await?;
+    let failovers = fleet.counts().confirmations - before.confirmations;
+    anyhow::ensure!(led > 0 && failovers >= led, "{failovers} failovers for {led} leaders");
     Ok(())
 }

@@ -1,0 +1,342 @@
+//! One run of a simulated worker's daemon. It follows a keeper's stream, runs the real agent for its members, reports to the controller,
+//! and renews its lease. The intervals and time limits are those of the real daemon.
+
+use super::connection::{Connection, Identity, Keeper};
+use super::host;
+use super::world::World;
+use anyhow::{Context, ensure};
+use http_body_util::BodyExt;
+use pgstead_agent::lease::leads_under_lease;
+use pgstead_types::lease::{LeaseGrant, LeaseTimes};
+use pgstead_types::record::excerpt::{self, ControllerSeen, FrameKind, FrameReader, Mark, OwnChange, Subscription};
+use pgstead_types::record::{FORM, Record};
+use pgstead_types::report::update::{ReportEncoder, UPDATE_PATH, awaits_positions, calc_gauge_pause};
+use pgstead_types::report::{LeaseSeen, MemberReport, NodeReport};
+use pgstead_types::resources::NodeUsage;
+use pgstead_types::trust::seen::TrustSeen;
+use pgstead_types::{Tick, WallTime};
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+const HEARTBEAT: Duration = Duration::from_millis(500);
+const RETRY: Duration = Duration::from_millis(100);
+const SEND_TIMEOUT: Duration = Duration::from_millis(700);
+/// A whole report may take this much longer for each node of the deployment.
+const WHOLE_TIMEOUT_PER_NODE: Duration = Duration::from_millis(3);
+const GRANT_TIMEOUT: Duration = Duration::from_millis(2500);
+const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
+const SILENCE_MAX: Duration = Duration::from_millis(2500);
+const ON_CONTROLLER_MAX: Duration = Duration::from_secs(30);
+const POOL_CHECK_EVERY: Duration = Duration::from_secs(10);
+/// The WAL that a writing leader commits between two heartbeats.
+const WRITE_BYTES: u64 = 50_000;
+
+pub(super) struct Daemon {
+    index: usize,
+    identity: Arc<Identity>,
+    keepers: Arc<[Keeper]>,
+    world: Arc<Mutex<World>>,
+    wake: Arc<Notify>,
+    session: u64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    /// Only the own part of the excerpt.
+    record: Record,
+    node_count: usize,
+    controller: ControllerSeen,
+    encoder: ReportEncoder,
+    sequence: u64,
+    lease_end: Option<Tick>,
+    /// The end of a granted lease, and the revision from which it applies.
+    granted: Option<(Tick, u64)>,
+    lease_asked_at: Option<Tick>,
+    written_at: Tick,
+    written_bytes: u64,
+    pool_checked_at: Option<Tick>,
+    usage: Option<(Tick, Arc<NodeUsage>)>,
+}
+
+struct Message {
+    json: Vec<u8>,
+    sequence: u64,
+    term: u64,
+    limit: Duration,
+    made_at: Tick,
+    asks_for_lease: bool,
+}
+
+fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
+    held.lock().expect("no simulated node panics while it holds a lock")
+}
+
+impl Daemon {
+    pub fn new(index: usize, identity: Arc<Identity>, keepers: Arc<[Keeper]>, world: Arc<Mutex<World>>) -> Arc<Self> {
+        let (wake, session) = (lock(&world).wakers[index].clone(), uuid::Uuid::now_v7().as_u64_pair().1);
+        Arc::new(Self { index, identity, keepers, world, wake, session, state: Mutex::default() })
+    }
+
+    /// Dropping the future closes the node's connections.
+    pub async fn run(self: Arc<Self>) -> Infallible {
+        tokio::select! {
+            never = self.keep_subscribed() => never,
+            never = self.keep_reporting() => never,
+        }
+    }
+
+    async fn keep_subscribed(&self) -> Infallible {
+        loop {
+            let controller = lock(&self.state).controller.node;
+            let mut keepers = self.keepers.to_vec();
+            let is_controller = |keeper: &Keeper| Some(keeper.node) == controller;
+            keepers.sort_by_key(is_controller);
+            let others = keepers.iter().filter(|keeper| !is_controller(keeper)).count();
+            // Neighbouring nodes are in different zones, so the division by three spreads each zone over the keepers.
+            keepers[..others].rotate_left(self.index / 3 % others);
+            for keeper in &keepers {
+                if self.follow(keeper).await.is_ok() {
+                    break;
+                }
+            }
+            sleep(RETRY).await;
+        }
+    }
+
+    /// Returns `Ok` when the node should leave the controller for another keeper.
+    async fn follow(&self, keeper: &Keeper) -> anyhow::Result<()> {
+        let asked = {
+            let record = &lock(&self.state).record;
+            let held = (record.revision > 0).then(|| record.clusters.keys().copied().collect());
+            Subscription { held, ..Subscription::after(record, None) }
+        };
+        let subscribe =
+            async { self.identity.connect(keeper).await?.post(excerpt::PATH, serde_json::to_vec(&asked)?).await };
+        let response = timeout(FIRST_BYTES_TIMEOUT, subscribe).await??;
+        ensure!(response.status().is_success(), "the keeper declines");
+        lock(&self.world).streams_from.insert(self.index, keeper.node);
+        let (mut body, mut frames, mut own) = (response.into_body(), FrameReader::default(), None);
+        let (mut limit, mut off_controller_at) = (FIRST_BYTES_TIMEOUT, Tick::now());
+        loop {
+            let chunk = timeout(limit, body.frame()).await?.context("the stream has ended")??;
+            let (Ok(chunk), arrived_at) = (chunk.into_data(), WallTime::now()) else { continue };
+            limit = SILENCE_MAX;
+            lock(&self.world).counts.stream_bytes += chunk.len() as u64;
+            frames.push(&chunk);
+            while let Some((kind, payload)) = frames.next_frame()? {
+                match kind {
+                    FrameKind::Common => {
+                        if let Some(arrivals) = &mut lock(&self.world).arrivals {
+                            arrivals.note(self.index, payload, arrived_at)?;
+                        }
+                    }
+                    FrameKind::Own => own = Some(serde_json::from_slice(payload)?),
+                    FrameKind::Mark => self.apply(own.take(), serde_json::from_slice(payload)?),
+                }
+            }
+            if lock(&self.state).controller.node != Some(keeper.node) {
+                off_controller_at = Tick::now();
+            } else if Tick::now().since(off_controller_at) >= ON_CONTROLLER_MAX {
+                return Ok(());
+            }
+        }
+    }
+
+    fn apply(&self, own: Option<OwnChange>, mark: Mark) {
+        let (mut state, mut world) = (lock(&self.state), lock(&self.world));
+        if mark.revision > world.counts.revision {
+            (world.counts.revision, world.changed_at) = (mark.revision, Tick::now());
+        }
+        (state.record.revision, state.record.next_event, state.node_count) =
+            (mark.revision, mark.next_event, mark.nodes);
+        if (state.controller.node, state.controller.term) != (mark.controller.node, mark.controller.term) {
+            state.encoder.restart();
+            self.wake.notify_one();
+        }
+        if mark.controller.node.is_some() && mark.controller.term > world.controller.term {
+            world.controller = mark.controller.clone();
+        }
+        state.controller = mark.controller;
+        let Some(own) = own else { return };
+        state.record.apply_own(&own);
+        for event in own.part.events.iter().filter(|event| event.kind == "leader_confirmed") {
+            let cluster = event.cluster.and_then(|id| state.record.clusters.get(&id));
+            let Some((id, leader)) = cluster.and_then(|held| Some((held.id, held.leadership.leader()?))) else {
+                continue;
+            };
+            if world.confirmations.get(&id).is_none_or(|(at, _)| *at < event.at) {
+                world.confirmations.insert(id, (event.at, leader));
+                world.counts.confirmations += 1;
+            }
+        }
+        self.wake.notify_one();
+    }
+
+    async fn keep_reporting(self: &Arc<Self>) -> Infallible {
+        let (mut connection, mut lease_requests) = (None, JoinSet::new());
+        loop {
+            while lease_requests.try_join_next().is_some() {}
+            let begun = Tick::now();
+            let wait = match self.report(&mut connection, &mut lease_requests).await {
+                Ok(()) => (begun + HEARTBEAT).since(Tick::now()),
+                Err(_) => RETRY,
+            };
+            let _ = timeout(wait, self.wake.notified()).await;
+        }
+    }
+
+    async fn report(
+        self: &Arc<Self>,
+        held: &mut Option<Connection>,
+        lease_requests: &mut JoinSet<()>,
+    ) -> anyhow::Result<()> {
+        let members = self.run_agents();
+        let controller = lock(&self.state).controller.node;
+        let to =
+            self.keepers.iter().find(|keeper| Some(keeper.node) == controller).context("no controller is known")?;
+        let connection = match held.take().filter(|connection| connection.is_open_to(to.node)) {
+            Some(connection) => connection,
+            None => timeout(FIRST_BYTES_TIMEOUT, self.identity.connect(to)).await??,
+        };
+        let (connection, message) = (held.insert(connection).clone(), self.encode(members)?);
+        if !message.asks_for_lease {
+            return self.deliver(connection, message).await;
+        }
+        let this = self.clone();
+        lease_requests.spawn(async move {
+            if this.deliver(connection, message).await.is_err() {
+                lock(&this.state).lease_asked_at = None;
+                sleep(RETRY).await;
+                this.wake.notify_one();
+            }
+        });
+        Ok(())
+    }
+
+    async fn deliver(&self, mut connection: Connection, message: Message) -> anyhow::Result<()> {
+        lock(&self.world).counts.report_bytes += message.json.len() as u64;
+        let (path, limit) = match message.asks_for_lease {
+            true => (format!("{UPDATE_PATH}?lease=true"), message.limit + GRANT_TIMEOUT),
+            false => (UPDATE_PATH.to_string(), message.limit),
+        };
+        let exchange = async {
+            let (head, body) = connection.post(&path, message.json).await?.into_parts();
+            anyhow::Ok((head.status, body.collect().await?.to_bytes()))
+        };
+        let (status, body) = timeout(limit, exchange).await??;
+        let mut state = lock(&self.state);
+        if status == hyper::StatusCode::CONFLICT {
+            state.encoder.on_refused(message.sequence);
+        }
+        ensure!(status.is_success(), "the controller answers {status}");
+        state.encoder.on_accepted(message.sequence);
+        lock(&self.world).heard_in.insert(self.index, message.term);
+        if message.asks_for_lease {
+            let grant: LeaseGrant = serde_json::from_slice(&body)?;
+            state.granted = Some((message.made_at + Duration::from_millis(grant.lease_ms), grant.revision));
+        }
+        Ok(())
+    }
+
+    /// Brings each member in line with the record, and returns the members' reports.
+    fn run_agents(&self) -> Vec<MemberReport> {
+        let (mut state, mut world, now) = (lock(&self.state), lock(&self.world), Tick::now());
+        let (state, me) = (&mut *state, self.identity.node);
+        if state.lease_end.take_if(|end| *end <= now).is_some() {
+            world.counts.ended_leases += 1;
+        }
+        let usable = state.granted.take_if(|(_, revision)| *revision <= state.record.revision);
+        state.lease_end = state.lease_end.max(usable.map(|(end, _)| end).filter(|end| *end > now));
+        let writes = world.is_writing && now.since(state.written_at) >= HEARTBEAT / 2;
+        if writes {
+            (state.written_at, state.written_bytes) = (now, state.written_bytes + WRITE_BYTES);
+        }
+        let (mut reports, mut leads) = (Vec::new(), false);
+        for (cluster, member) in state.record.held_on(me) {
+            let members = world.clusters.entry(cluster.id).or_default();
+            let changed = members.run_agent(self.index, cluster, member.id);
+            if writes {
+                members.write(member.id, WRITE_BYTES);
+            }
+            let lease_end = leads_under_lease(cluster, member.id).map(|_| state.lease_end);
+            leads |= lease_end.is_some();
+            let lease = lease_end.flatten().map(|end| LeaseSeen { remaining_ms: end.since(now).as_millis() as u64 });
+            let (session, trust_serial) = (self.session, u64::from(u32::MAX));
+            let seen = members.report(member.id).cloned();
+            reports.extend(seen.map(|seen| MemberReport { lease, session, trust_serial, ..seen }));
+            match changed {
+                Ok(nodes) => world.wake(&Vec::from_iter(nodes.into_iter().filter(|node| *node != self.index))),
+                Err(why) => _ = world.failure.get_or_insert(why.to_string()),
+            }
+        }
+        if !leads {
+            (state.lease_end, state.granted) = (None, None);
+        }
+        reports
+    }
+
+    fn encode(&self, members: Vec<MemberReport>) -> anyhow::Result<Message> {
+        let (mut state, now) = (lock(&self.state), Tick::now());
+        let state = &mut *state;
+        let is_due = |last: Option<Tick>, every: Duration| last.is_none_or(|at| now.since(at) >= every);
+        let every_ms = NodeUsage::calc_every_ms(state.node_count, 0);
+        if is_due(state.usage.as_ref().map(|(at, _)| *at), Duration::from_millis(every_ms.into())) {
+            state.usage = Some((now, host::usage(members.iter().map(|seen| seen.member), every_ms)));
+        }
+        let is_pool_due = is_due(state.pool_checked_at, POOL_CHECK_EVERY);
+        if is_pool_due {
+            state.pool_checked_at = Some(now);
+        }
+        let cluster_of = |seen: &MemberReport| state.record.clusters.get(&seen.cluster);
+        let leads =
+            |seen: &MemberReport| cluster_of(seen).and_then(|held| leads_under_lease(held, seen.member)).is_some();
+        let asks_for_lease =
+            is_due(state.lease_asked_at, LeaseTimes::default().renew_after()) && members.iter().any(leads);
+        if asks_for_lease {
+            state.lease_asked_at = Some(now);
+        }
+        state.sequence += 1;
+        let (pause, serial) = (calc_gauge_pause(members.len()), u64::from(u32::MAX));
+        let report = NodeReport {
+            node: self.identity.node,
+            session: self.session,
+            sequence: state.sequence,
+            revision: state.record.revision,
+            storage: is_pool_due.then(|| host::storage(((members.len() as u64) << 30) + state.written_bytes)),
+            members,
+            findings: Vec::new(),
+            round_trip_us: Some(200),
+            usage: state.usage.as_ref().map(|(_, usage)| usage.clone()),
+            version: Some(env!("CARGO_PKG_VERSION").into()),
+            software: (state.sequence == 1).then(host::software),
+            record_form: FORM,
+            backups: Default::default(),
+            trust: TrustSeen {
+                serial,
+                gateway_serial: serial,
+                clock: Some(WallTime::now()),
+                gateway_form: Some(FORM),
+                ..TrustSeen::default()
+            },
+            dns: None,
+            parking: Default::default(),
+            addresses: Default::default(),
+            hooks: Default::default(),
+        };
+        let update = state.encoder.encode(report, now, pause, |seen| awaits_positions(cluster_of(seen), seen));
+        let nodes = if update.is_whole() { u32::try_from(state.node_count)? } else { 0 };
+        Ok(Message {
+            json: serde_json::to_vec(&update)?,
+            sequence: state.sequence,
+            term: state.controller.term,
+            limit: SEND_TIMEOUT + WHOLE_TIMEOUT_PER_NODE * nodes,
+            made_at: now,
+            asks_for_lease,
+        })
+    }
+}
