@@ -35,9 +35,14 @@ test: ## Run the unit tests, the simulation, and real Postgres under real faults
 	@scripts/test.sh quick $(LOCKED)
 
 .PHONY: test-slow
-test-slow: ## Run the tests in the virtual machine, the library of drills, and the tests on a newer Postgres
-	@scripts/setup.sh build postgres test vm pinned patroni
+test-slow: ## Run the tests in the virtual machine, four drills, and the tests on a newer Postgres
+	@scripts/setup.sh build postgres test vm pinned
 	@scripts/test.sh slow $(LOCKED)
+
+.PHONY: test-wide
+test-wide: ## Run the further tests with real nodes that tests/wide.txt lists, the other drills among them
+	@scripts/setup.sh build postgres test pinned patroni
+	@scripts/test.sh wide $(LOCKED)
 
 .PHONY: test-long
 test-long: ## Run drivers, upgrades, the package, containers and long faults, as root; not in CI (PARTS=name for some)
@@ -126,7 +131,7 @@ verify: ## Check format, lints, dependencies and the repository itself; never wr
 	@scripts/setup.sh build verify
 	cargo fmt --all --check
 	scripts/lint-scripts.sh
-	cargo clippy $(LOCKED) --workspace --all-targets -- -D warnings
+	scripts/lint-rust.sh $(LOCKED)
 	$(DENY) --log-level error check --hide-inclusion-graph bans licenses sources
 	cargo test $(LOCKED) --quiet -p pgstead-tidy --no-fail-fast
 
@@ -217,7 +222,7 @@ bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup 
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
 
 .PHONY: bench-scale
-bench-scale: ## Measure idle nodes, a wake from sleep, and a warm standby (PARTS=idle,wake for some)
+bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm standby (PARTS=fleet,idle for some; NODES=100)
 	@scripts/setup.sh build postgres
 	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-scale)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) target/$(BUILD)/bench-scale

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
 # Runs one tier of the workspace's tests. Nothing is printed after the runner's own closing line.
 #
-# Usage: scripts/test.sh quick|slow|long [options for cargo]
+# Usage: scripts/test.sh quick|slow|wide|long [options for cargo]
 #   quick  every test that the other tiers do not take
-#   slow   tests whose path contains one of slow_names below
+#   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt
+#   wide   tests whose path contains a line of tests/wide.txt
 #   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
 #
 # cargo-nextest is used where it is installed: it runs the tests of all crates side by side. It is never installed for
@@ -12,14 +13,19 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 
 slow_names=(slow:: drills::library:: newer_postgres)
+mapfile -t wide_names < <(grep -v -e '^#' -e '^$' tests/wide.txt)
 tier=${1-}
 chosen=()
 case "$tier" in
-quick) for name in "${slow_names[@]}"; do chosen+=(--skip "$name"); done ;;
-slow) chosen=("${slow_names[@]}") ;;
+quick) for name in "${slow_names[@]}" "${wide_names[@]}"; do chosen+=(--skip "$name"); done ;;
+slow)
+    chosen=("${slow_names[@]}")
+    for name in "${wide_names[@]}"; do chosen+=(--skip "$name"); done
+    ;;
+wide) chosen=("${wide_names[@]}") ;;
 long) chosen=(--ignored long::) ;;
 *)
-    echo "test: there is no tier \"$tier\"; expected quick, slow or long" >&2
+    echo "test: there is no tier \"$tier\"; expected quick, slow, wide or long" >&2
     exit 2
     ;;
 esac
