@@ -18,6 +18,9 @@ const CLUSTERS_PER_NODE: usize = 10;
 const ROUND: Duration = Duration::from_secs(10);
 /// It outlasts the delay after which a finding becomes an event.
 const QUIET: Duration = Duration::from_secs(12);
+/// In this time the standbys of a lost zone leave their sync sets, which is the next load on the leases. The record does not rest
+/// afterwards, because the lost members are copied anew.
+const AFTER_LOSS: Duration = Duration::from_secs(45);
 const CHANGES: usize = 300;
 const STATUS_REQUESTS: usize = 10;
 /// Above this use of their core, the simulated nodes and the other voters delay the figures themselves.
@@ -244,8 +247,7 @@ impl Bench {
             "a zone dies",
             format!("{failovers} failovers in {seconds:.1} s, with {entries} entries; {memory}; {}", spent.others()),
         );
-        // The standbys of the lost zone leave their sync sets afterwards, which is the next load on the leases.
-        self.fleet.wait_until_settled(QUIET).await?;
+        tokio::time::sleep(AFTER_LOSS).await;
         row("", format!("{} leases of running nodes ended", self.since(&before)?.ended_leases));
         Ok(())
     }
