@@ -6,7 +6,7 @@ use crate::run::{RunResult, heal, play, settle};
 use crate::world::{CLUSTER, World, member_id, member_record, node_id};
 use pgstead_core::{Facts, Observed, Policy, is_early_copy_due, is_extra_due};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, Command, Duty, ExtraStep, Record};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Duty, ExtraStep, Record};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use std::time::Duration;
@@ -105,6 +105,9 @@ fn lose_a_host(world: &mut World) -> Result<(), String> {
     let lost = machines[world.rng.below(machines.len() as u64) as usize];
     world.lose_host(lost, true);
     world.run_for(REPLACE_AFTER - Duration::from_secs(5))?;
+    if !world.cluster().is_some_and(ClusterRecord::is_confirmed) {
+        return Err("no extra standby has filled in, so clients wait until the lost member is replaced".to_string());
+    }
     if world.rng.chance(70) {
         let ahead_of_need: Vec<_> = world.member_machines().into_iter().map(member_id).collect();
         settle(world, SETTLED)?;

@@ -48,6 +48,11 @@ pub fn may_leave(
     obstacle_to_leaving(cluster, member, observed, policy).is_none()
 }
 
+/// Whether a standby's node has been unreachable for `shrink_after`, so that the cluster arranges to go on without it.
+pub(crate) fn is_lost(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed, policy: &Policy) -> bool {
+    standby_silence(cluster, member, observed, policy).is_some_and(|silent| silent >= policy.shrink_after)
+}
+
 /// Whether a standby is no longer expected back: its node has been unreachable for `replace_after`, or is locked out.
 pub(crate) fn is_given_up(
     cluster: &ClusterRecord,
@@ -70,10 +75,8 @@ pub fn obstacle_to_leaving(
     observed: &Observed,
     policy: &Policy,
 ) -> Option<&'static str> {
-    let is_lost =
-        standby_silence(cluster, member, observed, policy).is_some_and(|silent| silent >= policy.shrink_after);
     let is_broken = cluster.leadership.leader() != Some(member.id) && unfit(cluster, observed).contains(&member.id);
-    let is_repair = (is_lost || is_broken) && cluster.is_surplus_marked();
+    let is_repair = (is_lost(cluster, member, observed, policy) || is_broken) && cluster.is_surplus_marked();
     match () {
         () if cluster.lifecycle != Lifecycle::Active => Some("the cluster is deleted"),
         () if cluster.switchover.is_some() => Some("a switchover is under way; wait for it to end"),

@@ -4,7 +4,7 @@
 //! has lost its sessions before it is removed.
 
 use super::remove_members;
-use crate::assessments::evacuation::standby_silence;
+use crate::assessments::evacuation::{self, standby_silence};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, is_streaming};
 use crate::assessments::{health, healthy_since, home_regions};
@@ -99,8 +99,7 @@ impl Standbys<'_> {
     }
 
     fn is_lost(&self, member: &MemberRecord) -> bool {
-        standby_silence(self.cluster, member, self.observed, self.policy)
-            .is_some_and(|silent| silent >= self.policy.shrink_after)
+        evacuation::is_lost(self.cluster, member, self.observed, self.policy)
     }
 
     /// Whether the member will not serve soon: it is lost, has a fault, or is being rebuilt.

@@ -268,12 +268,13 @@ fn replace_sync_set(
     let neighbours = observed.neighbours(cluster, leader);
     let could_count = |member: &MemberRecord| member.id != leader && !neighbours.contains(&member.id);
     // If a standby of the set is not expected back, one that needs a rebuild must replace it. Only an election can order that before
-    // the confirmation.
+    // the confirmation. A cluster with a surplus member can spare a copy, and does not wait that long. That is the case after an extra
+    // standby has filled in, which has diverged if it received more of the old leader's WAL than the new leader did.
     let is_given_up = |incarnation: &Incarnation| {
-        cluster
-            .members
-            .get(&incarnation.member)
-            .is_some_and(|member| evacuation::is_given_up(cluster, member, observed, policy))
+        cluster.members.get(&incarnation.member).is_some_and(|member| {
+            evacuation::is_given_up(cluster, member, observed, policy)
+                || (cluster.members_surplus() > 0 && evacuation::is_lost(cluster, member, observed, policy))
+        })
     };
     let is_rebuilt_instead = |member: &MemberRecord| {
         config.sync_set.members.iter().any(is_given_up)

@@ -1,6 +1,6 @@
 //! Readers and warm standbys in the steady state and in elections.
 
-use crate::observed::testing::{World, at, lag, member, set, world};
+use crate::observed::testing::{END, World, at, lag, member, set, world};
 use pgstead_types::record::{ClusterChange, Duty, EpochReason, ExtraStep};
 use std::time::Duration;
 
@@ -88,6 +88,23 @@ fn an_extra_standby_fills_in_only_when_commits_would_wait() {
     assert!(!fills_in(
         lose(with_warm(&["b"]), "b").later(MINUTE).recorded(|record| record.spec.replace_after.0 = None)
     ));
+}
+
+#[test]
+fn an_extra_standby_that_has_diverged_is_rebuilt_to_fill_in_long_before_the_leader_is_replaced() {
+    let promoted = with_warm(&["b"]).gone("a").chosen("b", set(&["a"], 1)).promotes("b").noted("b");
+    let mut world = promoted.promised("w", 2, at(2, END + 50));
+    assert_eq!(world.decide().change, None, "the old leader may return");
+    let mut world = world.later(MINUTE);
+    assert_eq!(world.decide_and_apply(), Ok(Some(assigned("w", Duty::Full))));
+    world.decide();
+    let patience = world.policy.cut_patience;
+    let mut world = world.later(patience);
+    let change = world.decide_and_apply().unwrap();
+    assert!(matches!(change, Some(ClusterChange::BeginEpoch { reason: EpochReason::SyncSetChange, .. })), "{change:?}");
+    let change = world.promised("w", 3, at(2, END + 50)).promised("b", 3, at(3, END + 100)).decide().change;
+    let Some(ClusterChange::Choose { leader, rebuild, .. }) = change else { panic!("no choice: {change:?}") };
+    assert_eq!((leader.member, rebuild), (member("b"), vec![member("w")]));
 }
 
 #[test]

@@ -73,6 +73,38 @@ async fn a_warm_standby_becomes_a_reader_is_drained_and_replaces_a_lost_host_wit
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_warm_standby_that_is_ahead_of_the_new_leader_is_rebuilt_and_fills_in() -> anyhow::Result<()> {
+    let mut bed = Bed::start_with(three_nodes()).await?;
+    bed.run_command("cluster create app --members 2 --warm 1 --replace-after 1h").await?;
+    let warm = extras(&bed, &[Duty::Warm]).await?.remove(0);
+    let (leader, target) = (bed.leader_node("app").await?, bed.read_write("app").await?);
+    let standby =
+        bed.others(leader).into_iter().find(|node| node_of(&warm).ok() != Some(*node)).context("no standby")?;
+    let (writers, on_leader) = (bed.writers().await?, bed.superuser("app", "app").await?);
+
+    // The leader's node is killed at once, before the warm standby could fill in for the standby.
+    bed.kill_node(standby)?;
+    on_leader.batch_execute("SET synchronous_commit = local; CREATE TABLE never_acknowledged ()").await?;
+    let end: String = on_leader.query_one("SELECT pg_current_wal_lsn()::text", &[]).await?.get(0);
+    let is_ahead = async || {
+        let query = format!("SELECT FROM pg_stat_get_wal_senders() WHERE flush_lsn >= '{end}'");
+        let senders = on_leader.query(&query, &[]).await.map_err(|error| error.to_string())?;
+        if senders.is_empty() { Err(format!("no standby has {end}")) } else { Ok(()) }
+    };
+    bed.wait_for("the warm standby is ahead", SOON, is_ahead).await?;
+    bed.kill_node(leader)?;
+    bed.start_daemon(standby)?;
+
+    writers.all_write_again(Tick::now(), LATER).await?;
+    let members = bed.client_of_any(&bed.others(leader))?.cluster("app").await?.members;
+    let now = members.iter().find(|member| member.id == warm.id).context("the warm standby is gone")?;
+    ensure!(now.duty.is_full() && now.in_sync_set && now.incarnation > warm.incarnation, "{now:?}");
+    let checked = check(&target, &writers.stop().await.acknowledged).await?;
+    ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
+    Ok(())
+}
+
 async fn sessions_follow_a_reader(bed: &Bed) -> anyhow::Result<()> {
     let want = async |bounds: &str| {
         let keys = ["--autoscale", bounds, "--autoscale", "mode=act", "--autoscale", "target=1000 sessions"];
