@@ -78,7 +78,8 @@ fn clusters_replace_members_that_are_lost_for_good() {
 
 #[test]
 fn readers_and_warm_standbys_lose_no_row_and_replace_members_without_a_late_copy() {
-    hold("--extras", pgstead_sim::extras::run_extras_seed, 1..=30);
+    // In seed 47, the host of a cascaded standby is lost.
+    hold("--extras", pgstead_sim::extras::run_extras_seed, (1..=30).chain([47]));
 }
 
 /// A leader's or a standby's node is locked out while it runs, often in the middle of a failover.

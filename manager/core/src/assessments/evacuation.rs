@@ -141,14 +141,14 @@ fn silence(node: NodeId, observed: &Observed, policy: &Policy) -> Option<Duratio
 
 /// Whether the standby's Postgres may still stream although its daemon is unreachable. True if the leader's report does not tell.
 fn is_streaming(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed) -> bool {
-    // No commit waits for a member of a standby cluster, so its node's silence is enough.
-    if cluster.following.is_some() {
+    // No commit waits for a member of a standby cluster or for a cascaded standby, so its node's silence is enough.
+    if cluster.following.is_some() || cluster.relay_of(member.id).is_some() {
         return false;
     }
     let leader = cluster.leader().and_then(|leader| observed.last(cluster, leader.id));
     let Some(primary) = leader.and_then(|report| report.as_primary()) else { return true };
     let streams = |sender: &SenderSeen| sender.incarnation == Some(member.current()) && sender.streaming;
-    cluster.relay_of(member.id).is_some() || primary.senders.iter().any(streams)
+    primary.senders.iter().any(streams)
 }
 
 #[cfg(test)]

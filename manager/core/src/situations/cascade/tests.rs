@@ -191,6 +191,18 @@ fn a_relay_continues_while_only_its_daemon_is_unreachable() {
 }
 
 #[test]
+fn a_cascaded_standby_on_a_lost_host_is_given_up() {
+    let is_given_up = |world: &World| {
+        let lost = &world.record.members[&member("d")];
+        crate::assessments::evacuation::is_given_up(&world.record, lost, &world.observed, &world.policy)
+    };
+    let lost = cascaded(asynchronous(), "d", "b").gone("d");
+    assert!(!is_given_up(&lost));
+    let after = lost.record.spec.replace_after.0.unwrap();
+    assert!(is_given_up(&lost.later(after + CALM)));
+}
+
+#[test]
 fn k_is_raised_only_after_cascaded_standbys_have_returned() {
     // With `k` = 2, standbys b, c and e are enough without d. With `k` = 3, d must return to the leader.
     let mut world = cascaded(five(), "d", "b").recorded(|record| {
