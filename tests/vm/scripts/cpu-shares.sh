@@ -5,6 +5,7 @@ set -euo pipefail
 . /payload/common.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead/secrets/admin.json
 members=/sys/fs/cgroup/members
+trap 'say "line $LINENO failed"' ERR
 
 mkdir -p /var/lib/pgstead
 mkfs.ext4 -q /dev/vdc
@@ -35,13 +36,13 @@ for name in small large; do
     timeout 600 pgstead cluster create "$name" --members 1 >/dev/null || fail "cannot create $name"
     # Ids sort by the time of their creation.
     group[$name]=$(printf '%s\n' "$members"/pgstead-* | tail -n 1)
-    uri[$name]="$(pgstead --output json cluster connection "$name" | grep -m 1 -oE 'postgresql://[^"?]*')?sslmode=require"
+    uri[$name]="$(pgstead --output json cluster connection "$name" | grep -oE 'postgresql://[^"?]*' | sed -n 1p)?sslmode=require"
 done
 
 echo 'DO $$ BEGIN LOOP PERFORM 1; END LOOP; END $$' >/tmp/busy.sql
 load() {
     pgbench -n -c "$2" -t 1 -f /tmp/busy.sql "${uri[$1]}" >>/var/log/pgstead-clients.log 2>&1 &
-    within 180 bash -c "sed 's|.*|/proc/&/cmdline|' ${group[$1]}/sessions/cgroup.procs | xargs grep -las ') DO' | wc -l | grep -x $2"
+    within 180 bash -c "grep -las ') DO' /dev/null \$(sed 's|.*|/proc/&/cmdline|' ${group[$1]}/sessions/cgroup.procs) | wc -l | grep -x $2"
 }
 # The CPU time of both clusters, and the time since the boot, in milliseconds.
 read_clocks() {

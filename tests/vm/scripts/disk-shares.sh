@@ -38,7 +38,11 @@ start_node() {
 }
 # Ids sort by the time of their creation.
 newest_on() { printf '%s\n' "$groups/members$1"/pgstead-* | tail -n 1; }
-holds() { sed 's|.*|/proc/&/cmdline|' "$1/cgroup.procs" | xargs grep -qas "$2"; }
+holds() {
+    local titles
+    mapfile -t titles < <(sed 's|.*|/proc/&/cmdline|' "$1/cgroup.procs")
+    grep -qas "$2" /dev/null "${titles[@]}"
+}
 export -f holds
 
 pgstead init --config /etc/pgstead/n1.toml >/dev/null
