@@ -39,9 +39,11 @@ start_node() {
 # Ids sort by the time of their creation.
 newest_on() { printf '%s\n' "$groups/members$1"/pgstead-* | tail -n 1; }
 holds() {
-    local titles
-    mapfile -t titles < <(sed 's|.*|/proc/&/cmdline|' "$1/cgroup.procs")
-    grep -qas "$2" /dev/null "${titles[@]}"
+    local pid
+    while read -r pid; do
+        if grep -qas "$2" "/proc/$pid/cmdline"; then return; fi
+    done <"$1/cgroup.procs"
+    return 1
 }
 export -f holds
 
