@@ -19,7 +19,7 @@ const ROUND: Duration = Duration::from_secs(10);
 /// It outlasts the delay after which a finding becomes an event.
 const QUIET: Duration = Duration::from_secs(12);
 /// In this time the standbys of a lost zone leave their sync sets, which is the next load on the leases. The record does not rest
-/// afterwards, because the lost members are copied anew.
+/// afterwards, because the controller orders base backups for the successors of the lost standbys.
 const AFTER_LOSS: Duration = Duration::from_secs(45);
 const CHANGES: usize = 300;
 const STATUS_REQUESTS: usize = 10;
