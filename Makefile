@@ -41,12 +41,17 @@ test-slow: ## Run the tests in the virtual machine, four drills, and the tests o
 
 .PHONY: test-wide
 test-wide: ## Run the further tests with real nodes that tests/wide.txt lists, the other drills among them
-	@scripts/setup.sh build postgres test pinned patroni
+	@scripts/setup.sh build postgres test pinned patroni images
 	@scripts/test.sh wide $(LOCKED)
 
 .PHONY: test-long
 test-long: ## Run drivers, upgrades, the package, containers and long faults, as root; not in CI (PARTS=name for some)
 	@scripts/test-long.sh
+
+LONG ?=
+.PHONY: test-images
+test-images: ## Make the tests' OCI images in target/test-images (LONG=1 adds Postgres 17 and two minor versions)
+	@scripts/setup.sh postgres test $(if $(LONG),images)
 
 SEEDS ?= 200
 START ?= 1

@@ -6,7 +6,7 @@
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
 #              arping; an LDAP server, BIRD and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
-#              server and an accessibility checker
+#              server, an accessibility checker, OCI images of this machine's Postgres, and a registry for them
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
@@ -16,6 +16,7 @@
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
 #   pinned-18  the same for Postgres 18
+#   images     all OCI images for the tests in target/, also those of Postgres 17 and of two minor versions
 #   patroni    Patroni in target/, and etcd (neither is started)
 #   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
@@ -51,6 +52,8 @@ newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 axe=no   # An npm package, under target/.
 vm=no    # A kernel and a root for it, under target/.
+# OCI archives under target/: no, quick or long.
+images=no
 
 # What is missing. ----------------------------------------------------------------------------------------------------
 
@@ -119,6 +122,19 @@ check_test() {
     scripts/newer-postgres.sh --have || newer=yes
     /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     cmp -s tests/cluster/requirements.txt target/python/requirements.txt || s3=yes
+    [ "$images" != no ] || scripts/test-images.py --have 2>/dev/null || images=quick
+    check_image_sources
+}
+
+# Postgres accepts locales-all in place of locales, but only locales has the source of the images' locale.
+check_image_sources() {
+    [ -r /usr/share/i18n/locales/en_US ] || packages+=(locales)
+    has python3 || packages+=(python3)
+}
+
+check_images() {
+    scripts/test-images.py --have --long 2>/dev/null || images=long
+    check_image_sources
 }
 
 check_vm() {
@@ -164,16 +180,16 @@ check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | test | vm | verify | faults | package | docker | patroni) "check_$part" ;;
+    build | postgres | test | vm | verify | faults | package | docker | patroni | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
     pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, images, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni" = nononononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$images" = nonononononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -318,6 +334,8 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$newer" = no ] || scripts/newer-postgres.sh
 [ ${#pinned[@]} -eq 0 ] || scripts/pinned-postgres.sh "${pinned[@]}"
 [ "$vm" = no ] || scripts/vm-root.sh
+[ "$images" != quick ] || scripts/test-images.py
+[ "$images" != long ] || scripts/test-images.py --long
 
 # A package may be there and not bring what it was installed for (another release of Debian).
 for part in "${parts[@]}"; do

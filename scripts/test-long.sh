@@ -16,7 +16,7 @@ done
 run() {
     case "$1" in
     alerts) scripts/test-alerts.sh ;;
-    ignored) scripts/setup.sh build postgres test seaweedfs pinned pinned-18 && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
+    ignored) scripts/setup.sh build postgres test seaweedfs pinned pinned-18 images && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
     vm) make --no-print-directory vm BODIES=all ;;
     *) make --no-print-directory "$1" ;;
     esac
