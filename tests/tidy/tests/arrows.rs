@@ -27,6 +27,7 @@ const ARROWS: &[(&str, Option<&[&str]>)] = &[
     ("replication/proc", Some(&[])),
     ("backups", Some(&[TYPES, NOFOLLOW])),
     ("nofollow", Some(&[])),
+    ("images", Some(&[])),
     ("drills", Some(&[TYPES, "pgstead-core", "pgstead-api", "pgstead-cli", "pgstead-proc"])),
     ("tests/sim", None),
     ("tests/model", None),
