@@ -4,6 +4,7 @@
 
 mod atomic_files;
 pub mod cgroup;
+pub mod container;
 pub mod guard;
 pub mod import;
 pub mod instance;

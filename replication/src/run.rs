@@ -15,6 +15,8 @@ use tokio::process::{Child, Command};
 
 /// At most this many bytes from the end of a program's stderr are kept. That is enough for any error message.
 const STDERR_BYTES_MAX: usize = 16 * 1024;
+/// The default limit for a program's stdout. The largest real output is the dump of a schema.
+const STDOUT_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
@@ -39,6 +41,9 @@ pub struct Output {
     pub stderr: String,
 }
 
+/// Gives the program and the first arguments that start a [`Run`] in another place, for its working directory.
+pub(crate) type Launcher = Box<dyn Fn(Option<&Path>) -> (PathBuf, [String; 2]) + Send + Sync>;
+
 /// A builder for running an external program, with its arguments, OS user, input and deadline.
 pub struct Run<'a> {
     program: PathBuf,
@@ -49,6 +54,8 @@ pub struct Run<'a> {
     directory: Option<PathBuf>,
     session_options: Option<String>,
     errors_on_stdout: bool,
+    stdout_bytes_max: u64,
+    launcher: Option<Launcher>,
     on_line: Option<&'a (dyn Fn(&str) + Send + Sync)>,
 }
 
@@ -63,11 +70,23 @@ impl<'a> Run<'a> {
             directory: None,
             session_options: None,
             errors_on_stdout: false,
+            stdout_bytes_max: STDOUT_BYTES_MAX,
+            launcher: None,
             on_line: None,
         }
     }
     pub fn run_as(mut self, user: RunAs) -> Self {
         self.run_as = Some(user);
+        self
+    }
+    /// The launcher chooses the user and enters the working directory.
+    pub(crate) fn through(mut self, launcher: Launcher) -> Self {
+        self.launcher = Some(launcher);
+        self
+    }
+    /// A program that prints more is ended, and fails.
+    pub fn stdout_bytes_max(mut self, bytes: u64) -> Self {
+        self.stdout_bytes_max = bytes;
         self
     }
     pub fn stdin(mut self, bytes: Vec<u8>) -> Self {
@@ -102,10 +121,14 @@ impl<'a> Run<'a> {
     #[expect(clippy::disallowed_methods, reason = "this is the command module")]
     pub async fn output(self) -> Result<Output, RunError> {
         let begun = Tick::now();
-        let mut command = Command::new(&self.program);
+        let launch = self.launcher.as_ref().map(|launcher| launcher(self.directory.as_deref()));
+        let mut command = Command::new(launch.as_ref().map_or(&self.program, |(launcher, _)| launcher));
+        if let Some((_, first)) = &launch {
+            command.args(first).arg(&self.program);
+        }
         command.args(&self.args).env_clear().envs(plain_environment());
         command.envs(self.session_options.iter().map(|options| ("PGOPTIONS", options)));
-        if let Some(directory) = &self.directory {
+        if let Some(directory) = self.directory.as_ref().filter(|_| launch.is_none()) {
             command.current_dir(directory);
         }
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -116,7 +139,7 @@ impl<'a> Run<'a> {
         let mut child = command.spawn().map_err(spawn_error)?;
         let group = KillGroup(child.id().and_then(|pid| Pid::from_raw(pid.cast_signed())));
         let mut stdin = child.stdin.take().expect("asked for above");
-        let mut stdout = child.stdout.take().expect("asked for above");
+        let mut stdout = child.stdout.take().expect("asked for above").take(self.stdout_bytes_max);
         let mut stderr = BufReader::new(child.stderr.take().expect("asked for above"));
         let mut stderr_tail = String::new();
         let work = async {
@@ -127,11 +150,17 @@ impl<'a> Run<'a> {
             };
             let read_stdout = async {
                 let mut out = Vec::new();
-                stdout.read_to_end(&mut out).await.map(|_| String::from_utf8_lossy(&out).into_owned())
+                stdout.read_to_end(&mut out).await?;
+                if stdout.limit() == 0 {
+                    drop(KillGroup(group.0));
+                    return Err(io::Error::other(format!("it printed {} bytes or more", self.stdout_bytes_max)));
+                }
+                Ok(String::from_utf8_lossy(&out).into_owned())
             };
             let read_stderr = async {
                 let mut line = Vec::new();
-                while matches!(stderr.read_until(b'\n', &mut line).await, Ok(count) if count > 0) {
+                while matches!((&mut stderr).take(STDERR_BYTES_MAX as u64).read_until(b'\n', &mut line).await, Ok(1..))
+                {
                     let text = String::from_utf8_lossy(&line);
                     if let Some(on_line) = self.on_line {
                         on_line(text.trim_end());
@@ -190,6 +219,16 @@ pub fn spawn_lasting(program: &Path, args: &[OsString], run_as: &RunAs, log: &Pa
     command.current_dir("/").stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     become_user(&mut command, Some(*run_as));
     command.spawn()
+}
+
+/// Replaces this process with a program. It returns only if that fails.
+#[expect(clippy::disallowed_methods, reason = "this is the command module")]
+pub fn replace_process(
+    program: &std::ffi::OsStr,
+    args: impl Iterator<Item = OsString>,
+    variables: &std::collections::BTreeMap<String, String>,
+) -> io::Error {
+    std::os::unix::process::CommandExt::exec(std::process::Command::new(program).args(args).envs(variables))
 }
 
 /// Runs a program with one argument and this process's environment, and blocks until it exits.
@@ -273,6 +312,12 @@ mod tests {
             assert!(Tick::now().since(begun) < Duration::from_secs(5), "the sleep lives on");
             tokio::task::yield_now().await;
         }
+    }
+
+    #[tokio::test]
+    async fn a_program_that_prints_without_end_is_killed() {
+        let error = shell("yes").stdout_bytes_max(4096).output().await.unwrap_err();
+        assert!(matches!(&error, RunError::Spawn { error, .. } if error.to_string().contains("4096 bytes")), "{error}");
     }
 
     #[tokio::test]

@@ -1,4 +1,4 @@
-//! The only unsafe code of this crate: a hook that runs between `fork` and `exec` of the postmaster.
+//! The only unsafe code of this crate: a hook that runs between `fork` and `exec` of the postmaster, and the creation of namespaces.
 
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 use std::io;
@@ -20,4 +20,12 @@ pub fn quit_when_parent_dies(command: &mut Command) {
     unsafe {
         command.pre_exec(hook);
     }
+}
+
+/// Gives the calling thread mount and IPC namespaces of its own.
+#[expect(unsafe_code, reason = "rustix marks all of `unshare` as unsafe, because of its flag for file descriptors")]
+pub fn unshare_mounts_and_ipc() -> io::Result<()> {
+    use rustix::thread::{UnshareFlags, unshare_unsafe};
+    // SAFETY: without `UnshareFlags::FILES`, all threads keep one table of file descriptors.
+    Ok(unsafe { unshare_unsafe(UnshareFlags::NEWNS | UnshareFlags::NEWIPC) }?)
 }

@@ -1,7 +1,7 @@
 //! The OS user that Postgres runs as.
 
 /// The uid and gid of the OS user that owns all of Postgres' files and processes.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, serde::Serialize, serde::Deserialize)]
 pub struct RunAs {
     pub uid: u32,
     pub gid: u32,

@@ -94,8 +94,8 @@ pub fn is_spread_for(record: &Record, facts: &Facts, cluster: &ClusterRecord, sp
 /// Places a new cluster with the spec's version of Postgres. Without one, takes the newest version for which the most members find a node.
 fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, wanted: usize) -> Selection<'a> {
     let with = |major| Selection::new(record, facts, spec, PlacementRequest::New, major).filled(wanted);
-    if spec.postgres.is_some() {
-        return with(spec.postgres);
+    if let Some(major) = spec.postgres.or(record.image_of(spec).map(|image| image.major)) {
+        return with(Some(major));
     }
     let majors = rules::majors(record, facts, spec).into_iter();
     let best = majors.map(|major| with(Some(major))).max_by_key(|selection| (selection.chosen.len(), selection.major));
@@ -146,7 +146,7 @@ impl<'a> Selection<'a> {
         let stays = stays.filter(|member| Some(member.id) != replaced && !is_ignored(member.id));
         let lasting = request.cluster().into_iter().flat_map(|cluster| cluster.lasting_members());
         let lasting: BTreeSet<NodeId> = lasting.map(|member| member.node).collect();
-        let rules = rules::Rules::new(facts, spec, request, major);
+        let rules = rules::Rules::new(record, facts, spec, request, major);
         let mut short = BTreeSet::new();
         let judged = |node: &'a NodeRecord| {
             let all = loads.get(&node.id).copied().unwrap_or_default();

@@ -15,6 +15,7 @@ mod gateway;
 mod history;
 mod hooks;
 mod host;
+mod images;
 mod internal_routes;
 mod io_limits;
 mod lease;
@@ -30,6 +31,7 @@ mod reference_pages;
 #[cfg(test)]
 mod released;
 mod reporting;
+mod runtimes;
 mod stop_signal;
 mod storage;
 mod usage;
@@ -154,6 +156,8 @@ struct GuardArgs {
     run_dir: PathBuf,
     #[arg(long)]
     data_dir: PathBuf,
+    #[arg(long)]
+    container: Option<String>,
 }
 
 #[derive(Args)]
@@ -192,6 +196,10 @@ enum ResidentNode {
 }
 
 fn main() -> ExitCode {
+    // The daemon starts each program of a container through this command. Its arguments are the program's, so clap must not see them.
+    if std::env::args_os().nth(1).is_some_and(|command| command == "enter") {
+        return pgstead_replication::container::enter_main(std::env::args_os().skip(2));
+    }
     match Resident::try_parse() {
         Ok(Resident::Guard(args)) => guard(args),
         Ok(Resident::Gateway(args)) => gateway(args),
@@ -251,6 +259,7 @@ fn guard(args: GuardArgs) -> ExitCode {
     pgstead_replication::guard_main(pgstead_replication::GuardOptions {
         run_dir: args.run_dir,
         data_dir: args.data_dir,
+        container: args.container,
     })
 }
 

@@ -10,6 +10,7 @@ pub mod handover;
 pub mod hooks;
 pub mod hot_blocks;
 pub mod ids;
+pub mod images;
 mod leader_changes;
 pub mod lease;
 pub mod links;

@@ -88,6 +88,10 @@ pub enum Against {
     NoPostgres {
         major: Option<u16>,
     },
+    /// The node cannot run the cluster's runtime or image.
+    NoRuntime {
+        why: String,
+    },
     HasMember,
     HasVolume,
     /// The node lacks extensions, libraries or locales that the cluster uses.
@@ -127,6 +131,7 @@ impl Against {
             Self::OutOfService(_) => "out_of_service",
             Self::OtherRegion { .. } => "other_region",
             Self::NoPostgres { .. } => "no_postgres",
+            Self::NoRuntime { .. } => "no_runtime",
             Self::HasMember => "has_member",
             Self::HasVolume => "has_volume",
             Self::LacksSoftware { .. } => "lacks_software",
@@ -150,6 +155,7 @@ impl fmt::Display for Against {
             }
             Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
             Self::NoPostgres { major: None } => f.write_str("it has no Postgres"),
+            Self::NoRuntime { why } => write!(f, "it cannot run the cluster's containers: {why}"),
             Self::HasMember => f.write_str("it has a member of it already"),
             Self::HasVolume => f.write_str("it still holds the volume of a departed member"),
             Self::LacksSoftware { what } => {

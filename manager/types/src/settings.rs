@@ -63,6 +63,9 @@ pub enum RestartWhen {
     InWindow,
 }
 
+/// The entry of [`SettingsSeen::waiting`] for a member that runs with another runtime or image than the spec's. No setting has this name.
+pub const ENVIRONMENT: &str = "the runtime or image";
+
 /// A node's report on the Postgres settings of one member.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 pub struct SettingsSeen {

@@ -83,6 +83,9 @@ pub struct Upgrade {
     pub of: ClusterId,
     pub from_major: u16,
     pub asked: UpgradeAsked,
+    /// The image with the new version, for a cluster that runs from an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     pub stage: UpgradeStage,
     pub stage_began_at: WallTime,
     /// The rehearsal's fork, then the cluster that takes the place of `of`.
@@ -184,6 +187,9 @@ pub struct Conversion {
     pub of: ClusterId,
     pub from_major: u16,
     pub to_major: u16,
+    /// The images of the old and the new version, for a cluster that runs from an image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub images: Option<(String, String)>,
     pub is_rehearsal: bool,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_online: bool,
@@ -230,6 +236,8 @@ pub enum UpgradeChange {
     Request {
         of: ClusterId,
         asked: UpgradeAsked,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        image: Option<String>,
     },
     Prepare {
         head: MemberId,
@@ -296,6 +304,7 @@ impl Upgrade {
             of,
             from_major,
             asked,
+            image: None,
             stage: UpgradeStage::Forking,
             stage_began_at: at,
             copy: None,

@@ -4,6 +4,7 @@ use rustix::process::{Pid, Signal, pidfd_open, pidfd_send_signal};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::fd::OwnedFd;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::{fs, io};
 
@@ -139,13 +140,15 @@ pub fn command_line(pid: i32) -> Vec<String> {
 }
 
 /// Lists the Postgres processes whose working directory is `data_dir`: a postmaster and its children. This also finds processes that an
-/// earlier guard has left behind.
+/// earlier guard has left behind. Directories are compared by device and inode, because a container's paths may differ from the host's.
 pub fn postgres_in(data_dir: &Path) -> io::Result<Vec<Stat>> {
-    let Ok(data_dir) = data_dir.canonicalize() else { return Ok(Vec::new()) };
+    let identify = |path: &Path| fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
+    let Some(data_dir) = identify(data_dir) else { return Ok(Vec::new()) };
+    // The name is checked first, because a look at another program's directory could hang on a dead network mount.
     let works_there = |stat: &Stat| {
         stat.state != 'Z'
-            && fs::read_link(format!("/proc/{}/cwd", stat.pid)).is_ok_and(|cwd| cwd == data_dir)
             && fs::read_to_string(format!("/proc/{}/comm", stat.pid)).is_ok_and(|comm| comm.starts_with("postgres"))
+            && identify(Path::new(&format!("/proc/{}/cwd", stat.pid))) == Some(data_dir)
     };
     Ok(all()?.into_iter().filter(works_there).collect())
 }

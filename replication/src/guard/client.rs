@@ -1,7 +1,7 @@
 //! The daemon's side of the guard protocol: starts a guard or connects to a running one, sends requests, and receives events.
 
 use super::GuardPaths;
-use super::protocol::{GuardEvent, GuardStatus, Reply, ReplyLine, Request, RequestLine, StopMode};
+use super::protocol::{GuardEvent, GuardStatus, LINE_BYTES_MAX, Reply, ReplyLine, Request, RequestLine, StopMode};
 use crate::proc::ProcessId;
 use crate::run;
 use crate::user::RunAs;
@@ -10,10 +10,10 @@ use pgstead_types::Tick;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedWriteHalf;
 use tokio::sync::{broadcast, oneshot};
@@ -78,11 +78,13 @@ struct Shared {
     next: AtomicU64,
     /// The newest protocol version that the guard supports.
     version: AtomicU32,
+    /// The guard has agreed to quit, so the end of the connection is no event.
+    has_quit: AtomicBool,
 }
 
 impl GuardClient {
     /// Connects to the guard of this run directory, and checks that the socket's peer is the process named in `guard.json`. The guard's
-    /// events then go to `events`. When the connection closes, the last event is [`GuardEvent::GuardLost`].
+    /// events then go to `events`. If the connection breaks, the last event is [`GuardEvent::GuardLost`].
     pub async fn connect(run_dir: &Path, events: broadcast::Sender<GuardEvent>) -> Result<Self, GuardError> {
         let paths = GuardPaths::under(run_dir);
         let unreachable = |error| GuardError::Unreachable { socket: paths.socket.clone(), error };
@@ -101,15 +103,19 @@ impl GuardClient {
             waiting: Mutex::new(Some(BTreeMap::new())),
             next: AtomicU64::new(1),
             version: AtomicU32::new(1),
+            has_quit: AtomicBool::new(false),
         });
         let listener = Arc::clone(&shared);
         tokio::spawn(async move {
-            let mut lines = BufReader::new(reader).lines();
+            let mut lines = BufReader::new(reader.take(LINE_BYTES_MAX as u64)).lines();
             while let Ok(Some(line)) = lines.next_line().await {
+                // Postgres' user can take a guard's place, so an endless line must end the connection.
+                lines.get_mut().get_mut().set_limit(LINE_BYTES_MAX as u64);
                 match serde_json::from_str::<ReplyLine>(&line) {
                     // An event without subscribers is not an error.
                     Ok(ReplyLine { reply: Reply::Event(event), .. }) => drop(events.send(event)),
                     Ok(ReplyLine { id: Some(id), reply, .. }) => {
+                        listener.has_quit.fetch_or(matches!(reply, Reply::Quitting), Ordering::Relaxed);
                         if let Some(asker) = listener.take(id) {
                             drop(asker.send(reply));
                         }
@@ -119,7 +125,9 @@ impl GuardClient {
             }
             // The connection to the guard has closed. Drop the reply channels, so that every pending request fails at once.
             listener.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-            drop(events.send(GuardEvent::GuardLost));
+            if !listener.has_quit.load(Ordering::Relaxed) {
+                drop(events.send(GuardEvent::GuardLost));
+            }
         });
         let client = Self { guard, shared };
         match client.ask("say hello", Request::Hello, ANSWER_TIME_MAX).await? {

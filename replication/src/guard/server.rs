@@ -30,6 +30,8 @@ pub struct GuardOptions {
     pub run_dir: PathBuf,
     /// The postmaster's data directory. A fence also kills processes that an earlier guard has left there.
     pub data_dir: PathBuf,
+    /// The description of a container. The guard then starts as root, and enters it before anything else.
+    pub container: Option<String>,
 }
 
 /// The poll interval while processes are being killed. It is short because a failover waits for the last process.
@@ -57,6 +59,8 @@ enum GuardFailure {
     Root,
     #[error("another guard holds {lock}; one member can have only one guard")]
     AlreadyGuarded { lock: PathBuf },
+    #[error("{0}")]
+    Container(String),
     #[error("cannot {what}: {error}")]
     System { what: &'static str, error: io::Error },
 }
@@ -95,6 +99,9 @@ struct Client {
 
 impl Guard {
     fn begin(options: GuardOptions) -> Result<Self, GuardFailure> {
+        let entered = options.container.as_deref().map(crate::container::enter).transpose();
+        let entered = entered.map_err(|error| GuardFailure::Container(error.to_string()))?;
+        let variables = entered.map(|confinement| confinement.variables()).unwrap_or_default();
         if rustix::process::geteuid().is_root() {
             return Err(GuardFailure::Root);
         }
@@ -114,7 +121,7 @@ impl Guard {
             Err(rustix::io::Errno::WOULDBLOCK) => return Err(GuardFailure::AlreadyGuarded { lock: paths.lock }),
             Err(error) => return Err(cannot("lock the lock file")(error.into())),
         }
-        let tree = Tree::new(&options.data_dir).map_err(cannot("become the reaper of orphans"))?;
+        let tree = Tree::new(&options.data_dir, variables).map_err(cannot("become the reaper of orphans"))?;
         // This guard holds the lock, so an existing socket belongs to an earlier guard and has no listener.
         match fs::remove_file(&paths.socket) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(cannot("remove the old socket")(error)),

@@ -4,6 +4,7 @@ use super::protocol::{ExitSeen, StopMode};
 use crate::proc::{self, ProcessId};
 use crate::sys;
 use rustix::process::{Signal, WaitOptions};
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -16,6 +17,8 @@ const OOM_SCORE: [(&str, &str); 2] = [("PG_OOM_ADJUST_FILE", "/proc/self/oom_sco
 
 pub struct Tree {
     data_dir: PathBuf,
+    /// The environment variables of the image, for the postmaster.
+    variables: BTreeMap<String, String>,
     postmaster: Option<(ProcessId, OwnedFd)>,
     pub last_exit: Option<ExitSeen>,
     /// True if `wait` reported that the guard has no child. The guard is a subreaper and adopts all orphans, so it then has no descendant.
@@ -27,10 +30,11 @@ pub struct Tree {
 
 impl Tree {
     /// Makes the guard a subreaper, so that it adopts backends whose postmaster has died.
-    pub fn new(data_dir: &Path) -> io::Result<Self> {
+    pub fn new(data_dir: &Path, variables: BTreeMap<String, String>) -> io::Result<Self> {
         rustix::process::set_child_subreaper(Some(rustix::process::getpid()))?;
         let data_dir = data_dir.to_path_buf();
-        let mut tree = Self { data_dir, postmaster: None, last_exit: None, childless: true, strays: Vec::new() };
+        let mut tree =
+            Self { data_dir, variables, postmaster: None, last_exit: None, childless: true, strays: Vec::new() };
         tree.look_for_strays()?;
         Ok(tree)
     }
@@ -53,7 +57,13 @@ impl Tree {
     )]
     pub fn start(&mut self, program: &Path, args: &[String], log: File) -> io::Result<ProcessId> {
         let mut command = Command::new(program);
-        command.args(args).envs(OOM_SCORE).stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+        command
+            .args(args)
+            .envs(&self.variables)
+            .envs(OOM_SCORE)
+            .stdin(Stdio::null())
+            .stdout(log.try_clone()?)
+            .stderr(log);
         sys::quit_when_parent_dies(&mut command);
         let child = command.spawn()?;
         let pid = i32::try_from(child.id()).expect("Linux pids fit an i32");
@@ -114,6 +124,12 @@ impl Tree {
             id.signal(Signal::KILL)?;
         }
         let me = ProcessId::of_self().pid;
+        // In a container, a process can hide itself from `/proc`. The list of the guard's children still has it once its parent is dead,
+        // and the pid of an unreaped child cannot be reused.
+        let children = std::fs::read_to_string(format!("/proc/self/task/{me}/children")).unwrap_or_default();
+        for child in children.split_whitespace().filter_map(|pid| rustix::process::Pid::from_raw(pid.parse().ok()?)) {
+            let _gone = rustix::process::kill_process(child, Signal::KILL);
+        }
         for process in proc::descendants_of(me)? {
             process.id().signal(Signal::KILL)?;
         }

@@ -26,7 +26,7 @@ impl NodeTrial {
         atomic_files::remove_directory(&directory)
             .and_then(|()| atomic_files::ensure_directory(&directory, programs.user()))
             .map_err(InstanceError::file("make", &directory))?;
-        Ok(Self { programs, directory })
+        Ok(Self { programs: programs.with_directory(&directory), directory })
     }
 
     /// Returns libpq's error if a replication connection fails. `pg_hba.conf` has separate lines for those.

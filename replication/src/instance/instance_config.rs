@@ -1,12 +1,13 @@
 //! The description of one Postgres that the daemon passes in: its directories, programs, OS user, settings and certificates.
 
+use crate::container::Container;
 use crate::guard::GuardLaunch;
 use crate::postgres_programs::PostgresPrograms;
 use crate::user::RunAs;
 use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::{Incarnation, Secret};
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The location, identity and settings of a member's Postgres.
 #[derive(Clone, Debug)]
@@ -24,6 +25,8 @@ pub struct InstanceConfig {
     pub run_dir: PathBuf,
     /// The OS user that runs Postgres. `None` means the user of this process.
     pub run_as: Option<RunAs>,
+    /// The container of all programs. With an image, `bin_dir` is a path in that image.
+    pub container: Option<Container>,
     /// The host name or address for `listen_addresses`.
     pub listen_host: String,
     pub port: u16,
@@ -76,8 +79,14 @@ impl InstanceConfig {
     pub(crate) fn owner(&self) -> RunAs {
         self.run_as.unwrap_or_else(RunAs::myself)
     }
-    pub(crate) fn programs(&self) -> PostgresPrograms {
-        PostgresPrograms::new(&self.bin_dir, self.run_as)
+    pub fn programs(&self) -> PostgresPrograms {
+        let programs = PostgresPrograms::new(&self.bin_dir, self.run_as).inside(self.container.clone());
+        self.own_directories().into_iter().fold(programs, PostgresPrograms::with_directory)
+    }
+    /// The directories that belong to Postgres' OS user, and are all that a container can write to.
+    pub fn own_directories(&self) -> Vec<&Path> {
+        let volume = self.data_dir.parent().filter(|volume| !volume.starts_with(&self.run_dir));
+        [Some(self.run_dir.as_path()), volume, self.wal_dir.as_deref()].into_iter().flatten().collect()
     }
     /// The path `<data_dir>.<suffix>`. A file beside the data directory can exist before that is created and after it is removed.
     pub(crate) fn beside_data(&self, suffix: &str) -> PathBuf {

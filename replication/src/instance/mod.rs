@@ -51,6 +51,7 @@ pub use lifecycle::cut_upstream::{CutHook, CutStep};
 pub use lifecycle::initdb::Bootstrap;
 pub use lifecycle::start_stop::{StartAs, Started};
 pub use observe::collations::CollationScan;
+pub use observe::dependencies::{Dependencies, Outgoing};
 pub use observe::health::RecoveryProgress;
 pub use observe::query_text::password_start;
 pub use observe::statistics::{OldSession, Statistics};

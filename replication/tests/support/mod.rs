@@ -7,6 +7,7 @@
 pub mod ports;
 mod template;
 
+use pgstead_replication::container::Container;
 use pgstead_replication::guard::{GuardPaths, StopMode};
 use pgstead_replication::instance::{Bootstrap, InstanceError, ServerTls, StartAs, UpstreamSource};
 use pgstead_replication::proc::{self, ProcessId};
@@ -36,6 +37,13 @@ pub fn postgres_user() -> RunAs {
     let line = users.lines().find(|line| line.starts_with("postgres:")).expect("there is a user postgres");
     let fields: Vec<&str> = line.split(':').collect();
     RunAs { uid: fields[2].parse().unwrap(), gid: fields[3].parse().unwrap() }
+}
+
+/// With `PGSTEAD_TEST_RUNTIME=container`, every member runs in a container.
+fn container(launcher: &Path) -> Option<Container> {
+    let newer = || Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap().join("target");
+    let container = || Container { launcher: launcher.to_path_buf(), installations: vec![newer()], image: None };
+    std::env::var("PGSTEAD_TEST_RUNTIME").is_ok_and(|runtime| runtime == "container").then(container)
 }
 
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
@@ -137,6 +145,7 @@ impl Cluster {
             ("autovacuum", "off"),
         ];
         let config = InstanceConfig {
+            container: container(&self.guard),
             bin_dir: "/usr/lib/postgresql/15/bin".into(),
             major: 15,
             data_dir: root.join("data"),

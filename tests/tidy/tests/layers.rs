@@ -20,6 +20,8 @@ const DAEMON: &[&[&str]] = &[
     &["network", "member_state"],
     &["usage"],
     &["lease", "storage", "io_limits", "audit", "backups", "gateway", "history", "mesh", "hooks", "webhooks"],
+    &["runtimes"],
+    &["images"],
     &["controller", "member"],
     &["reporting"],
     &["admin_requests"],

@@ -112,6 +112,7 @@ pub(crate) fn record() -> ClusterRecord {
         conversion: None,
         followers: Default::default(),
         unproven: None,
+        user: None,
         scaled: Default::default(),
         following: None,
         seal: None,

@@ -65,8 +65,11 @@ const WITH_MOVING: u32 = 14;
 
 /// The version of a snapshot that may have reservations, sleeping clusters, autoscaling, and nodes that are no Raft members.
 const WITH_FLEET: u32 = 15;
+
+/// The version of a snapshot that may have images and isolated clusters.
+const WITH_RUNTIMES: u32 = 16;
 /// The newest that this build reads.
-pub(super) const SNAPSHOT_NEWEST: u32 = WITH_FLEET;
+pub(super) const SNAPSHOT_NEWEST: u32 = WITH_RUNTIMES;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -281,6 +284,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_runtimes() => WITH_RUNTIMES,
                     () if record.knows_fleet() => WITH_FLEET,
                     () if record.knows_moving() => WITH_MOVING,
                     () if record.knows_console() => WITH_CONSOLE,

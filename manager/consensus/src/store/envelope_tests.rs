@@ -320,6 +320,8 @@ fn kind(command: &Command) -> &'static str {
         Command::Source { .. } => "source",
         Command::BeginMoving { .. } => "begin_moving",
         Command::BeginFleet { .. } => "begin_fleet",
+        Command::BeginRuntimes { .. } => "begin_runtimes",
+        Command::Image { .. } => "image",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",
         Command::Notices { .. } => "notices",

@@ -2,7 +2,7 @@
 
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, Record, SESSIONS};
+use pgstead_types::record::{CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, RUNTIMES, Record, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
 use std::collections::BTreeSet;
@@ -114,6 +114,16 @@ pub fn may_begin_fleet(record: &Record, observed: &Observed) -> bool {
 /// Names a host that keeps the record from that format, and says what to do.
 pub fn why_no_fleet(record: &Record, observed: &Observed) -> Option<String> {
     why_daemons_lack(FLEET, record, observed)
+}
+
+/// Whether the record may begin the format for images and containers now.
+pub fn may_begin_runtimes(record: &Record, observed: &Observed) -> bool {
+    record.knows_access() && !record.knows_runtimes() && why_no_runtimes(record, observed).is_none()
+}
+
+/// Names a host that keeps the record from that format, and says what to do.
+pub fn why_no_runtimes(record: &Record, observed: &Observed) -> Option<String> {
+    why_daemons_lack(RUNTIMES, record, observed)
 }
 
 fn why_daemons_lack(form: u32, record: &Record, observed: &Observed) -> Option<String> {

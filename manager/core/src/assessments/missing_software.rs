@@ -22,6 +22,10 @@ pub(crate) fn used<'a>(
 }
 
 fn lacks(cluster: &ClusterRecord, observed: &Observed, member: MemberId) -> Vec<Lacking> {
+    // All members of a cluster with an image have the same software.
+    if cluster.spec.image.is_some() {
+        return Vec::new();
+    }
     let held = cluster.members.values().chain(cluster.departed.values().map(|departed| &departed.member));
     let used = used(held.filter_map(|member| of_node(observed, member.node)), cluster.id);
     let has = cluster.members.get(&member).and_then(|member| of_node(observed, member.node));

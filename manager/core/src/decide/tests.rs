@@ -11,6 +11,7 @@ use std::time::Duration;
 
 mod election;
 mod far_standbys;
+mod image_changes;
 mod planned_operations;
 mod pre_stop;
 mod sessions;

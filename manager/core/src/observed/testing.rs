@@ -100,6 +100,7 @@ pub(crate) fn world() -> World {
         conversion: None,
         followers: Default::default(),
         unproven: None,
+        user: None,
         scaled: Default::default(),
         following: None,
         seal: None,

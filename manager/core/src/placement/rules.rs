@@ -77,6 +77,7 @@ impl std::fmt::Display for ExcludedNodes {
             "other_region" => "in another region".to_string(),
             "region_full" => "in a region that has all its members_in".to_string(),
             "no_postgres" => "without that version of Postgres".to_string(),
+            "no_runtime" => "unable to run its containers".to_string(),
             "lacks_software" => "without the required software".to_string(),
             "no_pool_of_class" => "without a pool of that class".to_string(),
             "no_room" => "without room".to_string(),
@@ -95,6 +96,7 @@ impl std::fmt::Display for ExcludedNodes {
 
 /// The inputs of the hard rules for one placement.
 pub(super) struct Rules<'a> {
+    record: &'a Record,
     facts: &'a Facts,
     spec: &'a ClusterSpec,
     major: Option<u16>,
@@ -109,6 +111,7 @@ pub(super) struct Rules<'a> {
 
 impl<'a> Rules<'a> {
     pub(super) fn new(
+        record: &'a Record,
         facts: &'a Facts,
         spec: &'a ClusterSpec,
         request: PlacementRequest<'_>,
@@ -136,6 +139,7 @@ impl<'a> Rules<'a> {
         let members = cluster.into_iter().flat_map(|cluster| cluster.members.values());
         let departed = cluster.into_iter().flat_map(|cluster| cluster.departed.values());
         Self {
+            record,
             facts,
             spec,
             major,
@@ -153,7 +157,7 @@ impl<'a> Rules<'a> {
     /// The first rule that excludes the node. [`ZoneRule`] is checked separately, because it depends on the other chosen nodes.
     pub(super) fn against(&self, node: &NodeRecord) -> Option<Against> {
         let regions = &self.spec.regions;
-        let lacks = self.major.filter(|major| !node.postgres_majors.contains(major));
+        let lacks = self.major.filter(|major| self.spec.image.is_none() && !node.postgres_majors.contains(major));
         if !self.facts.is_reachable(node.id) {
             Some(Against::NotReachable)
         } else if !node.service.is_open() {
@@ -164,6 +168,8 @@ impl<'a> Rules<'a> {
             Some(Against::OtherRegion { region: node.region.clone() })
         } else if lacks.is_some() {
             Some(Against::NoPostgres { major: lacks })
+        } else if let Some(why) = self.no_runtime(node.id) {
+            Some(Against::NoRuntime { why })
         } else if self.members.contains(&node.id) {
             Some(Against::HasMember)
         } else if self.departed.contains(&node.id) {
@@ -173,9 +179,23 @@ impl<'a> Rules<'a> {
         }
     }
 
+    /// A node that has not reported its software yet is not excluded, so that a new controller can replace members at once.
+    fn no_runtime(&self, node: NodeId) -> Option<String> {
+        let software = self.facts.of(node).software.as_ref().filter(|_| self.spec.is_isolated())?;
+        match &software.containers {
+            Some(containers) => containers.refusal_of(self.record.image_of(self.spec)),
+            None => Some("its pgstead is too old".to_string()),
+        }
+    }
+
     /// Excludes a node that lacks software the cluster uses. A member there would fail to start, or fail queries once it leads.
     fn lacks_software(&self, node: NodeId) -> Option<Against> {
-        let lacks = self.facts.of(node).software.as_ref()?.lacks(self.major?, &self.used);
+        let (host, major) = (self.facts.of(node).software.as_ref()?, self.major?);
+        // An upgrade's copy has the old image in its spec until it is converted. Its head checks the new one.
+        if self.record.image_of(self.spec).is_some_and(|image| image.major != major) {
+            return None;
+        }
+        let lacks = self.record.lacks(self.spec, host, major, &self.used);
         software::named(&lacks).map(|what| Against::LacksSoftware { what })
     }
 
@@ -209,7 +229,7 @@ impl<'a> Rules<'a> {
 
 /// The major versions of Postgres that are installed on the nodes which pass all other placement rules.
 pub(super) fn majors(record: &Record, facts: &Facts, spec: &ClusterSpec) -> BTreeSet<u16> {
-    let rules = Rules::new(facts, spec, PlacementRequest::New, None);
+    let rules = Rules::new(record, facts, spec, PlacementRequest::New, None);
     let here = record.nodes.values().filter(|node| rules.against(node).is_none());
     here.flat_map(|node| node.postgres_majors.iter().copied()).collect()
 }

@@ -192,6 +192,7 @@ mod tests {
 
     fn in_phase(phase: MinorPhase) -> World {
         let upgrade = MinorUpgrade {
+            image: None,
             operation: OPERATION,
             from: "15.1".into(),
             to: "15.2".into(),

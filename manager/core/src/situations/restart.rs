@@ -37,6 +37,10 @@ pub(crate) fn plan(
             && (streams(primary, member) || current == leader);
         return match (back, late) {
             (true, _) => Plan::change(ClusterChange::RestartMember { member: None }),
+            (false, true) if cluster.previous_environment().is_some() => {
+                let why = "it did not stream again in time".to_string();
+                Plan::change(settings::revert(cluster, observed, policy, current, why))
+            }
             (false, true) => Plan::change(ClusterChange::EndRestart {
                 failure: Some(format!("{} did not come back in time", member.name)),
             }),

@@ -7,7 +7,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Unproven};
 use pgstead_types::report::{MemberReport, StandbySeen};
 use pgstead_types::settings::{self, SettingsSeen};
-use pgstead_types::{Finding, OperationId, Tick};
+use pgstead_types::{Finding, MemberId, OperationId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
             Some((member.id, seen.as_ref()?.refused.clone()?))
         };
         if let Some((member, why)) = reports.iter().find_map(refused) {
-            return Plan::change(ClusterChange::RevertSettings { member, why });
+            return Plan::change(revert(cluster, observed, policy, member, why));
         }
         let runs_with_them =
             |seen: Option<&SettingsSeen>| seen.is_some_and(|seen| seen.loaded && seen.waiting.is_empty());
@@ -35,6 +35,13 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
             return Plan::change(ClusterChange::SettleSettings { settings: unproven.revision });
         }
         plan.findings.extend(waiting(cluster, &reports));
+    } else if cluster.user.is_some() {
+        // A restart back to the previous image may have failed.
+        let behind = cluster.members.values().map(|member| {
+            let seen = observed.fresh(cluster, member.id, policy).and_then(|report| report.settings.as_ref());
+            (member, seen.filter(|seen| seen.waiting.contains(settings::ENVIRONMENT)))
+        });
+        plan.findings.extend(waiting(cluster, &behind.collect::<Vec<_>>()));
     }
     for member in cluster.members.values() {
         let seen = observed.fresh(cluster, member.id, policy).and_then(|report| report.settings.as_ref());
@@ -44,6 +51,26 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     }
     plan.findings.extend(delayed(cluster));
     plan
+}
+
+/// The change that goes back from new settings, and from a new runtime or image, because `member` does not run with them.
+pub(crate) fn revert(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+    why: String,
+) -> ClusterChange {
+    let Some(unproven) = cluster.unproven.as_ref().filter(|unproven| unproven.environment.is_some()) else {
+        return ClusterChange::RevertSettings { member, why };
+    };
+    // Another member without a report may be down. It takes the spec's environment at its next start.
+    let has_switched = |held: &&MemberRecord| match seen(cluster, observed, policy, unproven, held) {
+        Some(seen) => !seen.waiting.contains(settings::ENVIRONMENT),
+        None => held.id == member,
+    };
+    let switched = cluster.members.values().filter(has_switched).map(|held| held.id).collect();
+    ClusterChange::RevertEnvironment { member, why, switched }
 }
 
 /// The finding for a member that cannot start with the cluster's Postgres settings. All members had accepted them in a reload, so the
@@ -162,7 +189,8 @@ mod tests {
     /// Three members whose settings changed in the current revision, with each node's report about them.
     fn changed(said: [Option<SettingsSeen>; 3]) -> World {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).recorded(|record| {
-            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: record.revision });
+            record.unproven =
+                Some(Unproven { before: Settings::new(), memory: None, revision: record.revision, environment: None });
         });
         let revision = world.record.revision;
         ["a", "b", "c"].into_iter().zip(said).fold(world, |world, (name, settings)| {

@@ -2,30 +2,31 @@
 //! version's WAL is added. The caller replays that WAL.
 
 use super::detached_threads::{blocking, stoppable};
-use anyhow::Context;
 use pgstead_backups::{Catalog, Origin, Progress, Repository, extend_wal, request_replay, restore};
 use pgstead_replication::instance::{NewVersion, Replayed};
 use pgstead_replication::{Instance, InstanceConfig};
 use pgstead_types::record::{RepositoryRecord, Restored};
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use pgstead_types::ClusterId;
 use std::sync::Arc;
 
 /// The old version may not know the spec's other settings, and its replay does not depend on them.
 const REPLAY_SETTINGS: [&str; 3] = ["shared_preload_libraries", "shared_buffers", "max_replication_slots"];
 
+/// Finds the programs of a major version for a backup of the given cluster.
+pub type FindVersion<'a> = &'a (dyn Fn(ClusterId, u16) -> anyhow::Result<NewVersion> + Sync);
+
 /// A restore whose backup is from before an upgrade.
 pub struct AcrossUpgrade {
     repository: Repository,
     origin: Origin,
-    old_programs: PathBuf,
+    old_programs: NewVersion,
 }
 
 impl AcrossUpgrade {
     pub async fn find(
         from: &Restored,
         repository: &RepositoryRecord,
-        installed: &BTreeMap<u16, PathBuf>,
+        old_version: FindVersion<'_>,
     ) -> anyhow::Result<Option<Self>> {
         let (repository, cluster, backup) = (repository.clone(), from.cluster, from.backup);
         let found = blocking(move || {
@@ -37,9 +38,7 @@ impl AcrossUpgrade {
             Ok(Catalog::read(&archive)?.upgrade_after(backup).cloned().zip(Some(repository)))
         });
         let Some((origin, repository)) = found.await? else { return Ok(None) };
-        let old_programs = installed.get(&origin.from_major).cloned().with_context(|| {
-            format!("the backup is from before an upgrade; install Postgres {} on this host too", origin.from_major)
-        })?;
+        let old_programs = old_version(origin.cluster, origin.from_major)?;
         Ok(Some(Self { repository, origin, old_programs }))
     }
 
@@ -74,13 +73,13 @@ impl AcrossUpgrade {
     }
 
     async fn convert(&self, instance: &Instance, config: &InstanceConfig) -> anyhow::Result<Replayed> {
-        let mut old =
-            InstanceConfig { bin_dir: self.old_programs.clone(), major: self.origin.from_major, ..config.clone() };
+        let mut old = config.of_version(&self.old_programs);
         old.settings.retain(|name, _| REPLAY_SETTINGS.contains(&name.to_lowercase().as_str()));
         instance.set_config(old);
         let replayed = instance.replay_restored(self.origin.seal).await?;
         if replayed == Replayed::Whole {
-            let new = NewVersion { bin_dir: config.bin_dir.clone(), major: config.major };
+            let image = config.container.as_ref().and_then(|container| container.image.clone());
+            let new = NewVersion { bin_dir: config.bin_dir.clone(), major: config.major, image };
             instance.apply_delta_to_restored(&new, &instance.delta_path(), &self.origin.delta_sha256).await?;
         }
         Ok(replayed)

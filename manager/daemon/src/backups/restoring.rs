@@ -96,13 +96,13 @@ impl Restores {
         cluster: &ClusterRecord,
         from: &Restored,
         repository: RepositoryRecord,
-        installed: &BTreeMap<u16, std::path::PathBuf>,
+        old_version: super::restore_upgraded::FindVersion<'_>,
     ) -> anyhow::Result<()> {
         let (reported, begun, mut took_ms) = (ReportedRestore(self, cluster.id), Tick::now(), 0);
         ensure_data_dir(instance, from, &repository).await?;
         let restore = async {
             let mut from = from.clone();
-            let upgrade = AcrossUpgrade::find(&from, &repository, installed).await?;
+            let upgrade = AcrossUpgrade::find(&from, &repository, old_version).await?;
             loop {
                 if let Some(upgrade) = &upgrade {
                     if upgrade.fetch(instance, &from, |stage| reported.set(stage.into())).await? == Replayed::InPart {

@@ -2,7 +2,15 @@
 
 use super::detached_threads::blocking;
 use super::shared_task_state::Keeper;
+use pgstead_types::images::Image;
+use pgstead_types::record::Record;
 use pgstead_types::spec::ClusterSpec;
+
+/// The spec as a repository keeps it. It has the digest of the image, because a name may mean another image at the restore.
+pub fn stored_spec(record: &Record, spec: &ClusterSpec) -> serde_json::Result<serde_json::Value> {
+    let image = record.image_of(spec).map(Image::pinned_name).or_else(|| spec.image.clone());
+    serde_json::to_value(ClusterSpec { image, ..spec.clone() })
+}
 
 #[derive(Default)]
 pub struct SpecCopy {
@@ -18,7 +26,7 @@ impl SpecCopy {
         let changed = record.clusters.get(&keeper.cluster).filter(|cluster| self.tried.as_ref() != Some(&cluster.spec));
         let Some(cluster) = changed else { return };
         let store = async {
-            let (archive, spec) = (keeper.archive().await?, serde_json::to_value(&cluster.spec)?);
+            let (archive, spec) = (keeper.archive().await?, stored_spec(&record, &cluster.spec)?);
             let (epoch, revision) = (cluster.epoch, cluster.revision);
             blocking(move || archive.ensure_spec(epoch, revision, &spec)).await
         };

@@ -123,7 +123,7 @@ async fn take_from(
         start: end.start,
         end: round.end,
         postgres_major: cluster.postgres_major,
-        spec: serde_json::to_value(&cluster.spec)?,
+        spec: super::spec_copy::stored_spec(&keeper.nodes.consensus.record(), &cluster.spec)?,
         label: end.label,
         control: end.control,
         contents,

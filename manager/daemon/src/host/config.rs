@@ -4,6 +4,7 @@ use super::dns_config::DnsConfig;
 use super::hooks_config::HooksConfig;
 use super::mesh_config::MeshConfig;
 use super::resources_config::{ReserveConfig, check_overcommit, check_rate};
+use super::uid_range::UidRange;
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
@@ -45,6 +46,9 @@ pub struct NodeConfig {
     /// The user that Postgres and its guard run as. Needed when the daemon runs as root, and only then.
     #[serde(default)]
     pub run_as: Option<String>,
+    /// The user ids for clusters in containers, such as `1900000000-1999999999`. No other program of the host may use them.
+    #[serde(default, skip_serializing_if = "UidRange::is_default")]
+    pub uid_range: UidRange,
     /// Directories with Postgres' programs, one per major version. Default: those that Debian's packages install.
     #[serde(default)]
     pub postgres_bin: Vec<PathBuf>,
@@ -434,6 +438,10 @@ impl NodeConfig {
 
     fn check_for_members(&self) -> Result<(), String> {
         self.check_user()?;
+        if let Some(user) = users().into_iter().find(|user| self.uid_range.contains(user.uid)) {
+            let range = self.uid_range;
+            return Err(format!("uid_range = \"{range}\" includes the user {}; choose a range without users", user.name));
+        }
         if self.postgres_bin.is_empty() {
             return Err(
                 "no Postgres was found under /usr/lib/postgresql; install postgresql or set postgres_bin".to_string()

@@ -110,6 +110,11 @@ impl Layout {
         self.root.join("installations")
     }
 
+    /// The layers and root directories of images.
+    pub fn images(&self) -> PathBuf {
+        self.root.join("images")
+    }
+
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }

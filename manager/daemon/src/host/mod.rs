@@ -12,3 +12,4 @@ pub mod mesh_config;
 pub mod pace;
 pub mod resources_config;
 pub mod saved_keys;
+pub mod uid_range;

@@ -13,7 +13,6 @@ use crate::storage::Pools;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::RunAs;
 use pgstead_types::DeploymentId;
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -27,10 +26,10 @@ pub struct NodeContext {
     pub consensus: Consensus<TokioRuntime>,
     /// The pools that hold the members' volumes.
     pub storage: Pools,
-    /// The directory of Postgres' programs for each major version.
-    pub postgres: BTreeMap<u16, PathBuf>,
     /// The user that Postgres runs as. `None` means the daemon's own user.
     pub run_as: Option<RunAs>,
+    pub runtimes: crate::runtimes::Runtimes,
+    pub egress: crate::runtimes::Egress,
     /// The cgroups of the members.
     pub groups: Groups,
     /// The latest division of the host.

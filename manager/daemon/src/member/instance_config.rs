@@ -2,7 +2,8 @@
 
 use super::context::NodeContext;
 use super::killpoint::{self, When};
-use crate::host::kept_postgres;
+use super::surroundings::{self, SurroundingsError};
+use crate::member_state::durable_notes::Notes;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
@@ -10,14 +11,15 @@ use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
 use pgstead_types::report::Upstream;
 use pgstead_types::timing::TimingConfig;
-use pgstead_types::{MemberId, Step};
+use pgstead_types::Step;
 use pgstead_volumes::Volume;
-use std::collections::BTreeMap;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SetupError {
-    #[error("this node has no Postgres {major}, which the cluster runs; install it or set postgres_bin")]
-    NoPostgres { major: u16 },
+    #[error(transparent)]
+    Surroundings(#[from] SurroundingsError),
+    #[error("the node cannot save the member's state; is the disk of data_dir full?")]
+    Notes(#[source] std::io::Error),
     #[error("the record contains no {0}")]
     Unknown(String),
     #[error(transparent)]
@@ -33,19 +35,22 @@ pub fn instance_config(
     cluster: &ClusterRecord,
     member: &MemberRecord,
     volume: Option<&Volume>,
+    notes: &mut Notes,
     tls: ServerTls,
 ) -> Result<InstanceConfig, SetupError> {
     let major = converting_major(cluster, volume).unwrap_or(cluster.postgres_major);
-    let bin_dir = context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
-    let pinned = cluster.pinned_version().and_then(|version| kept_postgres::programs_of(&context.layout, version));
-    let bin_dir = pinned.filter(|_| major == cluster.postgres_major).unwrap_or(bin_dir);
+    let environment = surroundings::calc_current(context, cluster, notes.get(), major)?;
+    if cluster.user.is_some() && notes.get().environment.as_ref() != Some(&environment) {
+        notes.change(|noted| noted.environment = Some(environment.clone())).map_err(SetupError::Notes)?;
+    }
     // The full member id would make the socket paths too long. The random end of a UUIDv7 is unique enough on one node, and the guard's own
     // checks catch a collision.
     let run_dir = context.layout.run().join(member.id.short());
     // While the member has no volume, its configuration still needs a data directory. Use a placeholder path that never holds data.
     let data_dir = volume.map_or_else(|| run_dir.join("no-volume"), |volume| volume.path.join("pgdata"));
-    Ok(InstanceConfig {
-        bin_dir,
+    let config = InstanceConfig {
+        bin_dir: Default::default(),
+        container: None,
         major,
         data_dir,
         wal_dir: volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone()),
@@ -66,7 +71,8 @@ pub fn instance_config(
             args: vec!["guard".to_string()],
             cgroup: context.groups.of(member.id).ok().map(|group| group.sessions().into_path()),
         },
-    })
+    };
+    Ok(surroundings::surround(context, cluster, &environment, config)?)
 }
 
 /// The major version of a member's data, if an upgrade has made its cluster. The head is converted before the record says so, and a standby
@@ -77,23 +83,14 @@ fn converting_major(cluster: &ClusterRecord, volume: Option<&Volume>) -> Option<
     version.trim().parse().ok().filter(|major| [conversion.from_major, conversion.to_major].contains(major))
 }
 
-/// Updates the instance's configuration if the record, the volume, `settings` or `tls` have changed.
-pub fn refresh(
-    context: &NodeContext,
-    instance: &Instance,
-    cluster: &ClusterRecord,
-    member: MemberId,
-    volume: Option<&Volume>,
-    settings: BTreeMap<String, String>,
-    tls: ServerTls,
-) -> Result<(), SetupError> {
-    let member = cluster.held(member).ok_or_else(|| SetupError::Unknown(format!("member {member}")))?;
-    let wanted = InstanceConfig { settings, ..instance_config(context, cluster, member, volume, tls)? };
+/// Updates the instance's configuration if `wanted` differs from it.
+pub fn refresh(instance: &Instance, wanted: InstanceConfig) {
     let held = instance.config();
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation
         && held.major == wanted.major
         && held.bin_dir == wanted.bin_dir
+        && (held.run_as, &held.container) == (wanted.run_as, &wanted.container)
         && held.forked == wanted.forked
         && held.links == wanted.links
         && same_place;
@@ -101,7 +98,6 @@ pub fn refresh(
     if !same || held.tls != wanted.tls || held.clients != wanted.clients || held.denied != wanted.denied || !asked {
         instance.set_config(wanted);
     }
-    Ok(())
 }
 
 pub async fn postgres_runs(instance: &Instance) -> Result<bool, InstanceError> {

@@ -9,6 +9,7 @@ mod observe;
 pub mod settings_check;
 mod steps;
 mod supervise;
+mod surroundings;
 mod task;
 mod upkeep;
 

@@ -2,16 +2,17 @@
 
 use crate::member_state::instances::Instances;
 use crate::pki;
+use crate::runtimes::Runtimes;
 use pgstead_replication::import::NodeTrial;
 use pgstead_replication::instance::{ServerTls, SettingsRefused, SettingsTrial};
-use pgstead_replication::{PostgresPrograms, RunAs};
+use pgstead_types::images::Image;
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::settings::Settings;
 use pgstead_types::source_facts::CollationVersion;
 use pgstead_types::{Bytes, MemberId};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use tokio::sync::Mutex;
 
@@ -26,6 +27,9 @@ pub struct SettingsQuestion {
     /// not send it.
     #[serde(default)]
     pub database: Option<String>,
+    /// The image whose Postgres tests them, instead of the host's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<Image>,
 }
 
 /// A node's answer when a test has shown that its Postgres would start with the proposed settings.
@@ -50,6 +54,8 @@ pub struct SourceQuestion {
     pub major: u16,
     pub address: ServerAddress,
     pub collations: BTreeSet<CollationVersion>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<Image>,
 }
 
 /// The results of a [`NodeTrial`].
@@ -62,8 +68,7 @@ pub struct SourceVerdict {
 /// Tests settings with the Postgres installations of this node.
 #[derive(Clone)]
 pub struct SettingsCheck {
-    postgres: Arc<BTreeMap<u16, PathBuf>>,
-    run_as: Option<RunAs>,
+    runtimes: Runtimes,
     scratch: Arc<Path>,
     instances: Instances,
     /// Allows one check at a time, because all checks use the same scratch directory.
@@ -71,26 +76,25 @@ pub struct SettingsCheck {
 }
 
 impl SettingsCheck {
-    pub fn new(postgres: &BTreeMap<u16, PathBuf>, run_as: Option<RunAs>, scratch: &Path, instances: Instances) -> Self {
-        let (postgres, scratch) = (Arc::new(postgres.clone()), Arc::from(scratch));
-        Self { postgres, run_as, scratch, instances, turn: Arc::default() }
+    pub fn new(runtimes: Runtimes, scratch: &Path, instances: Instances) -> Self {
+        Self { runtimes, scratch: Arc::from(scratch), instances, turn: Arc::default() }
     }
 
-    /// Whether this major version of Postgres is installed on this node.
-    pub fn has(&self, major: u16) -> bool {
-        self.postgres.contains_key(&major)
+    /// Whether this node has the programs for the question.
+    pub fn has(&self, asked: &SettingsQuestion) -> bool {
+        self.runtimes.programs_for_checks(asked.image.as_ref(), asked.major).is_ok()
     }
 
     /// Tests whether Postgres would start with the settings. The error is a message for the operator who wrote them.
     pub async fn check(&self, asked: &SettingsQuestion) -> Result<SettingsAnswer, String> {
         let major = asked.major;
-        let bin_dir = self.postgres.get(&major).cloned().ok_or_else(|| format!("this node has no Postgres {major}"))?;
+        let programs = self.runtimes.programs_for_checks(asked.image.as_ref(), major)?;
         let _turn = self.turn.lock().await;
         let control = match asked.member {
             Some(member) => self.instances.control_file(member).await,
             None => None,
         };
-        let postgres = SettingsTrial { programs: PostgresPrograms::new(&bin_dir, self.run_as), major };
+        let postgres = SettingsTrial { programs, major };
         let tls = throwaway_certificate().map_err(|error| format!("the settings could not be checked: {error}"))?;
         let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {
@@ -113,13 +117,12 @@ impl SettingsCheck {
     }
 
     pub async fn check_source(&self, asked: &SourceQuestion) -> Result<SourceVerdict, String> {
-        let bin_dir =
-            self.postgres.get(&asked.major).ok_or_else(|| format!("this node has no Postgres {}", asked.major))?;
+        let programs = self.runtimes.programs_for_checks(asked.image.as_ref(), asked.major)?;
         let failed = |error: pgstead_replication::InstanceError| {
             format!("the source could not be checked: {}", crate::error_chain::chain(&error))
         };
         let _turn = self.turn.lock().await;
-        let trial = NodeTrial::new(PostgresPrograms::new(bin_dir, self.run_as), &self.scratch).map_err(failed)?;
+        let trial = NodeTrial::new(programs, &self.scratch).map_err(failed)?;
         Ok(SourceVerdict {
             replication_failure: trial.replication_failure(&asked.address).await.map_err(failed)?,
             other_collations: trial.other_collations(&asked.collations).await.map_err(failed)?,

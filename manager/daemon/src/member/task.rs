@@ -10,7 +10,7 @@ use super::steps::retry_backoff::{RETRY_LONGEST, RetryBackoff};
 use super::steps::{address_change, execute, keep_abandoned_data, start_postgres};
 use super::upkeep::refused_sessions::RefusedSessions;
 use super::upkeep::{certificates, replication_slots, roles_and_databases, volume_growth};
-use super::{context, instance_config};
+use super::{context, instance_config, surroundings};
 use crate::error_chain::chain;
 use crate::io_limits::{Limiter, MemoryStatus, Share, Wanted};
 use crate::lease;
@@ -18,7 +18,7 @@ use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
 use pgstead_agent::{Action, Next, decide, decide_while_serving};
-use pgstead_replication::{GuardEvent, Instance};
+use pgstead_replication::{GuardEvent, Instance, InstanceConfig};
 use pgstead_types::lease::RefusalAnswer;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
@@ -243,15 +243,14 @@ impl MemberTask {
         }
         let settings = self.slots.settings(cluster);
         let tls = self.certificates.calc_wanted(&self.context, record, cluster)?;
-        instance_config::refresh(
-            &self.context,
-            &self.instance,
-            cluster,
-            self.member,
-            self.volume.as_ref(),
-            settings,
-            tls,
-        )
+        let unknown = || instance_config::SetupError::Unknown(format!("member {}", self.member));
+        let (member, volume) = (cluster.held(self.member).ok_or_else(unknown)?, self.volume.as_ref());
+        let config = instance_config::instance_config(&self.context, cluster, member, volume, &mut self.notes, tls)?;
+        instance_config::refresh(&self.instance, InstanceConfig { settings, ..config });
+        if volume.is_some() {
+            surroundings::ensure_owner(&self.context, &self.instance, cluster, &mut self.notes).await?;
+        }
+        Ok(())
     }
 
     fn note_event(&mut self, cluster: &str, event: Result<GuardEvent, broadcast::error::RecvError>) {
@@ -547,6 +546,10 @@ impl MemberTask {
                 self.backoff.failed(step, error, Tick::now());
                 // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.
                 if down {
+                    // A container would keep the old mount. If its guard stays, the remount fails and says so.
+                    if self.instance.config().container.is_some() {
+                        let _ = self.instance.leave_surroundings().await;
+                    }
                     self.volume = None;
                 }
             }

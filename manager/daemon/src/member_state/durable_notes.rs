@@ -1,10 +1,14 @@
 //! A member's durable notes, above all its promise in an election. They are on the node's own disk, outside every volume.
 
 use crate::host::files;
+use pgstead_types::images::Image;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::{Environment, Runtime};
 use pgstead_types::report::{PromiseAnswer, SetBy};
 use pgstead_types::settings::{OverridesSeen, Settings};
 use pgstead_types::{Bytes, Epoch, Incarnation, MemberId, OperationId, Position, SnapshotId};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -58,6 +62,59 @@ pub struct Noted {
     /// The member's progress in the major upgrade that made its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversion: Option<pgstead_types::upgrades::ConversionSeen>,
+    /// The runtime and image of the member's guard and programs. `None` in a cluster that was never isolated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<NotedEnvironment>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_environment: Option<RefusedEnvironment>,
+    /// The uid that all of the member's files were last given to.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<u32>,
+}
+
+impl Noted {
+    /// Why Postgres did not start with the runtime or image that the cluster is changing to.
+    pub fn environment_refusal(&self, cluster: &ClusterRecord) -> Option<&String> {
+        let (refused, unproven) = self.refused_environment.as_ref().zip(cluster.unproven.as_ref())?;
+        (refused.revision == unproven.revision).then_some(&refused.why)
+    }
+}
+
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct NotedEnvironment {
+    pub runtime: Runtime,
+    pub image: Option<NotedImage>,
+}
+
+impl NotedEnvironment {
+    pub fn named(&self) -> Environment {
+        Environment { runtime: self.runtime, image: self.image.as_ref().map(|image| image.name.clone()) }
+    }
+}
+
+/// All that a member needs of its image. The record may drop an image while a member that missed a restart still runs from it.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct NotedImage {
+    pub name: String,
+    pub digest: String,
+    pub major: u16,
+    pub bin_dir: PathBuf,
+    pub variables: BTreeMap<String, String>,
+}
+
+impl From<&Image> for NotedImage {
+    fn from(image: &Image) -> Self {
+        let Image { name, digest, major, bin_dir, variables, .. } = image;
+        Self { name: name.clone(), digest: digest.clone(), major: *major, bin_dir: bin_dir.clone(), variables: variables.clone() }
+    }
+}
+
+/// A runtime or image with which Postgres did not start.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct RefusedEnvironment {
+    /// The revision that asked for it: [`pgstead_types::record::Unproven::revision`].
+    pub revision: u64,
+    pub why: String,
 }
 
 /// Settings that keep Postgres from starting on this node.

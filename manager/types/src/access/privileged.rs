@@ -1,4 +1,4 @@
-//! The parts of a spec that only an admin may set. All members of a host run as one OS user, so a setting, library, role or extension
+//! The parts of a spec that only an admin may set. Without containers, all members of a host run as one OS user, so a setting, library, role or extension
 //! that reaches a program or a file reaches the other clusters too.
 //!
 //! The lists name what is allowed, because each release of Postgres and each extension can add a way out. Each function returns a phrase
@@ -80,7 +80,27 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
     let clients = (after.gateway.clients_max > allowed).then(|| format!("a gateway.clients_max above {allowed}"));
     let is_moved = before.is_some_and(|spec| spec.project != after.project);
     let moved = is_moved.then(|| "a move to another project".to_string());
-    moved.into_iter().chain(settings).chain(roles).chain(extensions).chain(ldap).chain(clients).next()
+    moved
+        .into_iter()
+        .chain(in_runtime(before, after))
+        .chain(settings)
+        .chain(roles)
+        .chain(extensions)
+        .chain(ldap)
+        .chain(clients)
+        .next()
+}
+
+/// An owner may isolate a cluster. An image brings programs, and a destination opens the hosts' network.
+fn in_runtime(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<String> {
+    if before.is_some_and(ClusterSpec::is_isolated) && !after.is_isolated() {
+        return Some("a change to the runtime process".to_string());
+    }
+    if after.image.as_ref() != before.and_then(|spec| spec.image.as_ref()) {
+        return Some("the choice of an image".to_string());
+    }
+    let added = after.egress.iter().find(|one| before.is_none_or(|spec| !spec.egress.contains(one)));
+    added.map(|one| named("destination", &one.to_string()))
 }
 
 fn in_setting(name: &str, before: Option<&str>, value: &str) -> Option<String> {

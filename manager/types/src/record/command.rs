@@ -215,6 +215,14 @@ pub enum Command {
     BeginFleet {
         at: WallTime,
     },
+    /// Begins the format version [`super::RUNTIMES`], which the next kind needs.
+    BeginRuntimes {
+        at: WallTime,
+    },
+    Image {
+        at: WallTime,
+        change: crate::images::ImageChange,
+    },
     /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
     CreateStandby {
         at: WallTime,
@@ -417,6 +425,13 @@ pub enum ClusterChange {
     RevertSettings {
         member: MemberId,
         why: String,
+    },
+    /// Restores the previous runtime, image and settings, because `member` does not run with the new ones.
+    RevertEnvironment {
+        member: MemberId,
+        why: String,
+        /// The members that run with the new runtime or image, and are restarted.
+        switched: BTreeSet<MemberId>,
     },
     /// A member's node has removed Postgres settings that were changed outside the spec. Needs the format version [`super::SAFEGUARDS`].
     NoteOverrides {

@@ -37,7 +37,8 @@ pub use state::member::{Departed, MemberRecord, Moving, Standing};
 pub use state::minor_version;
 pub use state::operations::{EventRecord, OperationKind, OperationRecord, OperationState};
 pub use state::pending_requests::{
-    Aside, Deleted, PastSwitchover, Planned, Restart, ScheduledSwitchover, Switchover, TakesPlace, Unproven,
+    Aside, Deleted, PastSwitchover, Planned, PreviousEnvironment, Restart, ScheduledSwitchover, Switchover, TakesPlace,
+    Unproven,
 };
 pub use state::repository::{CatchUp, Drilled, Proven, RepositoryRecord, Restored};
 pub use state::secrets::{ClusterSecrets, RolePasswords};
@@ -76,7 +77,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = FLEET;
+pub const FORM: u32 = RUNTIMES;
+/// The format version for images, and for clusters that run in containers.
+pub const RUNTIMES: u32 = 11;
 /// The format version for reservations, sleep, autoscaling, and deployments in which most nodes hold only a part of the record.
 pub const FLEET: u32 = 10;
 /// The format version for standby clusters, followers, links, and upgrades of Postgres.
@@ -166,6 +169,11 @@ pub struct Record {
     pub network: NetworkSettings,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub webhooks: BTreeMap<WebhookId, Webhook>,
+    #[serde(default, skip_serializing_if = "SharedMap::is_empty")]
+    pub images: SharedMap<String, crate::images::Image>,
+    /// The highest [`ClusterRecord::user`] so far. A number is never given twice, because a lost host may still have files of it.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub users_given: u32,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -21,6 +21,7 @@ mod ports;
 mod projects;
 mod readers;
 mod recovered;
+mod runtimes;
 mod sessions;
 mod sources;
 mod upstreams;
@@ -447,6 +448,7 @@ fn a_member_is_not_held_to_less_memory_than_it_runs_with() {
         let mut cluster = world().clusters[&APP].clone();
         cluster.spec.memory = asked.map(of);
         cluster.unproven = before.map(|memory| Unproven {
+            environment: None,
             before: Default::default(),
             memory: memory.map(of),
             revision: cluster.revision,

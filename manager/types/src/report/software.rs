@@ -32,6 +32,9 @@ pub struct SoftwareSeen {
     /// The host's total memory, if the node reports it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
+    /// `None` from a node of an earlier version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub containers: Option<crate::images::ContainersSeen>,
 }
 
 /// The extensions and libraries of one Postgres installation. An empty list means that it could not be read.
@@ -111,13 +114,17 @@ impl SoftwareUsed {
 impl SoftwareSeen {
     /// The software that a member of this major version would lack on this host. Incomplete lists are not compared.
     pub fn lacks(&self, major: u16, used: &SoftwareUsed) -> Vec<Lacking> {
-        let unknown = Installation::default();
-        let installed = self.postgres.get(&major).unwrap_or(&unknown);
+        self.postgres.get(&major).unwrap_or(&Installation::default()).lacks(&self.locales, used)
+    }
+}
+
+impl Installation {
+    pub(crate) fn lacks(&self, locales: &BTreeSet<String>, used: &SoftwareUsed) -> Vec<Lacking> {
         let is_whole = |listed: usize| (1..NAMES_MAX).contains(&listed);
         let mut lacking = Vec::new();
-        if is_whole(installed.extensions.len()) {
+        if is_whole(self.extensions.len()) {
             lacking.extend(used.extensions.iter().filter_map(|(name, version)| {
-                let has = installed.extensions.get(name);
+                let has = self.extensions.get(name);
                 let serves = has.is_some_and(|has| !is_newer(version, has));
                 (!serves).then(|| Lacking::Extension {
                     name: name.clone(),
@@ -126,12 +133,12 @@ impl SoftwareSeen {
                 })
             }));
         }
-        if is_whole(installed.libraries.len()) {
-            let missing = used.libraries.difference(&installed.libraries);
+        if is_whole(self.libraries.len()) {
+            let missing = used.libraries.difference(&self.libraries);
             lacking.extend(missing.map(|name| Lacking::Library { name: name.clone() }));
         }
-        if is_whole(self.locales.len()) {
-            let missing = used.locales.difference(&self.locales).filter(|name| !is_built_in(name));
+        if is_whole(locales.len()) {
+            let missing = used.locales.difference(locales).filter(|name| !is_built_in(name));
             lacking.extend(missing.map(|name| Lacking::Locale { name: name.clone() }));
         }
         lacking

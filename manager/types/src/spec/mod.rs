@@ -16,6 +16,7 @@ mod owned_settings;
 mod project;
 mod regions;
 mod resources;
+mod runtime;
 mod spread;
 pub mod tls;
 
@@ -50,6 +51,7 @@ pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MA
 pub use names::check_name;
 pub use project::DEFAULT_PROJECT;
 pub use resources::{CPU_LIMIT_MIN, SHARE_WEIGHT_MAX};
+pub use runtime::{BadDestination, Destination, DestinationHost, EGRESS_MAX, Environment, Runtime};
 
 /// The role that consumers of logical slots log in as. No user can make one of that name: the prefix
 /// `pgstead_` is reserved.
@@ -94,6 +96,15 @@ pub struct ClusterSpec {
     /// The major version of Postgres. Without it, placement chooses the newest that enough nodes have.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub postgres: Option<u16>,
+    /// What surrounds each member's Postgres. Default: `container` with an image, and otherwise `process`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub runtime: Option<Runtime>,
+    /// The name of the image that members run from. Without one, they run from their hosts' packages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// The destinations that an isolated Postgres may connect to, besides those that pgstead itself needs.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub egress: BTreeSet<Destination>,
     /// The locale for `initdb`, and therefore the default of all databases.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub locale: Option<String>,
@@ -243,6 +254,9 @@ impl ClusterSpec {
             database: app(),
             owner: app(),
             postgres: None,
+            runtime: None,
+            image: None,
+            egress: BTreeSet::new(),
             locale: None,
             encoding: None,
             on_leader_crash: OnLeaderCrash::default(),
@@ -403,6 +417,7 @@ impl ClusterSpec {
             (Durability::Strict | Durability::Available | Durability::Asynchronous, _) => {}
         }
         self.check_warm()?;
+        self.check_runtime()?;
         self.check_survive()?;
         self.check_creation()?;
         self.window()?;

@@ -133,6 +133,7 @@ pub mod tests {
     pub fn config(major: u16) -> InstanceConfig {
         InstanceConfig {
             bin_dir: PathBuf::new(),
+            container: None,
             major,
             data_dir: PathBuf::new(),
             wal_dir: None,

@@ -69,7 +69,7 @@ impl SettingsTrial {
         control: Option<Vec<u8>>,
         tls: ServerTls,
     ) -> Result<SettingsChecked, SettingsRefused> {
-        let owner = self.programs.user();
+        let (programs, owner) = (self.programs.clone().with_directory(directory), self.programs.user());
         let made = directory.to_path_buf();
         on_disk("make", directory, move || {
             atomic_files::remove_directory(&made)?;
@@ -88,7 +88,7 @@ impl SettingsTrial {
                 "--encoding=UTF8",
                 "--auth=reject",
             ];
-            let run = self.programs.command(Program::Initdb, args.map(str::to_string));
+            let run = programs.command(Program::Initdb, args.map(str::to_string));
             run.deadline(INITDB_TIME_MAX).output().await.map_err(InstanceError::from)?;
         }
         let text = render(settings);
@@ -112,13 +112,13 @@ impl SettingsTrial {
         .await?;
         // Postgres computes `shared_memory_size` only after it has processed all other settings, and before it allocates memory.
         let args = ["-C", "shared_memory_size", "-D", &data_dir.to_string_lossy()].map(str::to_string);
-        let run = self.programs.command(Program::Postgres, args).deadline(CHECK_TIME_MAX);
+        let run = programs.command(Program::Postgres, args).deadline(CHECK_TIME_MAX);
         let mebibytes = match run.output().await {
             Ok(output) => output.stdout.trim().parse::<u64>().unwrap_or_default(),
             Err(RunError::Failed { stderr, .. }) => return Err(SettingsRefused::Refused(extract_error_text(&stderr))),
             Err(error) => return Err(InstanceError::from(error).into()),
         };
-        let run = self.programs.command(Program::Postgres, ["--describe-config".to_string()]);
+        let run = programs.command(Program::Postgres, ["--describe-config".to_string()]);
         let described = run.deadline(CHECK_TIME_MAX).output().await.map_err(InstanceError::from)?.stdout;
         let at_start = described.lines().filter_map(|line| {
             let mut columns = line.split('\t');

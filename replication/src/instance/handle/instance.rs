@@ -85,8 +85,8 @@ impl Instance {
     pub fn config(&self) -> Arc<InstanceConfig> {
         Arc::clone(&self.config.lock().unwrap_or_else(PoisonError::into_inner))
     }
-    /// Replaces the incarnation, settings or certificates. [`Instance::reload`] applies them to a running Postgres. The directories, the
-    /// port and the OS user must stay the same.
+    /// Replaces the incarnation, settings or certificates. [`Instance::reload`] applies them to a running Postgres. The directories and the
+    /// port must stay the same. The OS user and the container may change only after [`Instance::leave_surroundings`].
     pub fn set_config(&self, config: InstanceConfig) {
         *self.config.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(config);
     }
@@ -113,7 +113,7 @@ impl Instance {
         let mut guard = self.guard.lock().await;
         let config = self.config();
         let (run_dir, data_dir) = (&config.run_dir, &config.data_dir);
-        let fresh = GuardClient::spawn(&config.guard, &config.owner(), run_dir, data_dir, self.events.clone()).await?;
+        let fresh = config.programs().spawn_guard(&config.guard, run_dir, data_dir, self.events.clone()).await?;
         *guard = Some(fresh.clone());
         Ok(fresh)
     }
@@ -147,6 +147,9 @@ impl Instance {
     }
     /// The OS users that may log in as the superuser through the Unix socket: Postgres' user and the daemon's.
     pub(crate) async fn local_users(&self) -> Result<Vec<String>, InstanceError> {
+        if self.config().container.is_some() {
+            return Ok(vec![crate::container::Confinement::USER_NAME.to_string(), "root".to_string()]);
+        }
         let look_up = || async {
             let mut names = vec![crate::run::name_of(self.config().owner().uid).await?];
             let mine = crate::run::name_of(RunAs::myself().uid).await?;

@@ -1,7 +1,7 @@
 //! Reads the versions of the running Postgres and of the installed programs, and checks that the required programs exist.
 
 use crate::instance::{Instance, InstanceError};
-use crate::postgres_programs::{PostgresPrograms, Program};
+use crate::postgres_programs::Program;
 use std::time::Duration;
 
 /// The programs that [`Instance::check_binaries`] requires in `bin_dir`.
@@ -34,7 +34,7 @@ impl Instance {
     /// Checks that every required Postgres program exists and has the cluster's major version.
     pub async fn check_binaries(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        let programs = PostgresPrograms::new(&config.bin_dir, None);
+        let programs = config.programs();
         for program in PROGRAMS {
             let path = programs.file_of(program);
             if !path.is_file() {
@@ -58,7 +58,7 @@ impl Instance {
 
     /// The `server_version_num` of the installed `postgres` program. `None` if its version is not numeric, as in a beta.
     pub(crate) async fn version(&self) -> Result<Option<u32>, InstanceError> {
-        let programs = PostgresPrograms::new(&self.config().bin_dir, None);
+        let programs = self.config().programs();
         let output = programs
             .command(Program::Postgres, ["--version".to_string()])
             .deadline(Duration::from_secs(10))

@@ -55,6 +55,10 @@ impl Instance {
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
         let _changing = self.changing.lock().await;
         let config = self.config();
+        // A container keeps the mounts that it was started with. Since then, the volume may have been mounted anew.
+        if config.container.is_some() && self.guard_status().await?.is_some_and(|status| status.tree_empty) {
+            self.quit_guard().await?;
+        }
         let guard = self.ensure_guard().await?;
         if guard.status().await?.postmaster.is_some() {
             return Ok(Started::Already);
@@ -195,6 +199,20 @@ impl Instance {
     /// Makes the guard exit. This is for a stopped member that is being removed.
     pub async fn release_guard(&self) -> Result<(), InstanceError> {
         end_leftover_upgrade(&self.config()).await?;
+        if self.config().container.is_some() {
+            kill_leftover_programs(&self.config()).await?;
+        }
+        self.quit_guard().await
+    }
+
+    /// Ends the guard and all programs of a stopped member, before it gets another OS user or container, or its volume is mounted anew.
+    pub async fn leave_surroundings(&self) -> Result<(), InstanceError> {
+        self.must_be_down().await?;
+        kill_leftover_programs(&self.config()).await?;
+        self.quit_guard().await
+    }
+
+    async fn quit_guard(&self) -> Result<(), InstanceError> {
         if let Some(guard) = self.guard_if_any().await {
             guard.quit().await?;
         }

@@ -3,6 +3,7 @@
 
 pub mod addresses;
 pub mod collations;
+pub mod dependencies;
 pub mod health;
 pub mod hot_blocks;
 pub mod probe;

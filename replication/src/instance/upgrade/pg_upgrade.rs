@@ -26,14 +26,16 @@ pub(super) async fn run(old: &InstanceConfig, staged: &InstanceConfig, superuser
         format!("--username={superuser}"),
     ];
     args.push(format!("--socketdir={}", old.run_dir.display()));
-    for (side, config) in [("old", old), ("new", staged)] {
-        args.extend([format!("--{side}-bindir={}", config.bin_dir.display()), format!("--{side}-port={PORT}")]);
+    let mut programs = staged.programs();
+    let old_bin_dir = programs.admit_old_version(&old.programs());
+    for (side, config, bin_dir) in [("old", old, &old_bin_dir), ("new", staged, &staged.bin_dir)] {
+        args.extend([format!("--{side}-bindir={}", bin_dir.display()), format!("--{side}-port={PORT}")]);
         // The search for left-over programs needs the directory as a word of its own.
         args.extend([format!("--{side}-datadir"), config.data_dir.to_string_lossy().into_owned()]);
     }
     // pg_ctl puts the servers into sessions of their own, so they would survive pg_upgrade.
     let mut servers = QuitOnDrop(vec![old.data_dir.clone(), staged.data_dir.clone()]);
-    let run = staged.programs().command(Program::PgUpgrade, args).in_directory(&old.work_dir()).errors_on_stdout();
+    let run = programs.command(Program::PgUpgrade, args).in_directory(&old.work_dir()).errors_on_stdout();
     let run = run.session_options(session_options::options(old.major, LoginRole::Superuser));
     match run.deadline(STEP_TIME_MAX).output().await {
         Ok(_) => servers.0.clear(),

@@ -51,9 +51,11 @@ impl Instance {
         );
         let mut obstacles = session.rows(doing, &unused).await?;
         for plugin in session.run(doing, &format!("SELECT DISTINCT plugin {LOGICAL} AND plugin <> 'pgoutput'")).await? {
-            let asked = config.of_version(new).programs().command(Program::PgConfig, ["--pkglibdir".to_string()]);
-            let libraries = asked.output().await.map_err(InstanceError::from)?.stdout;
-            if !pgstead_nofollow::exists(Path::new(libraries.trim()).join(&plugin).with_extension("so")) {
+            let programs = config.of_version(new).programs();
+            let libraries = programs.query(Program::PgConfig, "--pkglibdir").await.map_err(InstanceError::from)?;
+            if !pgstead_nofollow::exists(
+                programs.on_host(Path::new(libraries.trim())).join(&plugin).with_extension("so"),
+            ) {
                 let problem = format!("a logical slot uses the plugin {plugin}, which Postgres {} lacks", new.major);
                 obstacles.push(Obstacle::new(problem, "install it on every node of the cluster, or drop the slot"));
             }

@@ -5,6 +5,7 @@
 
 use super::outcome::UpgradeError;
 use crate::atomic_files::{self, Survives};
+use crate::container::{Container, ImageRoot};
 use crate::instance::data_directory::{mark_complete, mark_partial};
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::disk::slot_copies_file::slot_copies_path;
@@ -23,6 +24,9 @@ use std::path::{Path, PathBuf};
 pub struct NewVersion {
     pub bin_dir: PathBuf,
     pub major: u16,
+    /// The image that has `bin_dir`, for a member that runs from one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageRoot>,
 }
 
 /// The result of a conversion. It is equal on the head and on every member that has applied its delta.
@@ -48,8 +52,9 @@ pub(super) struct LeftToDo {
 }
 
 impl InstanceConfig {
-    pub(super) fn of_version(&self, new: &NewVersion) -> Self {
-        Self { bin_dir: new.bin_dir.clone(), major: new.major, ..self.clone() }
+    pub fn of_version(&self, new: &NewVersion) -> Self {
+        let container = self.container.clone().map(|held| Container { image: new.image.clone(), ..held });
+        Self { container, bin_dir: new.bin_dir.clone(), major: new.major, ..self.clone() }
     }
     /// Describes the new version's data directory before the exchange.
     pub(super) fn staged(&self, new: &NewVersion) -> Self {

@@ -15,12 +15,12 @@ fn pinned(version: &str) -> NewVersion {
     let target = Path::new(env!("CARGO_MANIFEST_DIR")).join("../target").canonicalize().unwrap();
     let bin_dir = target.join("postgres").join(version).join("bin");
     assert!(bin_dir.exists(), "{} is missing; run scripts/pinned-postgres.sh {version}", bin_dir.display());
-    NewVersion { bin_dir, major: version[..2].parse().unwrap() }
+    NewVersion { bin_dir, major: version[..2].parse().unwrap(), image: None }
 }
 
 /// Gives a member without data this version, and `wal_level = logical`.
 fn on_version(member: Member, version: &str) -> Member {
-    let (NewVersion { bin_dir, major }, held) = (pinned(version), (*member.instance.config()).clone());
+    let (NewVersion { bin_dir, major, .. }, held) = (pinned(version), (*member.instance.config()).clone());
     member.instance.set_config(InstanceConfig { bin_dir, major, logical_replication: true, ..held });
     member
 }

@@ -73,7 +73,7 @@ async fn a_cancelled_conversion_to_a_newer_postgres_leaves_nothing_behind() {
 /// The pinned Postgres 15 has no ICU, so this test uses Debian's two builds, whose versions of ICU differ.
 #[tokio::test]
 async fn a_changed_collation_of_a_newer_postgres_is_refused_or_reindexed() {
-    let (cluster, new) = (Cluster::new(), NewVersion { bin_dir: newer_postgres(), major: 17 });
+    let (cluster, new) = (Cluster::new(), NewVersion { bin_dir: newer_postgres(), major: 17, image: None });
     let fork = cluster.leader(1, &[], 0).await;
     fork.instance.ensure_internal_roles().await.unwrap();
     let objects = "CREATE EXTENSION amcheck; CREATE TABLE words (word text COLLATE \"und-x-icu\" PRIMARY KEY); \

@@ -123,7 +123,8 @@ fn a_single_member_restarts_by_an_epoch_of_its_own() {
 /// A restart after `max_connections` has changed. `higher` says whether the leader reports a higher value than the spec's.
 fn restarts_for_connections(higher: Option<bool>, remaining: &[&str]) -> World {
     let world = three().restart(remaining, None).recorded(|record| {
-        record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: record.revision });
+        record.unproven =
+            Some(Unproven { before: Settings::new(), memory: None, revision: record.revision, environment: None });
     });
     let revision = world.record.revision;
     let of = |is_so: bool| is_so.then(|| "max_connections".to_string()).into_iter().collect();

@@ -3,6 +3,7 @@
 use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;
 use pgstead_types::settings::PostgresVersions;
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 /// How long to wait after a version could not be read, for example while a package upgrade replaces the `postgres` binary.
@@ -12,8 +13,8 @@ const ASK_AGAIN: Duration = Duration::from_secs(10);
 pub struct VersionWatch {
     /// The version of the running server, cached for one generation of the configuration. Every start increases the generation.
     running: Option<(u64, String)>,
-    /// The installed version, cached for one modification time of the `postgres` binary.
-    installed: Option<(Option<SystemTime>, String)>,
+    /// The installed version, cached for one path and modification time of the `postgres` binary.
+    installed: Option<((PathBuf, Option<SystemTime>), String)>,
     failed_at: Option<Tick>,
 }
 
@@ -35,7 +36,8 @@ impl VersionWatch {
             _ => instance.running_version().await?,
         };
         self.running = Some((generation, running.clone()));
-        let modified = tokio::fs::metadata(instance.server_program()).await.and_then(|file| file.modified()).ok();
+        let program = instance.server_program();
+        let modified = (program.clone(), tokio::fs::metadata(program).await.and_then(|file| file.modified()).ok());
         let installed = match &self.installed {
             Some((of, version)) if *of == modified => version.clone(),
             _ => instance.installed_version().await?,

@@ -19,6 +19,7 @@ use pgstead_volumes::{
     Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeError,
     VolumeTags,
 };
+use crate::member::surroundings::SurroundingsError;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -39,6 +40,10 @@ pub enum ExecuteError {
     Instance(#[from] InstanceError),
     #[error(transparent)]
     Setup(#[from] SetupError),
+    #[error(transparent)]
+    Surroundings(#[from] SurroundingsError),
+    #[error("cannot load the filter for the cluster's connections")]
+    Egress(#[from] crate::host::command::ToolError),
     #[error(transparent)]
     Volume(#[from] VolumeError),
     #[error(transparent)]
@@ -118,8 +123,14 @@ impl Executor<'_> {
     }
 
     async fn run(&mut self, action: &Action) -> Result<(), ExecuteError> {
+        if matches!(action, Action::InitDatabase { .. } | Action::AdoptData { .. } | Action::Clone { .. }) {
+            self.ensure_environment().await?;
+        }
         match action {
-            Action::CreateVolume => self.create_volume().await,
+            Action::CreateVolume => {
+                self.note(|noted| noted.owner = None)?;
+                self.create_volume().await
+            }
             Action::InitDatabase { .. } => {
                 if let Some(from) = &self.cluster.restored {
                     return self.restore(from).await.map_err(ExecuteError::Restore);
@@ -145,7 +156,7 @@ impl Executor<'_> {
             Action::Rewind { from, epoch, .. } => self.rewind(*from, *epoch).await,
             Action::StartStandby { access, alone, restarts } => {
                 self.copy_slots().await;
-                self.start(StartAs { access: *access, alone: *alone }, *restarts).await
+                self.start_or_go_back(StartAs { access: *access, alone: *alone }, *restarts).await
             }
             Action::SavePromise { epoch } => {
                 self.open_far_connections();
@@ -371,10 +382,8 @@ impl Executor<'_> {
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
         let backups = &self.context.backups;
-        backups
-            .restores
-            .run(&backups.nodes, self.instance, self.cluster, from, repository, &self.context.postgres)
-            .await
+        let old_version = |of, major| self.version_before_upgrade(of, major);
+        backups.restores.run(&backups.nodes, self.instance, self.cluster, from, repository, &old_version).await
     }
 
     async fn adopt_data(&self) -> Result<(), ExecuteError> {

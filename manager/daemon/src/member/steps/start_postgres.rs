@@ -10,7 +10,7 @@ use pgstead_replication::{Instance, InstanceError};
 use pgstead_types::Tick;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
-use pgstead_types::settings::{Settings, SettingsSeen};
+use pgstead_types::settings::{ENVIRONMENT, Settings, SettingsSeen};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -93,10 +93,12 @@ impl SettingsWatch {
         }
         let asked = cluster.spec.effective_settings();
         let refused = notes.get().refused.as_ref().filter(|refused| refused.settings == asked);
-        let refused = refused.map(|refused| refused.why.clone());
+        let refused = notes.get().environment_refusal(cluster).or(refused.map(|refused| &refused.why)).cloned();
+        let is_behind = notes.get().environment.as_ref().is_some_and(|held| held.named() != cluster.spec.environment());
+        let environment = BTreeSet::from_iter(is_behind.then(|| ENVIRONMENT.to_string()));
         let versions = self.versions.look(instance).await;
         if refused.is_some() {
-            return Some(SettingsSeen { refused, versions, ..SettingsSeen::default() });
+            return Some(SettingsSeen { refused, versions, waiting: environment, ..SettingsSeen::default() });
         }
         let loaded = instance.has_loaded_config();
         let generation = instance.generation();
@@ -118,7 +120,8 @@ impl SettingsWatch {
             }
         }
         // Report the settings that need a restart only if Postgres was asked about the current generation of its configuration files.
-        let (known, waiting, higher) = self.waiting.clone()?;
+        let (known, mut waiting, higher) = self.waiting.clone()?;
+        waiting.extend(environment);
         (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None, versions })
     }
 }

@@ -7,6 +7,9 @@ use pgstead_replication::instance::{self as postgres, ChangedCollations, NewVers
 use pgstead_types::report::CleanStop;
 use pgstead_types::upgrades::{Conversion, ConversionSeen, Converted, ConvertedData, Survey, UpgradeStage};
 use pgstead_types::{Bytes, Lsn, Position};
+use crate::member::surroundings;
+use anyhow::Context;
+use pgstead_types::ClusterId;
 use std::time::Duration;
 
 /// How long the old leader waits for the consumers of its logical slots. The controller allows 10 s for this and the stop.
@@ -16,9 +19,22 @@ impl<'a> Executor<'a> {
     fn conversion(&self) -> Result<(&'a Conversion, NewVersion), SetupError> {
         let conversion =
             self.cluster.conversion.as_deref().ok_or_else(|| SetupError::Unknown("upgrade".to_string()))?;
-        let major = conversion.to_major;
-        let bin_dir = self.context.postgres.get(&major).cloned().ok_or(SetupError::NoPostgres { major })?;
-        Ok((conversion, NewVersion { bin_dir, major }))
+        let image = conversion.images.as_ref().map(|(_, to)| to);
+        Ok((conversion, surroundings::version_of(self.context, image, conversion.to_major)?))
+    }
+
+    /// The programs that replay a backup of the cluster `of`, from before its upgrade.
+    pub(super) fn version_before_upgrade(&self, of: ClusterId, major: u16) -> anyhow::Result<NewVersion> {
+        if self.cluster.spec.image.is_none() {
+            let missing = || format!("the backup is from before an upgrade; install Postgres {major} on this host too");
+            return self.context.runtimes.version(None, major).with_context(missing);
+        }
+        let record = self.context.consensus.record();
+        let own = record.clusters.get(&of).and_then(|kept| record.image_of(&kept.spec));
+        let newest = || record.images.values().filter(|image| image.major == major).max_by_key(|image| image.added_at);
+        let image = own.or_else(newest);
+        let image = image.with_context(|| format!("the backup is from before an upgrade; add an image of Postgres {major}"))?;
+        Ok(surroundings::version_of(self.context, Some(&image.name), major)?)
     }
 
     fn note_conversion(&mut self, change: impl FnOnce(&mut ConversionSeen)) -> Result<(), ExecuteError> {

@@ -3,8 +3,9 @@
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use crate::member_state::durable_notes::Notes;
+use crate::member::surroundings;
 use pgstead_replication::Instance;
-use pgstead_replication::instance::{NewVersion, UpgradeError};
+use pgstead_replication::instance::{UpgradeError};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::upgrades::{ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};
@@ -74,8 +75,7 @@ impl UpgradeWatch {
                     instance.online_obstacles().await.map(|obstacles| (Vec::new(), obstacles))
                 }
                 (UpgradeStage::Preparing, PostgresSeen::Primary(_)) => {
-                    let major = upgrade.asked.to_major;
-                    let new = NewVersion { bin_dir: context.postgres.get(&major)?.clone(), major };
+                    let new = surroundings::version_of(context, upgrade.image.as_ref(), upgrade.asked.to_major).ok()?;
                     instance.leader_obstacles(&new).await.map(|obstacles| (Vec::new(), obstacles))
                 }
                 (UpgradeStage::Sealing, PostgresSeen::Down { clean: Some(_) }) => {

@@ -4,6 +4,7 @@ use crate::ids::{ClusterId, NodeId};
 use crate::links::{Link, LinkEnd};
 use crate::record::{ClusterRecord, Deployment, Record, Source};
 use crate::secret::Secret;
+use crate::server_address::ServerAddress;
 use crate::trust::authority::Rotation;
 use crate::trust::deployment::DeploymentTrust;
 use crate::trust::lock_out::{FollowUp, LockOuts};
@@ -22,6 +23,7 @@ pub(super) fn settings(record: &Record) -> Record {
         deployment: record.deployment.clone().map(without_secrets),
         removed_nodes: record.removed_nodes.clone(),
         form: record.form,
+        images: record.images.clone(),
         keepers: record.keepers.clone(),
         network: record.network.clone(),
         trust: DeploymentTrust {
@@ -98,13 +100,13 @@ pub(super) fn copy_attachments(record: &mut Record, from: &Record) {
     record.links.clone_from(&from.links);
 }
 
-/// A member needs only the name of the link's role. The logins would open the link's other end.
+/// A member needs only the name of the link's role, and the hosts that its filter must admit. The logins would open the link's other end.
 fn without_logins(link: &Link) -> Link {
-    let from = match link.from {
-        LinkEnd::Cluster(id) => id,
-        LinkEnd::Server(_) => link.to,
+    let from = match &link.from {
+        LinkEnd::Cluster(id) => LinkEnd::Cluster(*id),
+        LinkEnd::Server(server) => LinkEnd::Server(ServerAddress { hosts: server.hosts.clone(), ..Default::default() }),
     };
-    Link { from: LinkEnd::Cluster(from), secret: Secret::default(), ..link.clone() }
+    Link { from, secret: Secret::default(), ..link.clone() }
 }
 
 fn pick<'a, K: Ord + Clone + 'a, V: Clone>(all: &BTreeMap<K, V>, keys: impl Iterator<Item = &'a K>) -> BTreeMap<K, V> {

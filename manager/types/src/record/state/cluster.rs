@@ -28,6 +28,9 @@ pub struct ClusterRecord {
     pub lifecycle: Lifecycle,
     pub ports: ClusterPorts,
     pub postgres_major: u16,
+    /// The number of the cluster's own OS user within each node's `uid_range`, from 1. It is set when the cluster is first isolated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<u32>,
     pub secrets: ClusterSecrets,
     /// Postgres' system identifier, known from the first promotion on. Once it is set, no member runs `initdb` for this cluster.
     pub system_identifier: Option<String>,

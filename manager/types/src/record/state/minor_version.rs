@@ -31,7 +31,8 @@ impl MinorVersion {
 
     /// The versions whose copies the hosts must keep for this cluster.
     pub fn needed(&self) -> impl Iterator<Item = &String> {
-        let running = self.running().into_iter().flat_map(|upgrade| [&upgrade.from, &upgrade.to]);
+        let running = self.running().filter(|upgrade| upgrade.image.is_none());
+        let running = running.into_iter().flat_map(|upgrade| [&upgrade.from, &upgrade.to]);
         self.pinned.iter().chain(self.upgraded.iter().map(|(from, _)| from)).chain(running)
     }
 }
@@ -42,6 +43,9 @@ pub struct MinorUpgrade {
     pub operation: OperationId,
     pub from: String,
     pub to: String,
+    /// The image that has `to`, for a cluster that runs from an image. No copies are kept or pinned then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// `to` is a kept copy, not the installed version.
     pub undo: bool,
     pub fork: ClusterId,

@@ -6,7 +6,7 @@ use crate::hooks::AnnouncedStop;
 use crate::ids::{ClusterId, MemberId, OperationId};
 use crate::position::Epoch;
 use crate::settings::Settings;
-use crate::spec::ClusterSpec;
+use crate::spec::{ClusterSpec, Destination, Environment};
 use crate::spec_values::memory::MemorySize;
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
@@ -112,6 +112,18 @@ pub struct Unproven {
     pub memory: Option<MemorySize>,
     /// The cluster revision that recorded the new settings. A member's report from an older revision cannot show that they work.
     pub revision: u64,
+    /// Set if the runtime or the image has changed too.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub environment: Option<PreviousEnvironment>,
+}
+
+/// The last runtime and image that all members ran with.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct PreviousEnvironment {
+    pub environment: Environment,
+    pub egress: BTreeSet<Destination>,
+    /// The operation that asked for the change. A restart back to this environment runs under it too.
+    pub operation: OperationId,
 }
 
 impl Unproven {

@@ -161,6 +161,8 @@ impl Record {
             Command::Source { at, cluster, change } => self.change_source(*at, *cluster, change)?,
             Command::BeginMoving { at } => self.begin_moving(*at)?,
             Command::BeginFleet { at } => self.begin_fleet(*at)?,
+            Command::BeginRuntimes { at } => self.begin_runtimes(*at)?,
+            Command::Image { at, change } => self.change_images(*at, change)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
             }
@@ -251,6 +253,9 @@ impl Record {
         self.check_repositories(&cluster.spec)?;
         self.check_change_in_project(&before, change)?;
         self.check_members_in(&cluster.spec, added)?;
+        if (cluster.spec.runtime, &cluster.spec.image) != (before.spec.runtime, &before.spec.image) {
+            self.admit_runtime(&mut cluster)?;
+        }
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.settle_extras(&mut outcome);
         cluster.drop_invalid_upstreams();

@@ -196,6 +196,9 @@ impl ClusterRecord {
                 Ok(())
             }
             ClusterChange::RevertSettings { member, why } => self.revert_settings(*member, why, outcome),
+            ClusterChange::RevertEnvironment { member, why, switched } => {
+                self.revert_environment(*member, why, switched, outcome)
+            }
             ClusterChange::NoteOverrides { member, seen } => self.note_overrides(*member, seen, outcome),
             ClusterChange::SettleSettings { settings } => self.settle_settings(*settings),
             ClusterChange::RestartMember { member } => {

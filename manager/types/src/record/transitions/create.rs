@@ -91,6 +91,7 @@ impl Record {
             lifecycle: Lifecycle::Active,
             ports,
             postgres_major: new.postgres_major,
+            user: None,
             secrets: new.secrets.clone(),
             system_identifier: None,
             members: new.members.iter().map(|member| (member.id, member.clone())).collect(),
@@ -131,6 +132,7 @@ impl Record {
             overrides: Default::default(),
             sessions: None,
         };
+        self.admit_runtime(&mut record)?;
         if self.knows_sessions() {
             record.keep_sessions();
         }

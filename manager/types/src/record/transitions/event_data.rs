@@ -113,7 +113,7 @@ fn subject(kind: &str, change: &ClusterChange, before: &ClusterRecord) -> Option
         ) => Some(*to),
         ("member_rebuilt", Change::Rebuild { member, .. })
         | ("incarnation_adopted", Change::AdoptIncarnation { member, .. })
-        | ("settings_reverted", Change::RevertSettings { member, .. })
+        | ("settings_reverted", Change::RevertSettings { member, .. } | Change::RevertEnvironment { member, .. })
         | ("settings_overridden" | "durability_degraded" | "may_have_lost", Change::NoteOverrides { member, .. })
         | ("member_leaving", Change::MarkLeaving { member, .. })
         | ("member_removed", Change::RemoveMember { member, .. })

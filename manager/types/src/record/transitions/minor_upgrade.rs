@@ -5,13 +5,13 @@ use crate::ids::OperationId;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::minor_version::{MinorChange, MinorPhase, MinorUpgrade, version_numbers};
-use crate::record::{OperationKind, Record, Refusal};
+use crate::record::{OperationKind, Record, Refusal, Restart};
 
 impl ClusterRecord {
     /// The kept version that members start from. A major upgrade outdates the pin that its fork has inherited.
     pub fn pinned_version(&self) -> Option<&str> {
         let fits = |version: &&str| version_numbers(version).is_some_and(|(major, _)| major == self.postgres_major);
-        self.planned.minor.pinned.as_deref().filter(fits)
+        self.planned.minor.pinned.as_deref().filter(fits).filter(|_| self.spec.image.is_none())
     }
 
     pub(crate) fn change_minor(&mut self, change: &MinorChange, outcome: &mut Outcome) -> Result<(), Refusal> {
@@ -33,7 +33,11 @@ impl ClusterRecord {
             MinorChange::Restart { operation } => {
                 let upgrade = self.advance_minor(*operation, MinorPhase::Rehearsed, MinorPhase::Restarting)?;
                 let restart = upgrade.restart.ok_or_else(|| conflict("only a rehearsal was requested"))?;
+                let image = upgrade.image.clone();
                 self.planned.minor.pinned = upgrade.pin();
+                if image.is_some() {
+                    self.change_environment(restart, (self.spec.runtime, image), outcome);
+                }
                 self.request_restart(restart, outcome)?;
             }
             MinorChange::End { operation, failure } => {
@@ -84,10 +88,13 @@ impl ClusterRecord {
         upgrade.phase = MinorPhase::Ended;
         if failure.is_some() {
             minor.pinned.clone_from(&upgrade.fallback);
-        } else if upgrade.restart.is_some() && !upgrade.undo {
+        } else if upgrade.restart.is_some() && !upgrade.undo && upgrade.image.is_none() {
             minor.upgraded = Some((upgrade.from.clone(), upgrade.to.clone()));
         }
-        if let Some(restart) = self.restart.take_if(|restart| Some(restart.operation) == upgrade.restart) {
+        // With an image, the restart itself goes back to the previous one.
+        let is_cut_short =
+            |restart: &mut Restart| Some(restart.operation) == upgrade.restart && upgrade.image.is_none();
+        if let Some(restart) = self.restart.take_if(is_cut_short) {
             self.switchover.take_if(|switchover| switchover.for_restart);
             outcome.also_end.push((restart.operation, failure.clone()));
         }
@@ -111,6 +118,7 @@ impl Record {
             return new.planned.minor.pinned.clone_from(&minor.pinned);
         };
         (new.planned.minor.pinned, new.planned.minor.rehearses) = (upgrade.pin(), Some(upgrade.operation));
+        new.spec.image = upgrade.image.clone().or(new.spec.image.take());
         if upgrade.phase == MinorPhase::Forking {
             upgrade.phase = MinorPhase::Rehearsing;
             source.revision += 1;

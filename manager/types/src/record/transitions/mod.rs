@@ -40,6 +40,7 @@ pub(super) mod quorum_recovery;
 mod quotas;
 mod recreated_objects;
 mod rollback;
+mod runtimes;
 mod seal;
 mod serving_nodes;
 mod sessions;

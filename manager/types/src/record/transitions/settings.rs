@@ -51,6 +51,8 @@ impl ClusterRecord {
         let spec = asked.spec;
         self.check_active()?;
         spec.check().map_err(|error| conflict(error.to_string()))?;
+        let same_environment = (self.spec.runtime, &self.spec.image) == (spec.runtime, &spec.image);
+        self.change_environment(operation, (spec.runtime, spec.image.clone()), outcome);
         let before = std::mem::replace(&mut self.spec.settings, spec.settings.clone());
         let memory = std::mem::replace(&mut self.spec.memory, spec.memory);
         let differences = changed(&before, &spec.settings);
@@ -63,6 +65,7 @@ impl ClusterRecord {
             && memory == self.spec.memory
             && window == self.spec.maintenance_window
             && same_objects
+            && same_environment
         {
             return Err(conflict("settings, roles and databases already match the request; nothing was changed"));
         }
@@ -102,7 +105,7 @@ impl ClusterRecord {
         }
         if before != self.spec.settings || memory != self.spec.memory {
             let revision = self.revision + 1;
-            self.unproven.get_or_insert(Unproven { before, memory, revision }).revision = revision;
+            self.unproven.get_or_insert(Unproven { before, memory, revision, environment: None }).revision = revision;
         }
         match asked.restart {
             Some(RestartWhen::Now) => self.begin_restart(operation)?,
@@ -136,7 +139,7 @@ impl ClusterRecord {
         why: &str,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        let unproven = self.unproven.take().ok_or_else(|| conflict("every member runs with the current settings"))?;
+        let unproven = self.unproven.as_ref().ok_or_else(|| conflict("every member runs with the current settings"))?;
         let before = unproven.effective(&self.spec);
         let names: Vec<String> =
             changed(&before, &self.spec.effective_settings()).iter().map(|one| one.name.to_string()).collect();
@@ -145,7 +148,14 @@ impl ClusterRecord {
             "{name} does not start with the new settings, and the ones before are back ({}): {why}",
             names.join(", ")
         );
-        (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
+        self.go_back(why, outcome)
+    }
+
+    /// Restores the previous settings, and fails the operations that wait for the new ones.
+    pub(super) fn go_back(&mut self, why: String, outcome: &mut Outcome) -> Result<(), Refusal> {
+        if let Some(unproven) = self.unproven.take() {
+            (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
+        }
         self.spec.align_autoscaled_memory();
         outcome.event("settings_reverted", why.clone());
         if let Some(planned) = self.planned.restart.take() {

@@ -58,6 +58,7 @@ impl ClusterRecord {
         kept.drills = self.spec.drills;
         kept.build_from.clone_from(&self.spec.build_from);
         kept.clients.clone_from(&self.spec.clients);
+        kept.egress.clone_from(&self.spec.egress);
         kept.tls.clone_from(&self.spec.tls);
         kept.gateway.clone_from(&self.spec.gateway);
         kept.autoscale = self.spec.autoscale;
@@ -128,7 +129,7 @@ impl ClusterRecord {
         };
         let held = &self.spec;
         let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway)
-            && spec.autoscale == held.autoscale;
+            && (spec.autoscale, &spec.egress) == (held.autoscale, &held.egress);
         let is_moved = spec.project != held.project;
         if is_moved {
             let (from, to) = (held.project_name(), spec.project_name());
@@ -158,7 +159,7 @@ impl ClusterRecord {
     }
 }
 
-/// Records an event for each changed key of `[clients]` and `[tls]`.
+/// Records an event for each changed key of `[clients]` and `[tls]`, and for `egress`.
 fn note_access(before: &ClusterSpec, after: &ClusterSpec, outcome: &mut Outcome) {
     let (old, new) = (before.clients.in_words(), after.clients.in_words());
     for key in ["allow", "methods", "client_ca", "ldap"] {
@@ -167,6 +168,11 @@ fn note_access(before: &ClusterSpec, after: &ClusterSpec, outcome: &mut Outcome)
                 [&old, &new].map(|keys| keys.get(key).map_or_else(|| "not set".to_string(), |text| shortened(text)));
             outcome.event("clients_changed", format!("clients.{key}: {new} (was: {old})"));
         }
+    }
+    if before.egress != after.egress {
+        let listed = |spec: &ClusterSpec| Vec::from_iter(spec.egress.iter().map(ToString::to_string)).join(", ");
+        let [old, new] = [before, after].map(|spec| shortened(&listed(spec)));
+        outcome.event("spec_changed", format!("egress: [{new}] (was: [{old}])"));
     }
     if before.tls != after.tls {
         let [old, new] = [before, after].map(|spec| shortened(&spec.tls.names.join(", ")));

@@ -51,6 +51,10 @@ fn masked(address: IpAddr, prefix: u8) -> IpAddr {
 }
 
 impl Network {
+    pub fn is_ipv4(&self) -> bool {
+        self.first.is_ipv4()
+    }
+
     /// An IPv4 client of an IPv6 socket (`::ffff:10.1.2.3`) counts as IPv4. So `::/0` contains no IPv4 client.
     pub fn contains(&self, address: IpAddr) -> bool {
         masked(address.to_canonical(), self.prefix) == self.first
@@ -95,6 +99,13 @@ impl FromStr for Network {
             return Err(bad(why));
         }
         Ok(Self { first, prefix })
+    }
+}
+
+impl From<IpAddr> for Network {
+    fn from(address: IpAddr) -> Self {
+        let first = address.to_canonical();
+        Self { first, prefix: if first.is_ipv4() { 32 } else { 128 } }
     }
 }
 

@@ -105,7 +105,40 @@ impl Record {
         self.check_installed(old, to)
     }
 
+    /// `pg_upgrade` runs both versions in one root directory, so both come from images or both from the host.
+    pub(super) fn check_upgrade_image(
+        &self,
+        old: &ClusterRecord,
+        asked: &UpgradeAsked,
+        image: Option<&str>,
+    ) -> Result<(), Refusal> {
+        let (name, to) = (&old.spec.name, asked.to_major);
+        match (&old.spec.image, image) {
+            (_, None) if asked.kind == UpgradeKind::Undo => Ok(()),
+            (_, Some(_)) if asked.kind == UpgradeKind::Undo => Err(conflict("an undo takes no image")),
+            _ if old.previous_environment().is_some() => Err(conflict(format!(
+                "a change of the runtime or image of {name} waits for a restart; run `pgstead cluster restart {name}` first"
+            ))),
+            (None, None) => Ok(()),
+            (Some(_), None) => {
+                Err(conflict(format!("cluster {name} runs from an image; name one with Postgres {to} in --image")))
+            }
+            (None, Some(_)) => Err(conflict(format!(
+                "cluster {name} runs from its hosts' packages; give it an image of Postgres {} first, with \
+                 `pgstead cluster update {name} --image`",
+                old.postgres_major
+            ))),
+            (Some(_), Some(image)) => match self.image(image)?.major {
+                major if major == to => Ok(()),
+                major => Err(conflict(format!("image {image} has Postgres {major}; expected {to}"))),
+            },
+        }
+    }
+
     fn check_installed(&self, cluster: &ClusterRecord, major: u16) -> Result<(), Refusal> {
+        if cluster.spec.image.is_some() {
+            return Ok(());
+        }
         let nodes = cluster.members.values().filter_map(|member| self.nodes.get(&member.node));
         let lacking: Vec<&str> =
             nodes.filter(|node| !node.postgres_majors.contains(&major)).map(|node| &*node.name).collect();

@@ -22,8 +22,8 @@ impl Record {
         change: &UpgradeChange,
     ) -> Result<(), Refusal> {
         use {UpgradeChange as Change, UpgradeStage as Stage};
-        if let Change::Request { of, asked } = change {
-            return self.all_or_nothing(|record| record.request_upgrade(at, operation, *of, *asked));
+        if let Change::Request { of, asked, image } = change {
+            return self.all_or_nothing(|record| record.request_upgrade(at, operation, *of, *asked, image.clone()));
         }
         self.advance_upgrade(at, operation, |record, upgrade| match (upgrade.stage, change) {
             (_, Change::Abandon { why, obstacles }) => record.abandon_upgrade(at, upgrade, why, obstacles),
@@ -106,11 +106,13 @@ impl Record {
         operation: OperationId,
         of: ClusterId,
         asked: UpgradeAsked,
+        image: Option<String>,
     ) -> Result<(), Refusal> {
         let old = self.clusters.get(&of).ok_or_else(|| not_found("cluster", of))?;
+        self.check_upgrade_image(old, &asked, image.as_deref())?;
         self.check_upgrade(old, &asked)?;
         let (name, to) = (old.spec.name.clone(), asked.to_major);
-        let mut upgrade = Upgrade::requested(at, operation, of, old.postgres_major, asked);
+        let mut upgrade = Upgrade { image, ..Upgrade::requested(at, operation, of, old.postgres_major, asked) };
         // An undo does not wait for an upgraded cluster that fails to open, or for its `ANALYZE`.
         if let Some(overtaken) = self.running_upgrade_of(of).cloned() {
             self.enter_upgrade_stage(at, overtaken, UpgradeStage::Ended);

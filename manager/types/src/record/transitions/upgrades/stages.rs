@@ -36,7 +36,9 @@ impl Record {
             UpgradeStage::Preparing
         } else {
             let mut nodes = new.members.iter().filter_map(|member| self.nodes.get(&member.node));
-            if let Some(node) = nodes.find(|node| !node.postgres_majors.contains(&upgrade.from_major)) {
+            if let Some(node) =
+                nodes.find(|node| upgrade.image.is_none() && !node.postgres_majors.contains(&upgrade.from_major))
+            {
                 return Err(conflict(format!(
                     "Postgres {} is missing on {}; install it there, or cordon that host",
                     upgrade.from_major, node.name
@@ -56,6 +58,7 @@ impl Record {
             of: upgrade.of,
             from_major: upgrade.from_major,
             to_major: upgrade.asked.to_major,
+            images: new.spec.image.clone().zip(upgrade.image.clone()),
             is_rehearsal: upgrade.is_rehearsing(),
             is_online: upgrade.is_online(),
             reindex: upgrade.asked.reindex,
@@ -122,6 +125,7 @@ impl Record {
         let copy = self.copy_mut(upgrade)?;
         copy.postgres_major = upgrade.asked.to_major;
         copy.spec.postgres = copy.spec.postgres.map(|_| upgrade.asked.to_major);
+        copy.spec.image.clone_from(&upgrade.image);
         copy.system_identifier = Some(converted.system_identifier.clone());
         copy.last_timeline = converted.start.timeline;
         copy.history.clear();

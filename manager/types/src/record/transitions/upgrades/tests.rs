@@ -19,7 +19,7 @@ fn step(record: &mut Record, change: UpgradeChange) -> Result<Applied, Refusal> 
 
 fn request(of: ClusterId, kind: UpgradeKind, to_major: u16) -> UpgradeChange {
     let asked = serde_json::json!({ "kind": kind, "to_major": to_major, "max_pause_ms": 1000 });
-    UpgradeChange::Request { of, asked: serde_json::from_value(asked).unwrap() }
+    UpgradeChange::Request { of, asked: serde_json::from_value(asked).unwrap(), image: None }
 }
 
 fn preparing() -> Record {

@@ -1,0 +1,151 @@
+//! Keeps the kernel's filter of isolated members' connections in line with the record. The filter stays while the daemon is down.
+
+mod destinations;
+mod ruleset;
+
+use super::surroundings::Runtimes;
+use crate::error_chain::chain;
+use crate::host::command::{self, ToolError};
+use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_types::record::Record;
+use pgstead_types::spec::clients::Network;
+use pgstead_types::spec::{Destination, DestinationHost};
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+
+/// Names are resolved and the filter is loaded again this often. A firewall's reload may have flushed it.
+const RENEW_EVERY: Duration = Duration::from_secs(10);
+/// A start of Postgres waits at most this long for a new name.
+const RESOLVE_TIME_MAX: Duration = Duration::from_secs(2);
+const DNS_PORT: u16 = 53;
+
+/// The destinations of each uid.
+type Wanted = BTreeMap<u32, BTreeSet<Destination>>;
+type Addresses = BTreeMap<String, BTreeSet<IpAddr>>;
+
+#[derive(Clone)]
+pub struct Egress {
+    consensus: Consensus<TokioRuntime>,
+    runtimes: Runtimes,
+    loaded: Arc<Mutex<Loaded>>,
+}
+
+#[derive(Default)]
+struct Loaded {
+    wanted: Wanted,
+    /// The last answer for each name. A resolver that fails must not cut a standby from its leader.
+    addresses: Addresses,
+}
+
+impl Egress {
+    pub fn new(consensus: Consensus<TokioRuntime>, runtimes: Runtimes) -> Self {
+        Self { consensus, runtimes, loaded: Arc::default() }
+    }
+
+    fn calc_wanted(&self, record: &Record) -> Wanted {
+        let isolated = record.held_on(self.consensus.node()).filter_map(|(cluster, _)| {
+            Some((self.runtimes.users().user(cluster.user?).ok()?.uid, destinations::calc_destinations(record, cluster)))
+        });
+        isolated.collect()
+    }
+
+    /// Returns when the filter has the record's current destinations. An isolated Postgres starts only after that.
+    pub async fn ensure(&self) -> Result<(), ToolError> {
+        let mut loaded = self.loaded.lock().await;
+        let wanted = self.calc_wanted(&self.consensus.record());
+        if wanted == loaded.wanted {
+            return Ok(());
+        }
+        let found = resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name))).await;
+        loaded.addresses.extend(found);
+        self.load(&mut loaded, wanted).await
+    }
+
+    async fn renew(&self) -> Result<(), ToolError> {
+        // The resolver is asked without the lock, so that a slow one delays no start.
+        let found = resolve(names_in(&self.calc_wanted(&self.consensus.record()))).await;
+        let mut loaded = self.loaded.lock().await;
+        loaded.addresses.extend(found);
+        self.load(&mut loaded, self.calc_wanted(&self.consensus.record())).await
+    }
+
+    async fn load(&self, loaded: &mut Loaded, wanted: Wanted) -> Result<(), ToolError> {
+        let names: BTreeSet<&String> = names_in(&wanted).collect();
+        loaded.addresses.retain(|name, _| names.contains(name));
+        let name_servers = name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
+        let allowed = wanted.iter().map(|(uid, destinations)| {
+            let dns = name_servers.iter().map(|address| (Network::from(*address), Some(DNS_PORT)));
+            (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.addresses)).chain(dns).collect())
+        });
+        let script = ruleset::render(&format!("pgstead_{}", self.consensus.node().short()), &allowed.collect());
+        command::network_tool("nft", &["--file", "-"], &script).await?;
+        loaded.wanted = wanted;
+        Ok(())
+    }
+
+    pub async fn run(self, mut stop: watch::Receiver<bool>) {
+        let (mut watched, mut last_failure, mut is_due) = (self.consensus.watch_record(), None, false);
+        loop {
+            let wanted = self.calc_wanted(&watched.get());
+            let done = if is_due { self.renew().await } else { self.ensure().await };
+            let failure = done.err().map(|error| chain(&error));
+            if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
+                tracing::error!(%error, "cannot load the filter for the connections of isolated clusters");
+            }
+            last_failure = failure;
+            is_due = tokio::select! {
+                () = crate::stop_signal::stopped(&mut stop) => return,
+                changed = watched.wait_until(|next| self.calc_wanted(next) != wanted) => match changed {
+                    Ok(_) => false,
+                    Err(_) => return,
+                },
+                () = tokio::time::sleep(RENEW_EVERY), if !wanted.is_empty() => true,
+            };
+        }
+    }
+}
+
+fn names_in(wanted: &Wanted) -> impl Iterator<Item = &String> {
+    wanted.values().flatten().filter_map(|destination| match &destination.host {
+        DestinationHost::Name(name) => Some(name),
+        DestinationHost::Network(_) => None,
+    })
+}
+
+fn networks_of(destination: &Destination, addresses: &Addresses) -> Vec<(Network, Option<u16>)> {
+    match &destination.host {
+        DestinationHost::Network(network) => vec![(*network, destination.port)],
+        DestinationHost::Name(name) => {
+            addresses.get(name).into_iter().flatten().map(|address| ((*address).into(), destination.port)).collect()
+        }
+    }
+}
+
+/// A name that does not resolve is left out.
+async fn resolve(names: impl Iterator<Item = &String>) -> Addresses {
+    let look_up = |name: String| async move {
+        let found = tokio::time::timeout(RESOLVE_TIME_MAX, tokio::net::lookup_host((name.clone(), 0))).await;
+        Some((name, found.ok()?.ok()?.map(|found| found.ip()).collect()))
+    };
+    let names: BTreeSet<String> = names.cloned().collect();
+    futures::future::join_all(names.into_iter().map(look_up)).await.into_iter().flatten().collect()
+}
+
+fn name_servers(resolv_conf: &str) -> Vec<IpAddr> {
+    let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.split('%').next()?.parse().ok();
+    resolv_conf.lines().filter_map(address).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn name_servers_are_read_with_and_without_a_zone() {
+        let found = name_servers("# nameserver 10.0.0.9\nsearch lan\nnameserver\t10.0.0.1\r\nnameserver fe80::1%eth0\n");
+        assert_eq!(found, ["10.0.0.1", "fe80::1"].map(|text| text.parse::<IpAddr>().unwrap()));
+    }
+}

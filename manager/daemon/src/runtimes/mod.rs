@@ -1,0 +1,9 @@
+//! What this node needs to run members in containers: their users and root directories, and the filter of their connections.
+//! Without an isolated member or an image, nothing here runs after the start of the daemon.
+
+pub mod collation_libraries;
+mod egress;
+mod surroundings;
+
+pub use egress::Egress;
+pub use surroundings::Runtimes;
