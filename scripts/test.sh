@@ -1,11 +1,12 @@
 #!/usr/bin/env bash
 # Runs one tier of the workspace's tests. Nothing is printed after the runner's own closing line.
 #
-# Usage: scripts/test.sh quick|slow|wide|long [options for cargo]
+# Usage: scripts/test.sh quick|slow|wide|long|isolated [options for cargo]
 #   quick  every test that the other tiers do not take
 #   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt
 #   wide   tests whose path contains a line of tests/wide.txt
 #   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
+#   isolated  the tests of guards, leases, kill points and the drill library again, with every member in a container; as root
 #
 # cargo-nextest is used where it is installed: it runs the tests of all crates side by side. It is never installed for
 # this, since building it takes longer than it saves once. It knows no documentation tests, so those come first.
@@ -24,8 +25,12 @@ slow)
     ;;
 wide) chosen=("${wide_names[@]}") ;;
 long) chosen=(--ignored long::) ;;
+isolated)
+    chosen=(guard:: lease:: leases:: kill_points:: drills::library:: --skip data_of_releases::)
+    export PGSTEAD_TEST_RUNTIME=container
+    ;;
 *)
-    echo "test: there is no tier \"$tier\"; expected quick, slow, wide or long" >&2
+    echo "test: there is no tier \"$tier\"; expected quick, slow, wide, long or isolated" >&2
     exit 2
     ;;
 esac

@@ -11,7 +11,7 @@ use crate::measure::Measure;
 use crate::run::site::say;
 use crate::stage::deployment::{Deployment, spread, unwell};
 use crate::stage::real::{self, Real, needs_confirmation};
-use crate::stage::{throwaway, versions};
+use crate::stage::{containers, throwaway, versions};
 use pgstead_cli::{Exit, Failure, Screen};
 use std::collections::BTreeSet;
 use std::fmt::Display;
@@ -62,6 +62,8 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
         }
         check_drill(&drill).map_err(|mistake| refusal(asked, mistake))?;
         if args.real.cluster.is_none() {
+            containers::choose(&mut drill.spec, args.runtime, args.image_file.as_deref())
+                .map_err(|why| refusal(asked, why))?;
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
         }
         all.push(drill);

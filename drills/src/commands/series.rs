@@ -109,7 +109,7 @@ async fn on_throwaway(drill: &Drill, args: &RunArgs, interrupt: &Interrupt) -> a
     say(drill, &format!("starting {} nodes", drill.hosts.len()));
     let mut nodes = Throwaway::new(drill).await?;
     let verdict = async {
-        let deployment = &interrupt.or(nodes.start(drill, &args.postgres_bin)).await?;
+        let deployment = &interrupt.or(nodes.start(drill, &args.postgres_bin, args.image_file.as_deref())).await?;
         let (stage, scratch) = (Stage::Throwaway(&nodes), &nodes.scratch);
         perform(&Site { drill, stage, deployment, scratch, application: &args.application, interrupt }).await
     };

@@ -113,7 +113,8 @@ pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
 
 /// Places the cluster on the drill's hosts as the controller would, and checks the faults under each possible leader.
 pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
-    let (mut record, spec) = (Record::default(), &drill.spec);
+    // Every host gets the image, so it does not matter for placement.
+    let (mut record, spec) = (Record::default(), &ClusterSpec { image: None, ..drill.spec.clone() });
     for (number, at) in (1..).zip(&drill.hosts) {
         let node = NodeRecord {
             id: NodeId::from_u128(number),

@@ -64,6 +64,7 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             end(is_postgres, Signal::QUIT, QUIT_TIME).await;
             end(|_| true, Signal::KILL, KILL_TIME).await;
             drop(others);
+            remove_egress_filter(Path::new(config));
             ran.map(|()| 0)
         }
         Kept::Stopped => {
@@ -81,6 +82,14 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             Ok(ran?.unwrap_or(1))
         }
     })
+}
+
+/// The daemon leaves its nftables table, because members outlive it. Only a node with a cluster in containers has one.
+fn remove_egress_filter(config: &Path) -> Option<()> {
+    let identity: serde_json::Value =
+        serde_json::from_slice(&fs::read(config.with_file_name("d/secrets/node.json")).ok()?).ok()?;
+    let node: pgstead_types::NodeId = serde_json::from_value(identity["node"].clone()).ok()?;
+    command::output(&["nft", "delete", "table", "inet", &format!("pgstead_{}", node.short())]).ok().map(drop)
 }
 
 fn share(directory: &Path) -> io::Result<File> {

@@ -46,9 +46,15 @@ impl LocalNode {
             let words = proc::command_line(process.pid);
             // A node in a container on this host may use the same paths.
             let its_lock = || file_id(format!("/proc/{}/root{}", process.pid, self.lock.display()));
+            // A guard in its member's container sees no lock, but it sees its run directory.
+            let is_foreign = |path: &String| {
+                let its = file_id(format!("/proc/{}/root{path}", process.pid));
+                its.is_ok_and(|its| file_id(path).ok() != Some(its))
+            };
+            let paths = || words.iter().filter(|word| Path::new(word).starts_with(directory));
             words.get(1).is_some_and(|word| word == subcommand)
-                && words.iter().any(|word| Path::new(word).starts_with(directory))
-                && !its_lock().is_ok_and(|id| id != lock)
+                && paths().next().is_some()
+                && its_lock().map_or_else(|_| !paths().any(is_foreign), |id| id == lock)
         };
         Ok(proc::all()?.into_iter().filter(is_ours).collect())
     }

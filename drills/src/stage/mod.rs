@@ -2,6 +2,7 @@
 //! their API (`deployment`).
 
 pub mod address;
+pub mod containers;
 pub mod deployment;
 mod disk;
 mod distance;

@@ -1,6 +1,7 @@
 //! A deployment on this machine that lives for one drill: real daemons, guards, gateways and Postgres, each node under a keeper.
 
 use super::address;
+use super::containers;
 use super::deployment::{Deployment, STEP_TIME, is_reachable, wait_for};
 use super::disk::Disk;
 use super::distance::Distance;
@@ -41,6 +42,9 @@ pub struct Throwaway {
 
 /// Why this machine cannot run the drill.
 pub fn unsupported(drill: &Drill) -> Option<String> {
+    if let Some(why) = containers::unsupported(drill) {
+        return Some(why);
+    }
     let action = drill.faults.iter().map(|fault| fault.action).find(|action| action.needs_root());
     let address = drill.floating_address.map(|_| "a floating address".to_string());
     let action =
@@ -75,7 +79,12 @@ impl Throwaway {
     }
 
     /// Starts the nodes, and waits until the cluster is healthy.
-    pub async fn start(&mut self, drill: &Drill, postgres_bin: &[PathBuf]) -> anyhow::Result<Deployment> {
+    pub async fn start(
+        &mut self,
+        drill: &Drill,
+        postgres_bin: &[PathBuf],
+        image_file: Option<&Path>,
+    ) -> anyhow::Result<Deployment> {
         self.add_node(drill, 1, "", postgres_bin).await?;
         let numbers = || (1..).take(drill.hosts.len());
         let mut profile = Profile::load(Path::new(&self.file("n1", "d/secrets/admin.json")))?;
@@ -97,6 +106,10 @@ impl Throwaway {
             if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });
         joined.await?;
+        if let Some((name, archive)) = drill.spec.image.as_ref().zip(image_file) {
+            containers::add_image(&self.scratch.binary, &self.file("n1", "d/secrets/admin.json"), name, archive)
+                .await?;
+        }
         if drill.has(|action| action == Action::Import) {
             let newest = api.nodes().await?.iter().flat_map(|node| &node.postgres_majors).max().copied();
             let packaged = PathBuf::from(format!(
@@ -187,11 +200,15 @@ impl Throwaway {
         if rustix::process::geteuid().is_root() {
             keys["run_as"] = "postgres".into();
         }
-        fs::write(&config, toml::to_string(&keys)?)?;
         let launcher: &[&str] = if self.network.is_bridged() { &["unshare", "--net", "--mount"] } else { &[] };
         let mut keeper = command::of(&[launcher, &[&self.scratch.binary, "drill", "keep", "node"]].concat());
-        keeper.arg(&self.scratch.path).arg(config).current_dir("/");
+        keeper.arg(&self.scratch.path).arg(&config).current_dir("/");
         let keeper = self.keepers.entry(name.clone()).or_insert(Helper::start(keeper, File::create(&log)?)?);
+        if drill.spec.is_isolated() {
+            keys["uid_range"] = containers::uid_range(keeper.pid).into();
+        }
+        // The keeper needs the file only after it has got the token.
+        fs::write(&config, toml::to_string(&keys)?)?;
         let failed = |error| {
             let said = fs::read_to_string(&log).ok().and_then(|text| Some(text.lines().next()?.to_string()));
             said.map_or(error, |said| anyhow!(said)).context(format!("node {name} cannot start"))

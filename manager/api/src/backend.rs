@@ -50,6 +50,8 @@ pub trait Backend: Send + Sync + 'static {
     fn links(&self) -> &dyn crate::links::LinkService;
     /// The decisions of the autoscaler, and the figures that users post for it.
     fn autoscale(&self) -> &dyn crate::autoscale::AutoscaleService;
+    /// The images that members run from.
+    fn images(&self) -> &dyn crate::images::ImageService;
     /// Webhooks, and their test messages.
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService;
     /// The nodes' reports and the controller's findings. Only the controller has them.
@@ -71,11 +73,12 @@ pub trait Backend: Send + Sync + 'static {
     async fn roll_back(&self, cluster: ClusterId, asked: RollBackAsked) -> Result<Accepted, Rejected>;
     /// Takes a rollback back that has not been done yet.
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
-    /// Begins a major upgrade, its rehearsal or its undo.
+    /// Begins a major upgrade, its rehearsal or its undo. `image` has the new version, for a cluster that runs from an image.
     async fn upgrade(
         &self,
         cluster: ClusterId,
         asked: pgstead_types::upgrades::UpgradeAsked,
+        image: Option<String>,
     ) -> Result<Accepted, Rejected>;
     async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected>;
     /// Deletes a cluster. With `keep`, it is stopped and can be undeleted for that time.
@@ -98,14 +101,25 @@ pub trait Backend: Send + Sync + 'static {
         spec: ClusterSpec,
         restart: Option<RestartWhen>,
         revision: Option<u64>,
+        consent: RuntimeConsent,
     ) -> Result<Accepted, Rejected>;
     /// Lets the leader return to `leader_regions` again. `update` is the operation in which the same request has changed the spec.
     async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected>;
     /// Refuses a spec with settings with which Postgres would not start. Else the settings that it would change and that take effect only
     /// when members are restarted. Changes nothing.
-    async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected>;
+    async fn check_update(
+        &self,
+        cluster: ClusterId,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected>;
     /// Like `check_update`, also for a new cluster and for the placement of more members. It leaves out `Record::check_project`.
-    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected>;
+    async fn check_plan(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected>;
     /// Has the leader make, drop or list roles, databases and extensions.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected>;
     /// Records another password of a role. Whether one can log in with it by now; else the leader sees to it.
@@ -337,4 +351,13 @@ pub struct Peer {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
+}
+
+/// The risks of a change of runtime or image that the operator has accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct RuntimeConsent {
+    /// The new programs may have another C library or ICU.
+    pub collation_change: bool,
+    /// Subscriptions and foreign servers may lose their connections.
+    pub cut_connections: bool,
 }

@@ -72,7 +72,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         }
         (_, "locale") => Form::Text("[a-zA-Z][a-zA-Z0-9_.@-]{0,62}".into()),
         (_, "encoding") => Form::Text(format!("({ENCODINGS})")),
-        (_, "name" | "keep_as" | "storage_class" | "project") => Form::Text(NAME.into()),
+        (_, "name" | "keep_as" | "storage_class" | "project" | "image") => Form::Text(NAME.into()),
         ("Quotas", "clusters") => Form::Number(0, usize::from(u16::MAX)),
         ("Quotas", "memory" | "storage") => Form::Text(size("[0-9]{1,9}", "[0-9]{1,9}", "[0-9]{1,6}")),
         (_, "repositories") => Form::Each(NAME.into(), REPOSITORIES_MAX),
@@ -88,6 +88,7 @@ fn of_field(schema: &str, field: &str) -> Option<Form> {
         (_, "durability") => Form::Text("(strict|available|asynchronous)".into()),
         (_, "on_leader_crash") => Form::Text("(failover|restart)".into()),
         (_, "survive") => Form::Text("(host|zone|region)".into()),
+        (_, "runtime") => Form::Text("(process|container)".into()),
         (_, "cascade") => Form::Text("(none|zone)".into()),
         (_, "volume_size" | "volume_limit" | "wal_volume_size") => Form::Text(volume_size()),
         (_, "slot_wal_budget") => Form::Text(format!("(auto|{})", size_from("25[6-9]|2[6-9][0-9]|[3-9][0-9]{2}"))),

@@ -5,8 +5,8 @@ use pgstead_types::record::ClusterRecord;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// A change to the minor version of Postgres that the hosts have installed, or back from it.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+/// A change to the minor version of Postgres that the hosts have installed or that an image has, or back from it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct MinorUpgradeBody {
     /// Returns to the previous minor version, of which the hosts keep a copy.
@@ -15,6 +15,12 @@ pub struct MinorUpgradeBody {
     /// Only rehearses the change, and keeps the fork.
     #[serde(default)]
     pub rehearse: bool,
+    /// The image with the new version. A cluster that runs from an image needs it, and has no `undo`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// Accepts an image with another C library or ICU. Indexes on text must be rebuilt afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_collation_change: bool,
 }
 
 /// The minor version of a cluster.

@@ -1,5 +1,6 @@
 //! The body of a request that changes a cluster's spec.
 
+use crate::backend::RuntimeConsent;
 use crate::view::{
     AutoscaleSchema, ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema,
 };
@@ -18,7 +19,7 @@ use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::spec::gateway::GatewaySpec;
 use pgstead_types::spec::tls::TlsSpec;
-use pgstead_types::spec::{Cascade, ClusterSpec, Durability, members_of};
+use pgstead_types::spec::{Cascade, ClusterSpec, Destination, Durability, Runtime, members_of};
 use pgstead_types::survival::Survive;
 use pgstead_types::volume_growth::VolumeGrowth;
 use serde::{Deserialize, Serialize};
@@ -178,6 +179,18 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub memory: Option<MemoryWanted>,
+    /// `process` or `container`. It takes effect on each member when it restarts. `process` needs a spec without image and egress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub runtime: Option<Runtime>,
+    /// The name of an image with the cluster's major version. It takes effect on each member when it restarts. With `none`, the
+    /// members use their hosts' packages, and stay in containers.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
+    /// Replaces the destinations that Postgres may connect to from a container; `[]` removes them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<Vec<String>>)]
+    pub egress: Option<BTreeSet<Destination>>,
     /// When planned work may disturb clients, such as `Sun 02:00-04:00`; `none` removes the window.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<String>,
@@ -186,6 +199,12 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub restart: Option<RestartWhen>,
+    /// Accepts an image with another C library or ICU. Indexes on text must be rebuilt afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_collation_change: bool,
+    /// Accepts that a change to `container` cuts subscriptions and foreign servers whose hosts are not in `egress`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_cut_connections: bool,
 }
 
 impl SpecChange {
@@ -204,6 +223,31 @@ impl SpecChange {
         spec.cpu = self.cpu.map_or(spec.cpu, |cpus| (cpus.0 > 0).then_some(cpus));
         spec.cpu_limit = self.cpu_limit.map_or(spec.cpu_limit, |cpus| (cpus.0 > 0).then_some(cpus));
         spec.weight = self.weight.map_or(spec.weight, |weight| (weight > 0).then_some(weight));
+    }
+
+    /// Applies only `runtime`, `image` and `egress`.
+    pub fn apply_runtime_to(&self, spec: &mut ClusterSpec) {
+        let (before, written) = (spec.environment(), spec.runtime);
+        spec.egress = self.egress.clone().unwrap_or(std::mem::take(&mut spec.egress));
+        match self.image.as_deref() {
+            None => {}
+            // The removal of an image must not end the isolation that the image implied.
+            Some("none") => (spec.runtime, spec.image) = (Some(before.runtime), None),
+            Some(name) => {
+                spec.runtime = written.filter(|runtime| *runtime != Runtime::Process);
+                spec.image = Some(name.to_string());
+            }
+        }
+        // The default is not written, because older clients refuse a spec with the key.
+        spec.runtime =
+            self.runtime.or(spec.runtime).filter(|runtime| *runtime != Runtime::Process || spec.image.is_some());
+        if spec.environment() == before {
+            spec.runtime = written;
+        }
+    }
+
+    pub fn consent(&self) -> RuntimeConsent {
+        RuntimeConsent { collation_change: self.allow_collation_change, cut_connections: self.allow_cut_connections }
     }
 
     pub fn apply_to(&self, mut spec: ClusterSpec) -> ClusterSpec {
@@ -246,6 +290,7 @@ impl SpecChange {
         spec.clients = self.clients.clone().unwrap_or(spec.clients);
         spec.gateway = self.gateway.clone().unwrap_or(spec.gateway);
         self.apply_cpu_to(&mut spec);
+        self.apply_runtime_to(&mut spec);
         spec.memory = self.memory.map_or(spec.memory, |MemoryWanted(memory)| memory);
         if let Some(window) = &self.maintenance_window {
             spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");

@@ -17,6 +17,7 @@ mod follower;
 mod gateway;
 mod history;
 mod home;
+mod image;
 mod import;
 mod io_limits;
 mod lines;
@@ -30,6 +31,7 @@ mod project;
 mod queries;
 mod replay;
 mod resources;
+mod runtime;
 mod sessions;
 mod shared_port;
 mod since;
@@ -56,6 +58,7 @@ pub use findings::FindingsArgs;
 pub use follower::{DemoteArgs, FollowArgs, FollowerCommands};
 pub use gateway::GatewayKeyArgs;
 pub use history::{LogsArgs, SeriesArgs};
+pub use image::{AddImageArgs, ImageCommands};
 pub use import::{ImportArgs, PromoteArgs};
 pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
@@ -69,6 +72,7 @@ pub use project::ProjectCommands;
 pub use queries::{CancelArgs, QueriesArgs, QueriesCommands};
 pub use replay::ReplayCommands;
 pub use resources::TopArgs;
+pub use runtime::parse_runtime;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
 pub use upgrade::UpgradeArgs;
@@ -174,6 +178,9 @@ pub enum Commands {
     Link(LinkCommands),
     /// Show or follow events
     Events(EventsArgs),
+    /// Add, list and remove the OCI images that members run from
+    #[command(subcommand)]
+    Image(ImageCommands),
     /// Send events to URLs, signed and in order
     #[command(subcommand)]
     Webhook(WebhookCommands),

@@ -21,6 +21,7 @@ mod spec;
 mod spec_file;
 mod wait;
 
+pub use args::parse_runtime;
 pub use args::{AccessCommands, BackupCommands, Commands, GlobalArgs, LocationArgs, NodeCommands, TargetArgs};
 pub use commands::access::check_new_profile;
 pub use commands::dialog::type_the_name;

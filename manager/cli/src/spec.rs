@@ -38,6 +38,7 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     }
     spec.memory = args.memory.or(spec.memory);
     args.resources.as_change().apply_cpu_to(&mut spec);
+    args.runtime.over(Default::default()).apply_runtime_to(&mut spec);
     if let Some(budget) = args.slot_wal_budget {
         spec.slot_wal_budget = budget;
     }

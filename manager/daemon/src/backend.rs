@@ -21,8 +21,8 @@ use pgstead_api::audit::context::will_accept;
 use pgstead_api::backend::SharedReport;
 use pgstead_api::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
-    Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
-    SwitchoverAsked, SwitchoverChecked,
+    Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
+    SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
 use pgstead_api::backups::BackupService;
 use pgstead_api::certificates::CertificateService;
@@ -62,6 +62,10 @@ impl Backend for NodeBackend {
     }
 
     fn autoscale(&self) -> &dyn pgstead_api::autoscale::AutoscaleService {
+        self
+    }
+
+    fn images(&self) -> &dyn pgstead_api::images::ImageService {
         self
     }
 
@@ -189,8 +193,9 @@ impl Backend for NodeBackend {
         &self,
         cluster: ClusterId,
         asked: pgstead_types::upgrades::UpgradeAsked,
+        image: Option<String>,
     ) -> Result<Accepted, Rejected> {
-        self.begin_upgrade(cluster, asked).await
+        self.begin_upgrade(cluster, asked, image).await
     }
 
     async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
@@ -243,6 +248,7 @@ impl Backend for NodeBackend {
         spec: ClusterSpec,
         restart: Option<RestartWhen>,
         revision: Option<u64>,
+        consent: RuntimeConsent,
     ) -> Result<Accepted, Rejected> {
         let revision = self.wake_for_update(cluster, revision).await?;
         let operation = OperationId::from_uuid(Uuid::now_v7());
@@ -251,6 +257,7 @@ impl Backend for NodeBackend {
         self.check_quotas(&self.cluster(cluster)?, &spec)?;
         client_rules::check_spec(&spec, self.cluster(cluster)?.secrets.trust.stage)?;
         self.check_spread(&self.cluster(cluster)?, &spec)?;
+        self.check_runtime_change(&self.cluster(cluster)?, &spec, consent).await?;
         let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
         let added = self.placed_more(cluster, &spec).await?;
         let same_members = spec.members == self.cluster(cluster)?.spec.members && added.is_empty();
@@ -258,7 +265,14 @@ impl Backend for NodeBackend {
         let held = self.cluster(cluster)?.spec;
         let asked = |spec: &ClusterSpec| {
             let objects = (spec.roles.clone(), spec.databases.clone());
-            (spec.settings.clone(), spec.memory, spec.maintenance_window.clone(), objects)
+            (
+                spec.settings.clone(),
+                spec.memory,
+                spec.maintenance_window.clone(),
+                objects,
+                spec.runtime,
+                spec.image.clone(),
+            )
         };
         let other_settings = asked(&held) != asked(&spec);
         self.check_extensions(&self.cluster(cluster)?, &spec)?;
@@ -290,14 +304,24 @@ impl Backend for NodeBackend {
         self.new_password(cluster, role, asked).await
     }
 
-    async fn check_update(&self, cluster: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
+    async fn check_update(
+        &self,
+        cluster: ClusterId,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected> {
         let held = self.cluster(cluster)?;
         self.check_quotas(&held, spec)?;
-        self.check_change(&held, spec).await
+        self.check_change(&held, spec, consent).await
     }
 
-    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
-        self.check_planned(cluster, spec).await
+    async fn check_plan(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected> {
+        self.check_planned(cluster, spec, consent).await
     }
 
     async fn restart_cluster(
@@ -529,6 +553,7 @@ impl Backend for NodeBackend {
             + &self.history.metrics()
             + &self.usage.metrics(&record, node)
             + &self.audit.metrics()
+            + &self.images.metrics(&record, node)
             + &crate::reporting::line_metrics::render(&self.lines, node)
             + &crate::reporting::gateway_metrics::render(&record, node, &counters)
     }

@@ -2,6 +2,7 @@
 //! directory and address. The cluster tests, `make demo` and the benchmarks use it.
 
 mod command;
+mod containers;
 mod diagnostics;
 pub mod figures;
 pub mod fixtures;
@@ -13,6 +14,7 @@ pub mod outage;
 mod place;
 mod processes;
 mod reference_postgres;
+mod registry;
 mod testbed;
 mod wal_position;
 mod wan;
@@ -22,6 +24,7 @@ pub use command::{
     Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
     spawn_as_postgres, spawn_piped,
 };
+pub use containers::tests_run_in_containers;
 pub use foreign_postgres::ForeignPostgres;
 pub use lab::{Direction, Disk, Lab, between};
 pub use pgstead_drills::load::{
@@ -31,6 +34,7 @@ pub use pgstead_drills::{POLL, until};
 pub use place::{Place, PlaceError};
 pub use processes::{Process, all_processes, below_folder, signal_all_below, wait_until_gone};
 pub use reference_postgres::Reference;
+pub use registry::{Registry, test_image};
 pub use testbed::{Node, Setup, Testbed};
 pub use wan::{Line, ROUTER, Spawned, Wan};
 pub use writers::{Acknowledged, Checked, Gap, Load, Writers, Written, check};

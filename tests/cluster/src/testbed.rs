@@ -2,6 +2,7 @@
 //! If the test itself is killed, the next testbed kills the processes that it left behind.
 
 use crate::command::{self, Said};
+use crate::containers::{clear_containers, tests_run_in_containers, uids_of_node};
 use crate::diagnostics::in_short;
 use crate::lab::{Disk, Lab};
 use crate::place::{END_TIME, Place, address, clear, end_all_below};
@@ -14,7 +15,7 @@ use pgstead_api::view::{ClusterView, ConnectionView, Health, MemberView, Operati
 use pgstead_drills::load::Target;
 use pgstead_drills::until;
 use pgstead_types::Tick;
-use pgstead_types::spec::{ClusterSpec, Durability};
+use pgstead_types::spec::{ClusterSpec, Durability, Runtime};
 use pgstead_types::survival::Survive;
 use rustix::process::Signal;
 use std::fs;
@@ -123,6 +124,8 @@ impl Testbed {
     /// and `wait_until_joined`.
     pub fn prepare(place: Place, setup: Setup) -> anyhow::Result<Self> {
         let binary = command::pgstead_binary()?;
+        // A killed test may have left a filter for these users.
+        clear_containers(place.node_port, setup.nodes);
         let mut nodes = Vec::new();
         for number in 1..=setup.nodes {
             let folder = place.folder.join(format!("n{number}"));
@@ -132,7 +135,11 @@ impl Testbed {
             // Postgres runs as another user, which must be able to traverse the node's directory.
             fs::set_permissions(&node.folder, fs::Permissions::from_mode(0o755))?;
             let own_user = setup.lab.is_some() || !rustix::process::geteuid().is_root();
-            let run_as = if own_user { "" } else { "run_as = \"postgres\"\n" };
+            let uids = uids_of_node(place.node_port, number);
+            let run_as = match own_user {
+                true => String::new(),
+                false => format!("run_as = \"postgres\"\nuid_range = \"{}-{}\"\n", uids.start, uids.end - 1),
+            };
             let mut pool = String::new();
             if let Some(lab) = &setup.lab {
                 lab.give(number, &node.folder)?;
@@ -173,8 +180,14 @@ impl Testbed {
     pub fn binary(&self) -> &Path {
         &self.binary
     }
-    /// Uses another `pgstead` binary for all daemons and commands that start from now on.
+    /// Uses another `pgstead` binary for all daemons and commands that start from now on. A node that has not been set up yet loses its
+    /// `uid_range`, because the binary may be a release that does not know the key.
     pub fn use_binary(&mut self, binary: &Path) {
+        for node in self.nodes.iter().filter(|node| binary != self.binary && !node.data_dir().exists()) {
+            let text = fs::read_to_string(node.config()).expect("`prepare` has written it");
+            let kept: String = text.split_inclusive('\n').filter(|line| !line.starts_with("uid_range")).collect();
+            fs::write(node.config(), kept).expect("`prepare` could write it");
+        }
         self.binary = binary.to_path_buf();
     }
     pub fn nodes(&self) -> &[Node] {
@@ -296,9 +309,16 @@ impl Testbed {
         on_host.or_else(|| Some(self.setup.lab.as_ref()?.launcher(number))).unwrap_or_default()
     }
 
+    /// With `PGSTEAD_TEST_RUNTIME=container`, puts a spec that names no runtime into a container. Nodes in a lab are not root, so their
+    /// clusters stay processes.
+    pub fn with_test_runtime(&self, spec: &ClusterSpec) -> ClusterSpec {
+        let asked = (tests_run_in_containers() && self.setup.lab.is_none()).then_some(Runtime::Container);
+        ClusterSpec { runtime: spec.runtime.or(asked), ..spec.clone() }
+    }
+
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
-        let client = self.client()?;
+        let (client, spec) = (self.client()?, &self.with_test_runtime(spec));
         // Retrying the cluster's creation is safe if the node was unreachable or had no controller, because it has then created nothing.
         let asked = async || match client.create_cluster(spec).await {
             Err(error @ ClientError::Unreachable { .. }) => Err(error.to_string()),
@@ -578,5 +598,6 @@ impl Drop for Testbed {
                 let _ = daemon.wait();
             }
         }
+        clear_containers(self.place.node_port, self.nodes.len());
     }
 }

@@ -5,8 +5,8 @@ use pgstead_types::backups::BackupRule;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
-use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Allow, ClientRules, Method, TlsNeed};
+use pgstead_types::spec::{ClusterSpec, Destination, DestinationHost};
 use std::collections::BTreeSet;
 
 /// One sentence for each loss.
@@ -17,6 +17,7 @@ pub(crate) fn losses(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     all.extend(after.roles.iter().filter_map(|(name, role)| of_role(name, before.roles.get(name), role)));
     all.extend(of_owners(before, after));
     all.extend(of_isolation(before, after));
+    all.extend(of_runtime(before, after));
     all.extend(of_availability(before, after));
     all
 }
@@ -196,6 +197,24 @@ fn of_isolation(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     ])
 }
 
+fn of_runtime(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
+    let admits = |old: &Destination, new: &Destination| {
+        let host = match (&old.host, &new.host) {
+            (DestinationHost::Network(old), DestinationHost::Network(new)) => old.covers(new),
+            (old, new) => old == new,
+        };
+        host && (old.port.is_none() || old.port == new.port)
+    };
+    let wider = after.egress.iter().filter(|new| !before.egress.iter().any(|old| admits(old, new)));
+    match (before.is_isolated(), after.is_isolated()) {
+        (true, true) => wider.map(|destination| format!("egress: Postgres may connect to {destination}")).collect(),
+        (true, false) => {
+            vec!["runtime: the members leave their containers, and share a user with other clusters".into()]
+        }
+        (false, _) => Vec::new(),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -216,11 +235,17 @@ mod tests {
         let near = |key: &str, value: &str| json!({ "repositories": ["near"], key: value });
         let allow = |rule: Value| json!({ "clients": { "allow": [rule] } });
         let role = |options: Value| json!({ "roles": { "etl": options } });
+        let egress = |list: &[&str]| json!({ "runtime": "container", "egress": list });
         let none = json!({});
         for (key, before, after) in [
             ("members", json!({ "members": 5 }), none.clone()),
             ("durability", none.clone(), json!({ "durability": "available" })),
             ("durability", json!({ "durability": "available" }), json!({ "durability": "asynchronous" })),
+            ("runtime", egress(&["db:5432"]), none.clone()),
+            ("runtime", json!({ "image": "gis" }), none.clone()),
+            ("egress", egress(&[]), egress(&["db:5432"])),
+            ("egress", egress(&["db:5432"]), egress(&["db"])),
+            ("egress", egress(&["10.1.0.0/16"]), egress(&["10.0.0.0/8"])),
             ("warm", json!({ "warm": 1 }), none.clone()),
             ("sync_replicas", json!({ "sync_replicas": 2 }), none.clone()),
             ("survive", json!({ "survive": "region" }), json!({ "survive": "zone" })),

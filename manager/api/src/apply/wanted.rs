@@ -4,7 +4,7 @@ use super::secrets::HIDDEN;
 use crate::problem::{Code, Problem};
 use pgstead_types::access::retries::request_sha256;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, Runtime};
 use serde_json::json;
 
 /// The hash of a cluster that does not exist.
@@ -41,7 +41,12 @@ pub(crate) fn wanted(mut asked: ClusterSpec, held: Option<&ClusterRecord>) -> Re
         }
     }
     asked.settings = settings;
+    // The default is not written, because older clients refuse a spec with the key.
+    asked.runtime = asked.runtime.filter(|runtime| *runtime != Runtime::Process || asked.image.is_some());
     let Some(held) = held else { return Ok(asked) };
+    if asked.environment() == held.spec.environment() {
+        asked.runtime = held.spec.runtime;
+    }
     let (before, after) = (json!(held.spec), json!(asked));
     let fixed = FIXED.into_iter().find(|key| before[*key] != after[*key]).map(|key| (key, before[key].clone()));
     let major =

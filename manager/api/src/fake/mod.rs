@@ -3,8 +3,8 @@
 
 use crate::backend::{
     Accepted, Backend, FailoverChecked, ForkAsked, ForkOf, JoinAnswer, JoinRequest, NewJoinToken, Observations,
-    PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, SnapshotOf,
-    SwitchoverAsked, SwitchoverChecked,
+    PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
+    SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
 use crate::minor_upgrade::MinorUpgradeBody;
 use async_trait::async_trait;
@@ -39,6 +39,7 @@ mod fleet;
 mod followers;
 mod handle;
 mod history;
+mod images;
 mod imports;
 mod links;
 mod listener;
@@ -87,6 +88,9 @@ impl Backend for Fake {
         self.state().raft.clone()
     }
     fn autoscale(&self) -> &dyn crate::autoscale::AutoscaleService {
+        self
+    }
+    fn images(&self) -> &dyn crate::images::ImageService {
         self
     }
     fn webhooks(&self) -> &dyn crate::webhooks::WebhookService {
@@ -194,9 +198,10 @@ impl Backend for Fake {
         &self,
         cluster: ClusterId,
         asked: pgstead_types::upgrades::UpgradeAsked,
+        image: Option<String>,
     ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_u128(0x0700_0000 + u128::from(self.record().revision));
-        let change = pgstead_types::upgrades::UpgradeChange::Request { of: cluster, asked };
+        let change = pgstead_types::upgrades::UpgradeChange::Request { of: cluster, asked, image };
         self.apply(&Command::Upgrade { at: WallTime(0), operation, change })?;
         Ok(Accepted { operation, cluster })
     }
@@ -256,6 +261,7 @@ impl Backend for Fake {
         spec: ClusterSpec,
         restart: Option<RestartWhen>,
         revision: Option<u64>,
+        consent: RuntimeConsent,
     ) -> Result<Accepted, Rejected> {
         let spec = Box::new(spec);
         let meanwhile = self.state().meanwhile.take();
@@ -270,9 +276,10 @@ impl Backend for Fake {
         let consumer_password = Some(Secret::new(CONSUMER_PASSWORD));
         let other_settings = self.record().clusters.get(&cluster).is_some_and(|held| {
             (&held.spec.settings, held.spec.memory, &held.spec.roles) != (&spec.settings, spec.memory, &spec.roles)
+                || held.spec.environment() != spec.environment()
         });
         if other_settings {
-            self.check_update(cluster, &spec).await?;
+            self.check_update(cluster, &spec, consent).await?;
             return self.operation(cluster, revision, |operation| ClusterChange::ChangeSettings {
                 operation,
                 spec,
@@ -306,8 +313,25 @@ impl Backend for Fake {
             consumer_password,
         })
     }
-    /// The fake knows two settings, and refuses values that are not numbers.
-    async fn check_update(&self, _: ClusterId, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
+    /// The fake knows two settings, and refuses values that are not numbers. Each image has its own C library, and a cluster with
+    /// `logical_replication` has a subscription.
+    async fn check_update(
+        &self,
+        cluster: ClusterId,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected> {
+        let record = self.record();
+        if let Some(held) = record.clusters.get(&cluster).filter(|held| held.spec.environment() != spec.environment()) {
+            let refuse = |flag| Err(Rejected::Conflict { why: format!("the change needs {flag}") });
+            if held.spec.image != spec.image && !consent.collation_change {
+                return refuse("--allow-collation-change");
+            }
+            if spec.logical_replication && !held.spec.is_isolated() && !consent.cut_connections {
+                return refuse("--allow-cut-connections");
+            }
+            return Ok([pgstead_types::settings::ENVIRONMENT.to_string()].into());
+        }
         match spec.setting("max_connections") {
             Some(value) if value.parse::<u32>().is_err() => Err(Rejected::Invalid {
                 why: format!(
@@ -318,8 +342,13 @@ impl Backend for Fake {
             None => Ok(BTreeSet::new()),
         }
     }
-    async fn check_plan(&self, cluster: Option<ClusterId>, spec: &ClusterSpec) -> Result<BTreeSet<String>, Rejected> {
-        self.check_update(cluster.unwrap_or(APP), spec).await
+    async fn check_plan(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected> {
+        self.check_update(cluster.unwrap_or(APP), spec, consent).await
     }
     /// The fake has the cluster's owner, and the objects that were created through it.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {

@@ -1,12 +1,12 @@
 //! Whole specs: `GET /v1/specs` for an export, `PUT /v1/clusters/{cluster}` to create or replace one, and its plan.
 
-use super::settings::{DifferenceView, differences};
+use super::settings::{DifferenceView, differences, needs_restart};
 use super::{client_warnings, gateway_warnings};
 use crate::app::App;
 use crate::apply::losses::losses;
 use crate::apply::secrets::{self, HIDDEN};
 use crate::apply::wanted::{spec_sha256, wanted};
-use crate::backend::Rejected;
+use crate::backend::{Rejected, RuntimeConsent};
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
@@ -92,6 +92,24 @@ pub struct PutParams {
     pub restart: Option<RestartWhen>,
 }
 
+/// The accepted risks of a change of runtime or image. A plan needs them too, because it makes the same checks.
+#[derive(Clone, Copy, Debug, Default, Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+struct ConsentParams {
+    /// Accept an image with another C library or ICU. Indexes on text must be rebuilt afterwards.
+    #[serde(default)]
+    allow_collation_change: bool,
+    /// Accept that a change to `container` cuts subscriptions and foreign servers whose hosts are not in `egress`.
+    #[serde(default)]
+    allow_cut_connections: bool,
+}
+
+impl From<ConsentParams> for RuntimeConsent {
+    fn from(params: ConsentParams) -> Self {
+        Self { collation_change: params.allow_collation_change, cut_connections: params.allow_cut_connections }
+    }
+}
+
 /// The specs of all clusters, except deleted ones, restore drills, and those that a rollback prepares or keeps aside.
 #[utoipa::path(get, path = "/v1/specs", tag = "clusters", operation_id = "listSpecs", params(PageParams), responses(
     (status = 200, body = Page<ExportedView>),
@@ -172,7 +190,7 @@ impl Checked {
 
 /// Shows what `putCluster` would do, or why it would be refused, and changes nothing.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
-    params(("cluster" = String, Path, description = "The name in the spec, or the id")), request_body = SpecSchema, responses(
+    params(("cluster" = String, Path, description = "The name in the spec, or the id"), ConsentParams), request_body = SpecSchema, responses(
     (status = 200, body = PlanView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -181,6 +199,7 @@ async fn plan_cluster(
     State(app): State<App>,
     caller: Caller,
     Asked(name): Asked,
+    Params(consent): Params<ConsentParams>,
     Body(asked): Body<ClusterSpec>,
 ) -> Result<Json<PlanView>, Problem> {
     let record = app.record();
@@ -191,7 +210,7 @@ async fn plan_cluster(
     if held.is_some_and(|held| held.spec == *spec) {
         return Ok(Json(plan));
     }
-    let at_start = app.check_plan(held.map(|held| held.id), spec).await?;
+    let at_start = app.check_plan(held.map(|held| held.id), spec, consent.into()).await?;
     match held {
         Some(held) => {
             (plan.action, plan.differences) = (PlanAction::Update, shown_differences(&held.spec, spec, &at_start)?);
@@ -229,8 +248,8 @@ fn shown_differences(
             }
             continue;
         }
+        one.needs_restart = needs_restart(&one.name, at_start);
         if let Some(setting) = one.name.strip_prefix("settings.") {
-            one.needs_restart = at_start.contains(setting);
             for value in [&mut one.before, &mut one.after].into_iter().flatten() {
                 if secrets::is_secret(setting, value) {
                     *value = HIDDEN.to_string();
@@ -247,7 +266,7 @@ fn shown_differences(
 /// A request that changes nothing succeeds with status 200. A change that gives up data, protection or isolation, or that widens access,
 /// needs `allow_loss`.
 #[utoipa::path(put, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "putCluster",
-    params(("cluster" = String, Path, description = "The name in the spec, or the id"), PutParams),
+    params(("cluster" = String, Path, description = "The name in the spec, or the id"), PutParams, ConsentParams),
     request_body = SpecSchema, responses(
     (status = 200, body = UnchangedView, description = "The spec already matches"),
     (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
@@ -259,6 +278,7 @@ async fn put_cluster(
     caller: Caller,
     Asked(name): Asked,
     Params(params): Params<PutParams>,
+    Params(consent): Params<ConsentParams>,
     Body(asked): Body<ClusterSpec>,
 ) -> Result<Response, Problem> {
     for _ in 0..TRIES {
@@ -283,7 +303,9 @@ async fn put_cluster(
         warnings.extend(client_warnings::of_table(&spec.clients));
         // The record takes the spec only at the revision at which it was checked.
         let answer = match held {
-            Some(held) => app.update_cluster(held.id, spec.clone(), params.restart, Some(held.revision)).await,
+            Some(held) => {
+                app.update_cluster(held.id, spec.clone(), params.restart, Some(held.revision), consent.into()).await
+            }
             None => app.create_cluster(spec.clone()).await,
         };
         match answer {

@@ -219,7 +219,7 @@ async fn update(
         spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
         warnings.extend(change.clients.iter().flat_map(super::client_warnings::of_table));
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
-        match app.update_cluster(cluster, spec, change.restart, Some(read_at)).await {
+        match app.update_cluster(cluster, spec, change.restart, Some(read_at), change.consent()).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
             Ok(accepted) if resumes => {
                 app.resume_home(cluster, Some(accepted.operation)).await?;

@@ -4,11 +4,12 @@ use super::accepted;
 use crate::app::App;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::minor_upgrade::{MinorUpgradeBody, MinorVersionView};
-use crate::problem::Problem;
+use crate::problem::{Code, Problem};
 use crate::view::AcceptedView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
+use pgstead_types::spec::check_name;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
@@ -16,7 +17,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(begin, show))
 }
 
-/// Upgrades a cluster to the installed minor version of Postgres.
+/// Upgrades a cluster to the installed minor version of Postgres, or to that of an image.
 ///
 /// A fork rehearses the version first. A rolling restart follows, and stops at the first member that does not start.
 #[utoipa::path(post, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "upgradeMinorVersion",
@@ -32,6 +33,9 @@ async fn begin(
     Body(body): Body<MinorUpgradeBody>,
 ) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
+    if let Some(image) = &body.image {
+        check_name("image name", image).map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+    }
     Ok(accepted(app.upgrade_minor(cluster, body).await?))
 }
 

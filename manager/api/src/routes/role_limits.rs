@@ -31,7 +31,7 @@ impl LimitsChange {
     pub async fn check(self, app: &App, asked: &str, role: &str) -> Result<(), Problem> {
         let cluster = find_cluster(&app.record(), asked)?.clone();
         if let Some(spec) = self.apply_to(&cluster.spec, role)? {
-            app.check_update(cluster.id, &spec).await?;
+            app.check_update(cluster.id, &spec, Default::default()).await?;
         }
         Ok(())
     }
@@ -48,7 +48,7 @@ impl LimitsChange {
                     "role {role} is now in the cluster's spec; add it and its limits to your spec file, if you keep one"
                 ));
             }
-            match app.update_cluster(cluster.id, spec, None, Some(cluster.revision)).await {
+            match app.update_cluster(cluster.id, spec, None, Some(cluster.revision), Default::default()).await {
                 Err(Rejected::Refused(Refusal::StaleRevision { .. })) => {}
                 answer => return Ok(answer.map(|_| Some(warnings))?),
             }

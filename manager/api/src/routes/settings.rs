@@ -12,10 +12,11 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::access::privileged;
-use pgstead_types::settings::RestartWhen;
+use pgstead_types::settings::{ENVIRONMENT, RestartWhen};
 use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
+use std::collections::BTreeSet;
 use utoipa::ToSchema;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -78,21 +79,30 @@ async fn check_update(
     after.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
     // The check starts Postgres with these settings, so it needs the same role as the change.
     caller.check_admin_for(privileged::in_spec(Some(&before), &after))?;
-    let at_start = app.check_update(cluster, &after).await?;
+    let at_start = app.check_update(cluster, &after, change.consent()).await?;
     let mut differences = differences(&before, &after)?;
     for difference in &mut differences {
-        let setting = difference.name.strip_prefix("settings.");
-        difference.needs_restart = setting.is_some_and(|name| at_start.contains(name));
+        difference.needs_restart = needs_restart(&difference.name, &at_start);
     }
     let (ended_sessions, mut warnings) = client_warnings::of_change(&app, cluster, &before, &after).await?;
     warnings.extend(gateway_warnings::of_change(&app.record(), Some(&before), &after));
     Ok(Json(UpdateCheckView { differences, ended_sessions, warnings }))
 }
 
+/// `at_start` is the backend's answer to a check of the change.
+pub(super) fn needs_restart(difference: &str, at_start: &BTreeSet<String>) -> bool {
+    match difference {
+        "runtime" | "image" => at_start.contains(ENVIRONMENT),
+        other => other.strip_prefix("settings.").is_some_and(|name| at_start.contains(name)),
+    }
+}
+
 pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
     let fields = |spec: &ClusterSpec| match serde_json::to_value(spec) {
         Ok(Value::Object(mut fields)) => {
             fields.remove("settings");
+            // An image changes the runtime without the key.
+            fields.insert("runtime".into(), spec.environment().runtime.as_str().into());
             fields.remove("clients");
             fields
                 .extend(spec.clients.in_words().into_iter().map(|(key, text)| (format!("clients.{key}"), text.into())));

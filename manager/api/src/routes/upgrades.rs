@@ -20,7 +20,7 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
     OpenApiRouter::new().routes(routes!(show, begin, cancel))
 }
 
-/// The target of an upgrade: either `to` or `undo`.
+/// The target of an upgrade: `to` or `image`, or else `undo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct UpgradeBody {
@@ -28,6 +28,9 @@ pub struct UpgradeBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(maximum = 65535)]
     pub to: Option<u16>,
+    /// The image with the new version, for a cluster that runs from an image. `to` may then be absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
     /// Upgrade only a fork, and keep it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub rehearse: bool,
@@ -95,13 +98,15 @@ async fn begin(
     let cluster = find_cluster(&record, &asked)?;
     let running = record.running_upgrade_of(cluster.id);
     let undoing = running.map(|running| running.asked).filter(|asked| asked.kind == UpgradeKind::Undo);
-    let (kind, to_major) = match (body.to, body.undo, body.rehearse) {
+    let image =
+        body.image.as_ref().map(|name| record.image(name)).transpose().map_err(crate::backend::Rejected::from)?;
+    let (kind, to_major) = match (body.to.or(image.map(|image| image.major)), body.undo, body.rehearse) {
         (Some(to), false, true) => (UpgradeKind::Rehearsal, to),
         (Some(to), false, false) => (UpgradeKind::Upgrade, to),
         (None, true, false) if let Some(asked) = undoing => (asked.kind, asked.to_major),
         (None, true, false) => (UpgradeKind::Undo, check_undo(&record, cluster, &body)?),
         _ => {
-            let why = "expected either to (the new major version), or undo without rehearse";
+            let why = "expected either to (the new major version) or image, or else undo without rehearse";
             return Err(Problem::new(Code::Invalid, why));
         }
     };
@@ -119,9 +124,9 @@ async fn begin(
         online: body.online,
         way_back,
     };
-    Ok(accepted(match running.filter(|running| running.asked == asked) {
+    Ok(accepted(match running.filter(|running| running.asked == asked && (body.undo || running.image == body.image)) {
         Some(running) => Accepted { operation: running.operation, cluster: running.of },
-        None => app.upgrade(cluster.id, asked).await?,
+        None => app.upgrade(cluster.id, asked, body.image).await?,
     }))
 }
 

@@ -189,6 +189,8 @@ async fn an_owner_cannot_reach_the_host_but_may_keep_the_values_of_an_admin() {
         json!({ "settings": { "session_preload_libraries": "plperl" } }),
         json!({ "roles": { "etl": { "member_of": ["pg_execute_server_program"] } } }),
         json!({ "databases": { "shop": { "extensions": ["file_fdw"] } } }),
+        json!({ "image": "gis" }),
+        json!({ "runtime": "container", "egress": ["db.example.com"] }),
     ];
     for part in &parts {
         let mut spec = part.clone();
@@ -259,4 +261,23 @@ async fn the_snapshot_of_another_cluster_is_neither_deleted_nor_taken_again() {
     assert!(events.len() == 1 && events[0].starts_with("request_refused"), "{events:?}");
     let answer = send_as(&api, &token, "POST", "/v1/clusters/other/snapshots", &json!({ "id": id })).await;
     assert_eq!(answer.problem(), "exists");
+}
+
+#[tokio::test]
+async fn an_owner_may_isolate_a_cluster_but_not_end_its_isolation() {
+    let fake = Fake::new(1);
+    fake.apply(&pgstead_types::record::Command::BeginRuntimes { at: pgstead_types::WallTime(0) }).unwrap();
+    let (api, owner) = (router(&fake), fake.add_token("owner", Role::Owner, Scope::Deployment, None));
+    let isolated = send_as(&api, &owner, "PATCH", "/v1/clusters/app", &json!({ "runtime": "container" })).await;
+    assert_eq!(isolated.status, 202, "{}", isolated.text);
+    for (method, path, body) in [
+        ("PATCH", "", json!({ "runtime": "process" })),
+        ("PUT", "?allow_loss=true", json!({ "name": "app" })),
+        ("POST", "/restore", json!({ "spec": { "runtime": "process" } })),
+        ("POST", "/upgrade", json!({ "image": "gis" })),
+        ("POST", "/minor-upgrade", json!({ "image": "gis" })),
+    ] {
+        let answer = send_as(&api, &owner, method, &format!("/v1/clusters/app{path}"), &body).await;
+        assert_eq!(answer.status, 403, "{method} {path}: {}", answer.text);
+    }
 }

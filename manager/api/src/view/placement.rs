@@ -93,7 +93,7 @@ pub struct PlacementNodeView {
 /// A hard rule that excludes a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgainstView {
-    /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `has_member`, `has_volume`, `lacks_software`,
+    /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `no_runtime`, `has_member`, `has_volume`, `lacks_software`,
     /// `no_pool_of_class`, `no_room`, `no_memory`, `no_cpu`, `region_full`, `too_close` or `zone_taken`, checked in this order.
     pub rule: String,
     /// A human-readable explanation.

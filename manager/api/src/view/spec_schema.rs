@@ -55,6 +55,17 @@ pub struct SpecSchema {
     /// The default encoding of the databases. By default `UTF8`, or that of the locale. It cannot be changed later.
     #[schema(required = false)]
     encoding: Option<String>,
+    /// `process`: Postgres runs from the host's packages, as the node's `run_as`. `container`: it runs as the cluster's own user, in its
+    /// own root directory. By default `container` with an image, and otherwise `process`.
+    #[schema(required = false, value_type = Option<String>)]
+    runtime: Option<pgstead_types::spec::Runtime>,
+    /// The name of the image that members run from. If absent, they run from their hosts' packages.
+    #[schema(required = false)]
+    image: Option<String>,
+    /// The hosts and networks that Postgres may connect to from a container, at most 64, such as `db.example.com:5432` or
+    /// `10.0.0.0/24`. The cluster's members and sources, its LDAP server and DNS are always allowed.
+    #[schema(required = false)]
+    egress: Vec<String>,
     /// What happens when the leader's Postgres exits on a healthy node. `failover`: another member takes over
     /// immediately. `restart`: the old leader is preferred if it is back within two seconds, at most twice in ten
     /// minutes.

@@ -35,7 +35,9 @@ pub struct ApplyArgs {
     /// Accept changes that give up members, durability, backups, isolation or quotas, that widen access, or that both prune and create
     #[arg(long)]
     pub allow_loss: bool,
-    /// Restart members for settings that need it. Otherwise those settings wait for the next restart
+    #[command(flatten)]
+    pub consent: super::runtime::RuntimeConsentArgs,
+    /// Restart members for settings that need it, a runtime or an image. Otherwise those changes wait for the next restart
     #[arg(long, value_enum, value_name = "WHEN")]
     pub restart: Option<RestartAsked>,
     #[command(flatten)]

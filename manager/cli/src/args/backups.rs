@@ -314,6 +314,8 @@ pub struct RestoreArgs {
     /// Memory for each member, such as 8GB; or none [default: the source's]
     #[arg(long, value_name = "SIZE")]
     pub memory: Option<MemoryWanted>,
+    #[command(flatten)]
+    pub runtime: super::runtime::RuntimeArgs,
     /// Changes to the source's spec, in TOML or JSON; other options override them. A settings table replaces all settings
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,

@@ -296,6 +296,8 @@ pub struct CreateArgs {
     /// The major version of Postgres, such as 17 [default: the newest that enough nodes have]
     #[arg(long, value_name = "MAJOR")]
     pub postgres: Option<u16>,
+    #[command(flatten)]
+    pub runtime: super::runtime::RuntimeArgs,
     /// The default locale of the databases, such as en_US.UTF-8; every member's host must have it [default: C.UTF-8]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
@@ -542,8 +544,12 @@ pub struct UpdateArgs {
     pub memory: Option<MemoryWanted>,
     #[command(flatten)]
     pub resources: super::resources::ResourceArgs,
-    /// When to restart members, one at a time, for settings that need a restart: now, or in-window for the next
-    /// maintenance window. Otherwise those settings wait for `pgstead cluster restart`
+    #[command(flatten)]
+    pub runtime: super::runtime::RuntimeArgs,
+    #[command(flatten)]
+    pub consent: super::runtime::RuntimeConsentArgs,
+    /// When to restart members, one at a time, for settings that need a restart, a runtime or an image: now, or in-window for
+    /// the next maintenance window. Otherwise those changes wait for `pgstead cluster restart`
     #[arg(long, value_name = "WHEN")]
     pub restart: Option<RestartAsked>,
     /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"; or none

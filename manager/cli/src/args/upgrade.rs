@@ -6,6 +6,7 @@ use pgstead_api::parse_duration;
 use std::time::Duration;
 
 #[derive(Args, Clone, Debug)]
+#[command(group = clap::ArgGroup::new("version").multiple(true).args(["to", "image"]))]
 pub struct UpgradeArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
@@ -13,8 +14,14 @@ pub struct UpgradeArgs {
     /// Upgrade to this major version of Postgres. Repeat the command to watch an upgrade that is under way
     #[arg(long, value_name = "VERSION", value_parser = parse_major, conflicts_with_all = ["undo", "cancel"])]
     pub to: Option<u16>,
-    /// Upgrade to the minor version that the hosts have installed, by a rolling restart. With --undo, return to the previous one
-    #[arg(long, conflicts_with_all = ["to", "cancel", "in_window", "max_pause", "reindex", "accept_data_loss"])]
+    /// Upgrade to the Postgres of this image, for a cluster that runs from an image. --to may then be left out
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["undo", "cancel"])]
+    pub image: Option<String>,
+    /// With --minor and --image, accept an image with another C library or ICU. Rebuild the indexes on text afterwards
+    #[arg(long, requires = "minor", requires = "image")]
+    pub allow_collation_change: bool,
+    /// Upgrade to the minor version that the hosts have installed or that --image has, by a rolling restart. With --undo, return to the previous one
+    #[arg(long, conflicts_with_all = ["to", "cancel", "in_window", "max_pause", "reindex", "accept_data_loss", "online", "way_back"])]
     pub minor: bool,
     /// Upgrade only a fork, and keep it for your tests. The cluster is not changed
     #[arg(long, conflicts_with_all = ["cancel", "in_window", "max_pause"])]
@@ -29,10 +36,10 @@ pub struct UpgradeArgs {
     #[arg(long, conflicts_with_all = ["undo", "cancel"])]
     pub reindex: bool,
     /// Keep serving during pg_upgrade, and catch up by logical replication. For schemas with many tables
-    #[arg(long, requires = "to", conflicts_with_all = ["undo", "cancel", "rehearse", "way_back"])]
+    #[arg(long, requires = "version", conflicts_with_all = ["undo", "cancel", "rehearse", "way_back"])]
     pub online: bool,
     /// Keep the old cluster running as a subscriber, so that --undo loses no write. Every table needs a key
-    #[arg(long, requires = "to", conflicts_with_all = ["undo", "cancel"])]
+    #[arg(long, requires = "version", conflicts_with_all = ["undo", "cancel"])]
     pub way_back: bool,
     /// Go back to the cluster that the last upgrade kept. The current cluster is kept in turn
     #[arg(long, conflicts_with = "cancel")]

@@ -11,7 +11,7 @@ use crate::quota_check;
 use crate::screen::Screen;
 use crate::wait;
 use pgstead_api::client::{Client, Updated};
-use pgstead_api::{PlanAction, PlanView, PutParams, parse_duration};
+use pgstead_api::{DifferenceView, PlanAction, PlanView, PutParams, parse_duration};
 use pgstead_types::OperationId;
 use pgstead_types::projects::Quotas;
 use pgstead_types::record::KEEP_DEFAULT;
@@ -69,7 +69,10 @@ async fn make_plan(file: &DeploymentFile, args: &ApplyArgs, client: &Client) -> 
         }
     }
     for spec in &file.clusters {
-        let planned = client.plan_cluster(spec).await.map_err(|error| about("cluster", &spec.name, error))?;
+        let planned = client
+            .plan_cluster(spec, args.consent.into())
+            .await
+            .map_err(|error| about("cluster", &spec.name, error))?;
         check_restart(spec, &planned, args).map_err(|failure| about("cluster", &spec.name, failure))?;
         plan.clusters.push(planned);
     }
@@ -172,7 +175,7 @@ async fn put(
     }
     let restart = args.restart.map(RestartAsked::when);
     let params = PutParams { spec_sha256: Some(plan.spec_sha256.clone()), allow_loss: args.allow_loss, restart };
-    let operation = match client.put_cluster(spec, &params).await? {
+    let operation = match client.put_cluster(spec, &params, args.consent.into()).await? {
         Updated::Changed(accepted) => Some(accepted.operation),
         Updated::Unchanged(unchanged) => unchanged.operation,
     };
@@ -182,7 +185,13 @@ async fn put(
             return screen.note(&format!("cluster {name} is changed, and restarts in its maintenance window"));
         }
         (_, true, None) => {
-            format!("cluster {name} is changed; some settings wait for `pgstead cluster restart {name}`")
+            let is_setting = |one: &DifferenceView| !one.needs_restart || one.name.starts_with("settings.");
+            let waiting = if plan.differences.iter().all(is_setting) {
+                "some settings wait"
+            } else {
+                "its runtime or image waits"
+            };
+            format!("cluster {name} is changed; {waiting} for `pgstead cluster restart {name}`")
         }
         _ => format!("cluster {name} is changed"),
     };

@@ -10,12 +10,12 @@ use pgstead_api::minor_upgrade::{MinorUpgradeBody, MinorUpgradeView, MinorVersio
 
 pub async fn run(
     name: &str,
-    asked: MinorUpgradeBody,
+    asked: &MinorUpgradeBody,
     wait: WaitArgs,
     client: &Client,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let accepted = client.upgrade_minor(name, &asked).await?;
+    let accepted = client.upgrade_minor(name, asked).await?;
     if wait.no_wait {
         return finish(client, &accepted, wait, screen, "").await;
     }
@@ -24,7 +24,7 @@ pub async fn run(
     screen.show(&ended, |ended, _| describe(name, asked, ended))
 }
 
-fn describe(name: &str, asked: MinorUpgradeBody, ended: &MinorVersionView) -> String {
+fn describe(name: &str, asked: &MinorUpgradeBody, ended: &MinorVersionView) -> String {
     let Some(MinorUpgradeView { from_version: from, to_version: to, fork, warnings, .. }) = &ended.upgrade else {
         return match &ended.pinned {
             Some(version) => format!(
@@ -36,6 +36,9 @@ fn describe(name: &str, asked: MinorUpgradeBody, ended: &MinorVersionView) -> St
     let result = match (asked.rehearse, asked.undo) {
         (true, _) => format!("kept       {fork}, for your own tests; `pgstead cluster delete {fork} --now` removes it"),
         (false, true) => format!("undo       {name} runs {to} again, until `pgstead cluster upgrade {name} --minor`"),
+        (false, false) if asked.image.is_some() => {
+            format!("upgrade    {name} runs {to}; the same command with the earlier image returns to {from}")
+        }
         (false, false) => {
             format!("upgrade    {name} runs {to}; `pgstead cluster upgrade {name} --minor --undo` returns to {from}")
         }

@@ -21,7 +21,7 @@ pub async fn to_new_cluster(args: &RestoreArgs, client: &Client, screen: &mut Sc
         done +=
             &format!("\nIt has no backups of its own until you run `pgstead cluster update {name} --repository NAME`");
     }
-    let spec = args.settings.over(SpecChange { memory: args.memory.or(file.memory), ..file });
+    let spec = args.settings.over(args.runtime.over(SpecChange { memory: args.memory.or(file.memory), ..file }));
     let name = Some(name);
     let body =
         RestoreBody { name, repository, members, keep_passwords, dry_run, from_backup, spec, ..args.target.body() };

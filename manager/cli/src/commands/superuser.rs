@@ -29,7 +29,8 @@ pub(super) fn environment(args: &PsqlArgs, cluster: &ClusterView) -> Result<Vec<
         let places: Vec<String> =
             members.iter().map(|member| format!("{} ({})", member.node.name, member.name)).collect();
         let text = format!(
-            "the superuser logs in only through a running member's socket; run this command as root or as Postgres' user on {}",
+            "the superuser logs in only through a running member's socket; run this command as {} on {}",
+            if cluster.spec.is_isolated() { "root" } else { "root or as Postgres' user" },
             places.join(" or ")
         );
         return Err(Failure::new(Exit::Refused, text));

@@ -93,15 +93,19 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         || change.tls.is_some()
         || change.autoscale.is_some()
         || change.gateway.is_some();
-    let changes_settings =
-        !change.settings.is_empty() || change.memory.is_some() || change.maintenance_window.is_some() || names_objects;
+    let names_runtime = change.runtime.is_some() || change.image.is_some() || change.egress.is_some();
+    let changes_settings = !change.settings.is_empty()
+        || change.memory.is_some()
+        || change.maintenance_window.is_some()
+        || names_objects
+        || names_runtime;
     let mut waits = Vec::new();
     if changes_settings {
         let check = client.check_update(&id, &change).await?;
         writeln!(screen.err, "{}:\n{}", cluster.name, effects(&check, screen.width))?;
         check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
         let at_start = check.differences.into_iter().filter(|one| one.needs_restart && args.restart.is_none());
-        waits.extend(at_start.filter_map(|one| Some(one.name.strip_prefix("settings.")?.to_string())));
+        waits.extend(at_start.map(|one| one.name.strip_prefix("settings.").unwrap_or(&one.name).to_string()));
     } else {
         writeln!(screen.err, "{}: {} -> {}", cluster.name, says(&cluster.spec), says(&wanted))?;
     }
@@ -124,6 +128,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         ))?;
     }
     let done = match changes_settings {
+        true if names_runtime => format!("{} is updated{}", cluster.name, until_restart(&cluster.name, &waits)),
         true => format!("{} runs with these settings{}", cluster.name, until_restart(&cluster.name, &waits)),
         false => format!("{} is updated: {}", cluster.name, says(&wanted)),
     };
@@ -156,10 +161,9 @@ fn check_asked(
     held: &ClusterSpec,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    if args.file.is_none()
-        && !args.create
-        && *change == (SpecChange { restart: change.restart, ..SpecChange::default() })
-    {
+    let SpecChange { restart, allow_collation_change, allow_cut_connections, .. } = *change;
+    let empty = SpecChange { restart, allow_collation_change, allow_cut_connections, ..SpecChange::default() };
+    if args.file.is_none() && !args.create && *change == empty {
         return Err(Failure::usage(
             "no change was given; expected an option such as --set work_mem=64MB, --members 5 or --file app.toml. \
              `pgstead cluster update --help` lists them all",
@@ -248,7 +252,12 @@ fn asked(args: &UpdateArgs, held: &ClusterSpec, screen: &mut Screen<'_>) -> Resu
         weight: args.resources.weight.or(file.weight),
         memory: args.memory.or(file.memory),
         maintenance_window: args.maintenance_window.clone().or(file.maintenance_window),
+        runtime: args.runtime.runtime.or(file.runtime),
+        image: args.runtime.image.clone().or(file.image),
+        egress: args.runtime.egress.clone().or(file.egress),
         restart: args.restart.map(RestartAsked::when),
+        allow_collation_change: args.consent.allow_collation_change,
+        allow_cut_connections: args.consent.allow_cut_connections,
     })
 }
 
@@ -266,17 +275,18 @@ fn differences(all: &[DifferenceView]) -> String {
     if all.is_empty() {
         return "nothing would change".to_string();
     }
-    let said = |value: &Option<String>| match value {
+    let said = |name: &str, value: &Option<String>| match value {
         Some(text) => {
             text.chars().flat_map(|c| if c.is_control() { c.escape_default().collect() } else { vec![c] }).collect()
         }
+        None if ["image", "egress"].contains(&name) => "none".to_string(),
         None => "default".to_string(),
     };
     let line = |one: &DifferenceView| {
         let name = one.name.strip_prefix("settings.").unwrap_or(&one.name);
         let restart = if one.needs_restart { " (takes effect when members are restarted)" } else { "" };
         let [from, to] = [one.before_is_derived, one.after_is_derived].map(|is| if is { " (derived)" } else { "" });
-        format!("  {name}: {}{from} -> {}{to}{restart}", said(&one.before), said(&one.after))
+        format!("  {name}: {}{from} -> {}{to}{restart}", said(name, &one.before), said(name, &one.after))
     };
     all.iter().map(line).collect::<Vec<_>>().join("\n")
 }

@@ -15,8 +15,13 @@ use pgstead_types::upgrades::{MAX_PAUSE_DEFAULT, UpgradeKind};
 pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let name = &args.name;
     if args.minor {
-        let asked = MinorUpgradeBody { undo: args.undo, rehearse: args.rehearse };
-        return super::minor_upgrade::run(name, asked, args.wait, client, screen).await;
+        let asked = MinorUpgradeBody {
+            undo: args.undo,
+            rehearse: args.rehearse,
+            image: args.image.clone(),
+            allow_collation_change: args.allow_collation_change,
+        };
+        return super::minor_upgrade::run(name, &asked, args.wait, client, screen).await;
     }
     if args.undo && args.rehearse {
         return Err(Failure::usage(
@@ -27,7 +32,7 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
         let cancelled = client.cancel_upgrade(name).await?;
         return screen.show(&cancelled, |_, _| format!("cancelled; {name} keeps its version and its data"));
     }
-    if args.to.is_none() && !args.undo {
+    if args.to.is_none() && args.image.is_none() && !args.undo {
         if args.rehearse || args.in_window || args.reindex || args.yes || args.max_pause.is_some() {
             return Err(Failure::usage("the new version is missing; add it, as in --to 17"));
         }
@@ -50,17 +55,24 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
         );
         type_the_name(&cluster.name, &plan, "a second undo of", screen)?;
     }
+    let has_image = args.image.is_some() && args.image == cluster.spec.image;
+    let to = args.to.or(has_image.then_some(cluster.postgres_major));
     // A repeated command may find its upgrade finished.
-    if let Some(done) = last.filter(|last| !is_running && last.pause_ms.is_some() && Some(last.to) == args.to)
+    if let Some(done) = last.filter(|last| !is_running && last.pause_ms.is_some() && Some(last.to) == to)
         && done.cluster.id == cluster.id
     {
         return screen.show(&done, |view, _| describe_upgrade(view));
     }
-    if let Some(to) = args.to.filter(|to| *to > cluster.postgres_major && !args.yes && !args.rehearse && !is_running) {
-        type_the_name(&cluster.name, &describe_plan(args, &cluster, to), "upgrading", screen)?;
+    let target = match to {
+        Some(to) => (to > cluster.postgres_major).then(|| format!("Postgres {to}")),
+        None => args.image.as_ref().map(|image| format!("the Postgres of image {image}")),
+    };
+    if let Some(target) = target.filter(|_| !args.yes && !args.rehearse && !is_running) {
+        type_the_name(&cluster.name, &describe_plan(args, &cluster, &target), "upgrading", screen)?;
     }
     let body = UpgradeBody {
         to: args.to,
+        image: args.image.clone(),
         rehearse: args.rehearse,
         max_pause_ms: args.max_pause.map(|pause| u32::try_from(pause.as_millis()).unwrap_or(u32::MAX)),
         in_window: args.in_window,
@@ -88,9 +100,9 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     Err(failure)
 }
 
-fn describe_plan(args: &UpgradeArgs, cluster: &ClusterView, to: u16) -> String {
+fn describe_plan(args: &UpgradeArgs, cluster: &ClusterView, target: &str) -> String {
     format!(
-        "pgstead rehearses the upgrade of {} to Postgres {to} on a fork. If that passes, writes pause for at most \
+        "pgstead rehearses the upgrade of {} to {target} on a fork. If that passes, writes pause for at most \
          about {} s, and all sessions end. Unlogged tables are emptied. The old cluster is kept, so the pools need \
          space for {} more members.",
         cluster.name,

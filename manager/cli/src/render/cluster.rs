@@ -113,6 +113,12 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         ));
     }
     facts.extend(view.spec.project.clone().map(|project| ("project", project)));
+    if view.spec.is_isolated() {
+        let egress = Vec::from_iter(view.spec.egress.iter().map(ToString::to_string));
+        facts.push(("runtime", view.spec.environment().runtime.to_string()));
+        facts.extend(view.spec.image.clone().map(|image| ("image", image)));
+        facts.push(("egress", if egress.is_empty() { "none".to_string() } else { egress.join(", ") }));
+    }
     if let Some(by) = &view.kept_aside_by {
         facts.push(("kept aside", format!("takes no clients; replaced by {}", by.name)));
     }

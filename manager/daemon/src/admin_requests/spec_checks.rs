@@ -3,7 +3,7 @@
 use super::client_rules;
 use super::node_backend::NodeBackend;
 use super::settings_change::refuse_apply_delay;
-use pgstead_api::backend::Rejected;
+use pgstead_api::backend::{Rejected, RuntimeConsent};
 use pgstead_core::{PlacementRequest, place};
 use pgstead_types::ClusterId;
 use pgstead_types::record::{ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
@@ -39,6 +39,7 @@ impl NodeBackend {
         &self,
         held: &ClusterRecord,
         spec: &ClusterSpec,
+        consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
         self.check_extensions(held, spec)?;
         self.try_begin_format().await;
@@ -46,6 +47,7 @@ impl NodeBackend {
         client_rules::check_spec(spec, held.secrets.trust.stage)?;
         self.check_spread(held, spec)?;
         self.check_room_for(held, spec)?;
+        self.check_runtime_change(held, spec, consent).await?;
         self.settings_at_start(held, spec).await
     }
 
@@ -54,6 +56,7 @@ impl NodeBackend {
         &self,
         cluster: Option<ClusterId>,
         spec: &ClusterSpec,
+        consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
         let Some(cluster) = cluster else {
             self.checked_cluster(spec.clone(), |_, _| Ok(())).await?;
@@ -64,6 +67,6 @@ impl NodeBackend {
             self.check_quotas(&held, spec)?;
         }
         self.placed_more(cluster, spec).await?;
-        self.check_change(&held, spec).await
+        self.check_change(&held, spec, consent).await
     }
 }

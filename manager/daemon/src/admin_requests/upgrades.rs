@@ -5,6 +5,7 @@ use super::node_backend::NodeBackend;
 use super::rollback::free_name;
 use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected};
 use pgstead_types::record::{Command, Record};
+use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::{Upgrade, UpgradeAsked, UpgradeChange, UpgradeKind, UpgradeStage};
 use pgstead_types::{ClusterId, OperationId, WallTime};
 use std::collections::BTreeMap;
@@ -24,14 +25,25 @@ fn forking(record: &Record) -> impl Iterator<Item = &Upgrade> {
 }
 
 impl NodeBackend {
-    pub(crate) async fn begin_upgrade(&self, of: ClusterId, asked: UpgradeAsked) -> Result<Accepted, Rejected> {
+    pub(crate) async fn begin_upgrade(
+        &self,
+        of: ClusterId,
+        asked: UpgradeAsked,
+        image: Option<String>,
+    ) -> Result<Accepted, Rejected> {
         self.check_knows_moving("an upgrade").await?;
         if asked.kind == UpgradeKind::Undo {
             self.check_kept_could_serve(of).await?;
         }
+        let cluster = self.cluster(of)?;
+        // The record refuses an image for a cluster without one.
+        if image.is_some() && cluster.spec.image.is_some() {
+            self.await_first_reports().await;
+            self.check_hosts_run(&cluster, &ClusterSpec { image: image.clone(), ..cluster.spec.clone() })?;
+        }
         let operation = OperationId::from_uuid(Uuid::now_v7());
         pgstead_api::audit::context::will_accept(operation, of);
-        let change = UpgradeChange::Request { of, asked };
+        let change = UpgradeChange::Request { of, asked, image };
         self.propose(Command::Upgrade { at: WallTime::now(), operation, change }).await?;
         Ok(Accepted { operation, cluster: of })
     }

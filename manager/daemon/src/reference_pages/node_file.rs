@@ -4,6 +4,7 @@
 use super::fields::{expected_type, keys};
 use super::page::{Page, table_head, table_row};
 use crate::host::config::{NodeConfig, PoolConfig};
+use crate::host::uid_range::UidRange;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -36,7 +37,11 @@ fn set_table<T: Serialize + DeserializeOwned>(
     defaults: &T,
     required: &Value,
 ) -> Vec<String> {
-    let defaults = json!(defaults);
+    let mut defaults = json!(defaults);
+    if block == "node" {
+        // `pgstead` does not write this default, because an older version refuses the key.
+        defaults["uid_range"] = json!(UidRange::default());
+    }
     let mut lines = table_head(&["key", "type", "default", "meaning"]);
     let mut undocumented = Vec::new();
     for key in keys::<T>(&[]).iter().map(String::as_str).filter(|key| !TOML_TABLES.contains(key)) {

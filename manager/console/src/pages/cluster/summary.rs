@@ -139,6 +139,19 @@ fn notes(cluster: &ClusterView, progress: Option<&str>, now: WallTime) -> Markup
                 "Autoscaling: " (scaled.in_words()) ". " code { "pgstead autoscale explain " (cluster.name) } " gives the reasons."
             }
         }
+        @if cluster.spec.is_isolated() {
+            p.note.info #runtime {
+                "Runtime: " (cluster.spec.environment().runtime.as_str()) "."
+                @if let Some(image) = &cluster.spec.image { " Image: " code { (image) } "." }
+                " Egress: "
+                @for (index, destination) in cluster.spec.egress.iter().enumerate() {
+                    @if index > 0 { ", " }
+                    code { (destination.to_string()) }
+                }
+                @if cluster.spec.egress.is_empty() { "none" }
+                "."
+            }
+        }
         @if let Some(other) = &cluster.kept_aside_by {
             p.note.info #aside { (link(&other.name)) " has taken this cluster's place, and its clients." }
         }

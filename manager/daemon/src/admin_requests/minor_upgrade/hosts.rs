@@ -50,7 +50,8 @@ impl NodeBackend {
     pub async fn keep_postgres_copies(self, mut stop: watch::Receiver<bool>) {
         let (mut watched, node, mut last_failure) = (self.consensus.watch_record(), self.consensus.node(), None);
         let majors = |record: &Record| -> BTreeSet<u16> {
-            record.clusters_on(node).map(|(cluster, _)| cluster.postgres_major).collect()
+            let from_packages = record.clusters_on(node).filter(|(cluster, _)| cluster.spec.image.is_none());
+            from_packages.map(|(cluster, _)| cluster.postgres_major).collect()
         };
         loop {
             let (record, kept) = (watched.get(), self.kept_postgres.clone());

@@ -4,6 +4,7 @@ use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;
 use anyhow::{Error, ensure};
 use pgstead_cluster_tests::fixtures::Pinned;
+use pgstead_cluster_tests::tests_run_in_containers;
 use serde_json::Value;
 
 async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
@@ -15,14 +16,14 @@ async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Resu
     }
     // A limit on this gap also makes the fault last until each client has written, so only drills that have one get a longer one.
     let per_client = if name == "line-cut" { " --expect=client_gap=1m" } else { "" };
-    let mut versions = Vec::new();
+    let mut options = Vec::from_iter(tests_run_in_containers().then(|| "--runtime=container".to_string()));
     if name == "major-upgrade" {
         for version in [Pinned::V15, Pinned::V17] {
-            versions.push(format!("--postgres-bin={}", version.bin()?.display()));
+            options.push(format!("--postgres-bin={}", version.bin()?.display()));
         }
     }
-    let versions: Vec<&str> = versions.iter().map(String::as_str).collect();
-    let said = bed.drill(&format!("{name} --short {ANY_SPEED}{per_client}"), &versions, 0).await?;
+    let options: Vec<&str> = options.iter().map(String::as_str).collect();
+    let said = bed.drill(&format!("{name} --short {ANY_SPEED}{per_client}"), &options, 0).await?;
     ensure!(said.stdout.starts_with(&format!("PASSED {name}: ")) && said.stdout.lines().count() == 1, "{said:?}");
     let verdict = bed.verdict()?;
     ensure!(verdict["rows_acknowledged"].as_u64() > Some(0) && measured(&verdict, "rows_lost") == Some(0), "{verdict}");
