@@ -24,6 +24,8 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/backups/verify" | "/plan" | "/v1/repository-previews" => Effect::Nothing,
         // A posted figure is a measurement. An audit of each would write to Raft at rest; the change of size has its own event.
         "/autoscale/figures" => Effect::Nothing,
+        // An archive has thousands of parts, and has no effect until the audited request that adds it.
+        "/v1/image-uploads/{upload}" => Effect::Nothing,
         "/roles" => Effect::Outside("create or alter role"),
         "/roles/{role}" => Effect::Outside("drop role"),
         "/databases" => Effect::Outside("create or alter database"),
@@ -38,6 +40,7 @@ pub(crate) fn effect_of(method: &Method, route: &str) -> Effect {
         "/snapshots" => Effect::Job("take snapshot"),
         "/backups" => Effect::Job("take backup"),
         "/backups/remove" => Effect::Job("delete backups"),
+        "/v1/images" => Effect::Job("add image"),
         "/v1/snapshots/{snapshot}" => Effect::Outside("delete snapshot"),
         "/v1/volumes/{volume}" => Effect::Outside("delete volume"),
         "/v1/repositories/{repository}/repair" => Effect::Outside("repair repository"),

@@ -15,6 +15,7 @@ pub mod client;
 pub mod console;
 pub mod events;
 pub mod history;
+pub mod images;
 pub mod imports;
 pub mod lock_outs;
 pub mod minor_upgrade;

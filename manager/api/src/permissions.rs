@@ -68,6 +68,12 @@ pub const ROUTES: &[(&str, &str, Role, Reach)] = &[
     ("POST", "/v1/webhooks/{webhook}/test", Owner, Filtered),
     ("POST", "/v1/webhooks/{webhook}/rotate", Owner, Filtered),
     ("POST", "/v1/webhooks/{webhook}/replay", Owner, Filtered),
+    // Images.
+    ("GET", "/v1/images", Viewer, Filtered),
+    ("POST", "/v1/images", Admin, Deployment),
+    ("GET", "/v1/images/{image}", Viewer, Filtered),
+    ("DELETE", "/v1/images/{image}", Admin, Deployment),
+    ("POST", "/v1/image-uploads/{upload}", Admin, Deployment),
     // Nodes.
     ("GET", "/v1/nodes", Viewer, Filtered),
     ("GET", "/v1/nodes/{node}", Viewer, Filtered),

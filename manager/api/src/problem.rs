@@ -115,6 +115,7 @@ impl Problem {
             "volume" | "orphaned volume" => "GET /v1/volumes",
             "repository" => "GET /v1/repositories",
             "webhook" => "GET /v1/webhooks",
+            "image" => "GET /v1/images",
             "link" => "GET /v1/links",
             "operation" => "GET /v1/operations",
             _ => "GET /v1/clusters",

@@ -16,6 +16,7 @@ pub(crate) fn controller_routes() -> OpenApiRouter<App> {
         .merge(routes::tokens::routes())
         .merge(routes::access_tokens::routes())
         .merge(routes::webhooks::routes())
+        .merge(routes::images::routes())
         .merge(routes::imports::routes())
         .merge(routes::clusters::routes())
         .merge(routes::apply::routes())

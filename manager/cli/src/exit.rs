@@ -106,6 +106,7 @@ fn with_commands(text: &str) -> String {
     let lists = [
         ("access-tokens", "access"),
         ("clusters", "cluster"),
+        ("images", "image"),
         ("members", "member"),
         ("nodes", "node"),
         ("operations", "operation"),

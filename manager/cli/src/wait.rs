@@ -14,9 +14,9 @@ use pgstead_types::{BackupId, OperationId, Tick};
 use std::time::Duration;
 
 /// The interval for polling progress. A user sees it move, and a hundred waiting commands do not load the controller.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+pub(crate) const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// An election or a restarted daemon is over by then; longer, and the watcher should know.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(60);
 /// Within this time, every reachable node has applied the entries that the controller has recorded.
 const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
@@ -299,7 +299,7 @@ async fn watch_node(
     Ok(None)
 }
 
-fn is_passing(error: &ClientError) -> bool {
+pub(crate) fn is_passing(error: &ClientError) -> bool {
     match error {
         ClientError::Unreachable { .. } | ClientError::Lost { .. } => true,
         ClientError::Problem(problem) => {
@@ -310,14 +310,14 @@ fn is_passing(error: &ClientError) -> bool {
 }
 
 /// A line that turns on a terminal, a line per change elsewhere.
-struct Progress<'a, 'b> {
+pub(crate) struct Progress<'a, 'b> {
     screen: &'a mut Screen<'b>,
     bar: Option<ProgressBar>,
     last: String,
 }
 
 impl<'a, 'b> Progress<'a, 'b> {
-    fn begin(screen: &'a mut Screen<'b>) -> Self {
+    pub(crate) fn begin(screen: &'a mut Screen<'b>) -> Self {
         let bar = screen.draws.then(|| {
             let style = ProgressStyle::with_template("{spinner} {elapsed} {wide_msg}");
             let bar = ProgressBar::new_spinner().with_style(style.expect("the template is a constant"));
@@ -326,7 +326,7 @@ impl<'a, 'b> Progress<'a, 'b> {
         });
         Self { screen, bar, last: String::new() }
     }
-    fn say(&mut self, text: &str) -> Result<(), Failure> {
+    pub(crate) fn say(&mut self, text: &str) -> Result<(), Failure> {
         if text == self.last {
             return Ok(());
         }
@@ -338,10 +338,10 @@ impl<'a, 'b> Progress<'a, 'b> {
         Ok(())
     }
     /// For the error of a timeout. With `--output json` no progress was shown.
-    fn last_in_brackets(&self) -> String {
+    pub(crate) fn last_in_brackets(&self) -> String {
         if self.last.is_empty() { String::new() } else { format!(" ({})", self.last) }
     }
-    fn end(&mut self) {
+    pub(crate) fn end(&mut self) {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }

@@ -20,6 +20,7 @@ mod events;
 mod followers;
 mod history;
 mod https;
+mod images;
 mod imports;
 mod keepers;
 mod known_nodes;
@@ -114,6 +115,8 @@ struct Ask<'a> {
     body: Option<Bytes>,
     revision: Option<u64>,
     timeout: Duration,
+    /// The request is a write that is as harmless to repeat as a read.
+    is_repeatable: bool,
 }
 
 impl Client {
@@ -317,7 +320,7 @@ impl Client {
         let kept = self.kept.lock().await.take();
         let first = kept.as_ref().map_or(0, |(place, _)| *place);
         // A kept connection may have died unseen, which would leave a write's outcome in doubt for nothing.
-        let usable = |sender: &SendRequest<_>| ask.method.is_safe() && !sender.is_closed();
+        let usable = |sender: &SendRequest<_>| (ask.method.is_safe() || ask.is_repeatable) && !sender.is_closed();
         let mut kept = kept.map(|(_, sender)| sender).filter(usable);
         for turn in 0..self.servers.len() {
             let place = (first + turn) % self.servers.len();
@@ -348,7 +351,7 @@ impl Client {
             }
             let mut result = self.send(server, &mut sender, ask, retry).await;
             if reused && result.is_err() {
-                // Only reads get here, so it is safe to retry once on a new connection.
+                // Only reads and repeatable writes get here, so it is safe to retry once on a new connection.
                 match https::connect(server, &self.tls()).await {
                     Ok(fresh) => {
                         sender = fresh;
@@ -433,6 +436,6 @@ impl Client {
 
 impl<'a> Ask<'a> {
     fn get(path: &'a str) -> Self {
-        Self { method: Method::GET, path, body: None, revision: None, timeout: ANSWER_TIMEOUT }
+        Self { method: Method::GET, path, body: None, revision: None, timeout: ANSWER_TIMEOUT, is_repeatable: false }
     }
 }

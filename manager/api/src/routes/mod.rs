@@ -21,6 +21,7 @@ pub mod handover;
 pub mod health;
 pub mod history;
 mod history_search;
+pub mod images;
 pub mod imports;
 pub mod join;
 pub mod keepers;

@@ -98,6 +98,8 @@ pub(super) fn right_body(operation: &str) -> Value {
         "importCluster" | "checkImport" => json!({ "spec": { "name": "new" },
             "source": { "hosts": [{ "host": "old.example", "port": 5432 }], "user": "admin", "database": "app" } }),
         "createAccessToken" => json!({ "name": "ci", "role": "viewer" }),
+        "addImage" => json!({ "name": "gis", "reference": "registry.example/postgis:17" }),
+        "uploadImagePart" => json!({ "size_bytes": 10, "offset_bytes": 0, "data_base64": "" }),
         "addWebhook" => json!({ "name": "pager", "url": "https://hooks.example/in" }),
         "createRestorePoint" | "createProject" | "forkCluster" => json!({ "name": "new" }),
         "forceFailover" => json!({ "to": "app-2", "accept_data_loss": true, "by": "me" }),
@@ -226,6 +228,8 @@ pub(super) fn filled(path: &str) -> String {
         .replace("{link}", "app-eu")
         .replace("{follower}", "dr")
         .replace("{replay}", "web")
+        .replace("{image}", "gis")
+        .replace("{upload}", &"0a".repeat(16))
         .replace("{webhook}", "pager")
         .replace("{project}", "default");
     path.replace("{token}", ID).replace("{operation}", ID).replace("{snapshot}", ID).replace("{volume}", ID)

@@ -86,7 +86,9 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
             let events = caused(&fake, "ci");
             assert!(!events.concat().contains("hunter2"), "{name}: {events:?}");
             if effect != Effect::Recorded {
-                assert!(events.len() == 2 && events[0].starts_with("action_began"), "{name}: {events:?}");
+                // An image has its own event between the intent and the result.
+                let count = if name == "addImage" { 3 } else { 2 };
+                assert!(events.len() == count && events[0].starts_with("action_began"), "{name}: {events:?}");
             }
             if first.status.is_success() {
                 // The fake node records no join token.

@@ -10,6 +10,7 @@ mod event_search;
 mod event_stream;
 mod forwarding;
 mod history;
+mod images;
 mod lock_outs;
 mod maintenance;
 mod mesh;

@@ -20,6 +20,7 @@ mod finding;
 mod followers;
 mod gateway_schema;
 mod history;
+mod images;
 mod io_limits;
 mod keepers;
 mod leaders;
@@ -88,6 +89,7 @@ pub use history::{
     ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,
     SeriesView, ServerLogLineView, ServerLogView,
 };
+pub use images::{ImageNodeView, ImageState, ImageView};
 pub use io_limits::IoLimitsSchema;
 pub use keepers::KeepersView;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};

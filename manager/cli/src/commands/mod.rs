@@ -22,6 +22,7 @@ mod follow_repository;
 mod follower;
 mod handover;
 mod history;
+mod image;
 mod import;
 mod leaders;
 mod link;
@@ -112,6 +113,7 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         }
         Commands::Operation(command) => operation::run(command, client, screen).await,
         Commands::Events(args) => events::run(args, client, screen).await,
+        Commands::Image(command) => image::run(command, client, screen).await,
         Commands::Link(command) => link::run(command, client, screen).await,
         Commands::Webhook(command) => webhook::run(command, client, screen).await,
         Commands::Queries(args) => queries::run(args, client, screen).await,

@@ -61,7 +61,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     let (gateway, lines) = (services.gateway.clone(), services.lines.clone());
     let session = start_services::new_session()?;
-    services.start_software_listing(&stop);
+    services.start_software_and_images(&stop);
     let members = services.start_pools_and_members(session, &stop)?;
     let removed = services.peers.removed();
     let clock = services.peers.clock().clone();

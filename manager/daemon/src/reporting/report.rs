@@ -47,6 +47,7 @@ pub struct Reporter {
     pub instances: Instances,
     pub reachability: Reachability,
     pub software: Software,
+    pub images: crate::images::Images,
     pub usage: crate::usage::Usage,
     pub api_certificate: ApiCertificate,
     pub mesh: crate::mesh::Mesh,
@@ -127,6 +128,7 @@ impl Reporter {
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
         findings.extend(self.usage.findings());
+        findings.extend(self.images.findings(record, self.consensus.node()));
         findings.extend(self.mesh.findings(record));
         findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));
         findings.extend(self.older_builds(record).await);

@@ -2,15 +2,17 @@
 //! controller gets the list once, and again after a change.
 
 use crate::host::command;
+use crate::images::Images;
+use crate::images::installation::{self, Files};
 use crate::member::settings_check::memory_of_host;
 use crate::member_state::instances::Instances;
+use crate::member_state::latest_reports::Reports;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::software::{Installation, NAMES_MAX, SoftwareSeen, library_key, locale_key};
+use pgstead_types::software::SoftwareSeen;
 use pgstead_types::{ClusterId, MemberId, NodeId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,11 +58,15 @@ impl Software {
         consensus: Consensus<TokioRuntime>,
         instances: Instances,
         postgres: BTreeMap<u16, PathBuf>,
+        images: Images,
+        reports: Reports,
         mut stop: watch::Receiver<bool>,
     ) {
+        let mut news = images.watch_news();
         loop {
             let installed = postgres.clone();
             let mut seen = tokio::task::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
+            seen.containers = Some(images.observe().await);
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();
             // Keep reporting which software a cluster uses even after its leader has moved to another node. The list is useful until that
@@ -76,10 +82,15 @@ impl Software {
                     }
                 }
             }
+            let has_image_news = self.held().seen.containers != seen.containers;
             self.put(seen);
+            if has_image_news {
+                reports.changed.notify_one();
+            }
             let known = Arc::clone(&self.held().seen);
-            if !await_next(&consensus, &mut stop, &known, wait).await {
-                return;
+            tokio::select! {
+                goes_on = await_next(&consensus, &mut stop, &known, wait) => if !goes_on { return },
+                Ok(()) = news.changed() => {}
             }
         }
     }
@@ -123,74 +134,23 @@ fn led_from(record: &Record, node: NodeId) -> impl Iterator<Item = (&ClusterReco
 
 fn list_installed(postgres: &BTreeMap<u16, PathBuf>) -> SoftwareSeen {
     let installations = postgres.iter().map(|(major, bin)| {
-        let found = command::postgres_directories(bin).map(|(share, library)| installation(&share, &library));
+        let read = |(share, library): (PathBuf, PathBuf)| installation::read(Files::OfHost, &share, &library);
+        let found = command::postgres_directories(bin).map(read);
         (*major, found.unwrap_or_default())
     });
     let locales = command::locales().unwrap_or_default();
     SoftwareSeen {
         postgres: installations.collect(),
-        locales: locales.lines().take(NAMES_MAX).map(|name| locale_key(name.trim())).collect(),
+        locales: installation::locales_in(&locales),
         used: BTreeMap::new(),
         memory: memory_of_host(),
+        containers: None,
     }
-}
-
-fn installation(share: &Path, library: &Path) -> Installation {
-    let files = |directory: &Path| fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
-    let ends = |path: &PathBuf, with: &str| path.extension().is_some_and(|end| end == with);
-    let extension = |path: PathBuf| {
-        let name = path.file_stem()?.to_str()?.to_string();
-        Some((name, default_version(&fs::read_to_string(&path).ok()?)?))
-    };
-    let controls = files(&share.join("extension")).filter(|path| ends(path, "control"));
-    let libraries = files(library).filter(|path| ends(path, "so"));
-    Installation {
-        extensions: controls.filter_map(extension).take(NAMES_MAX).collect(),
-        libraries: libraries
-            .filter_map(|path| Some(library_key(path.to_str()?)))
-            .take(NAMES_MAX)
-            .collect::<BTreeSet<_>>(),
-    }
-}
-
-/// Reads a line such as `default_version = '1.8'` from an extension's control file.
-fn default_version(control: &str) -> Option<String> {
-    let value = control.lines().find_map(|line| {
-        let (name, value) = line.split_once('=')?;
-        (name.trim() == "default_version").then_some(value)
-    })?;
-    let value = value.trim();
-    let quoted = value.strip_prefix('\'').and_then(|value| value.split('\'').next());
-    Some(quoted.unwrap_or_else(|| value.split('#').next().unwrap_or(value).trim()).to_string())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn an_installation_is_read_from_its_directories() {
-        let directory = tempfile::tempdir().unwrap();
-        let (share, library) = (directory.path().join("share"), directory.path().join("lib"));
-        fs::create_dir_all(share.join("extension")).unwrap();
-        fs::create_dir_all(&library).unwrap();
-        for (name, text) in [
-            ("hstore.control", "# hstore extension\ncomment = 'pairs = values'\ndefault_version = '1.8'\n"),
-            ("plain.control", "default_version = 2.0 # the second\n"),
-            ("broken.control", "comment = 'no version'\n"),
-            ("hstore--1.4.sql", "SELECT 1"),
-        ] {
-            fs::write(share.join("extension").join(name), text).unwrap();
-        }
-        fs::write(library.join("hstore.so"), "").unwrap();
-        fs::write(library.join("pgxs"), "").unwrap();
-        let found = installation(&share, &library);
-        let versions: Vec<_> =
-            found.extensions.iter().map(|(name, version)| (name.as_str(), version.as_str())).collect();
-        assert_eq!(versions, [("hstore", "1.8"), ("plain", "2.0")]);
-        assert_eq!(Vec::from_iter(&found.libraries), ["hstore"]);
-        assert_eq!(installation(Path::new("/nowhere"), Path::new("/nowhere")), Installation::default());
-    }
 
     #[test]
     fn the_list_is_replaced_only_when_something_has_changed() {
