@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 impl Client {
     pub async fn images(&self) -> Result<Vec<ImageView>, ClientError> {
-        self.all("/v1/images").await
+        self.get("/v1/images").await
     }
     pub async fn image(&self, name: &str) -> Result<ImageView, ClientError> {
         self.get(&format!("/v1/images/{}", encode(name))).await

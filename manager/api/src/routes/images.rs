@@ -4,10 +4,9 @@ use crate::app::App;
 use crate::audit::context::job_id;
 use crate::backend::Rejected;
 use crate::caller::Caller;
-use crate::extract::{Asked, Body, Params};
+use crate::extract::{Asked, Body};
 use crate::images::{AddImage, AddingView, ArchivePart, ContainersByNode, ImageSource, PART_BYTES_MAX, UploadView};
 use crate::masking::masked;
-use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
 use crate::view::ImageView;
 use axum::Json;
@@ -27,18 +26,13 @@ pub(crate) fn routes() -> OpenApiRouter<App> {
 }
 
 /// The images, with their state on each node.
-#[utoipa::path(get, path = "/v1/images", tag = "images", operation_id = "listImages", params(PageParams), responses(
-    (status = 200, body = Page<ImageView>),
+#[utoipa::path(get, path = "/v1/images", tag = "images", operation_id = "listImages", responses(
+    (status = 200, body = Vec<ImageView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
-async fn list(
-    State(app): State<App>,
-    caller: Caller,
-    Params(page): Params<PageParams>,
-) -> Result<Json<Page<ImageView>>, Problem> {
+async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ImageView>> {
     let (reports, record) = (app.images().containers().await, app.record());
-    let all = record.images.values().map(|image| (image.name.clone(), image));
-    cut(&page, all, |image| view(&record, image, reports.as_ref(), &caller)).map(Json)
+    Json(record.images.values().map(|image| view(&record, image, reports.as_ref(), &caller)).collect())
 }
 
 /// One image.

@@ -64,6 +64,7 @@ const TIED: &[&str] = &[
     "putCluster.gateway.own_ports",
     "checkUpdate.gateway.own_ports",
     "planCluster.gateway.own_ports",
+    "addImage.reference",
     "addPorts.first",
     "addPorts.last",
     "restoreCluster.delay_s",
