@@ -217,7 +217,7 @@ bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks a
 	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
 
-# With BUILD=debug, `bench-upgrade` and `bench-scale` use the build of `make test`.
+# With BUILD=debug, `bench-upgrade`, `bench-runtimes` and `bench-scale` use the build of `make test`.
 BUILD ?= release
 
 .PHONY: bench-upgrade
@@ -225,6 +225,12 @@ bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup 
 	@scripts/setup.sh build postgres pinned
 	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-upgrade)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
+
+.PHONY: bench-runtimes
+bench-runtimes: ## Measure pgbench and failovers in a container beside a plain process, as root
+	@scripts/setup.sh build postgres
+	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-runtimes)
+	ROUNDS=$(ROUNDS) target/$(BUILD)/bench-runtimes
 
 .PHONY: bench-scale
 bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm standby (PARTS=fleet,idle for some; NODES=100)

@@ -128,6 +128,13 @@ impl PostgresPrograms {
         }))
     }
 
+    /// Prepares one of the host's tools to run as Postgres' user. An isolated user gets a container for it too: through `/proc`, a process
+    /// outside would show the host's files to all other processes of that user.
+    pub(crate) fn host_tool<'a>(&self, name: &str, args: impl IntoIterator<Item = String>) -> Run<'a> {
+        let of_host = self.confinement.as_ref().map(|held| Container { image: None, ..held.container.clone() });
+        Self::new(&self.bin_dir, Some(self.user)).inside(of_host).surround(Run::new(Path::new(name), args))
+    }
+
     /// Starts a member's guard. In a container the guard enters it, so that no other process stands between it and the postmaster.
     pub(crate) async fn spawn_guard(
         &self,

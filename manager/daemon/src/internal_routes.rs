@@ -4,11 +4,12 @@
 use crate::admin_requests::access_tokens;
 use crate::admin_requests::minor_upgrade;
 use crate::admin_requests::node_backend::NodeBackend;
-use crate::admin_requests::sleep;
+use crate::admin_requests::{runtime_change, sleep};
 use crate::audit::{self, Audit};
 use crate::backups::{self, Backups, peer_requests};
 use crate::controller::{ControllerHandle, ReportRefused};
 use crate::history;
+use crate::images::{self, LayerRequest};
 use crate::lease::RefusalQueues;
 use crate::member::WalSegmentRequest;
 use crate::member::fetch_delta::{self, DeltaRequest};
@@ -105,6 +106,7 @@ pub fn router(internal: Internal) -> Router {
         .route(sleep::WAKE_PATH, post(wake))
         .route("/internal/log", post(wal_segment))
         .route(fetch_delta::PATH, post(delta))
+        .route(images::PATH, post(image_layer))
         .route(timeline_start::PATH, post(timeline))
         .route(near_copy::PATH, post(copy))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
@@ -112,6 +114,7 @@ pub fn router(internal: Internal) -> Router {
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
         .route("/internal/settings", post(check_settings))
         .route(minor_upgrade::hosts::PATH, post(minor_versions))
+        .route(runtime_change::PATH, post(runtime_change))
         .route(peer_requests::PATH, post(backup_call))
         .route_layer(axum::middleware::from_fn_with_state(
             (internal.consensus.clone(), internal.peers.keys().clone()),
@@ -285,6 +288,10 @@ async fn delta(
         Ok(part) => part.into_response(),
         Err(error) => (StatusCode::NOT_FOUND, error.to_string()).into_response(),
     }
+}
+
+async fn image_layer(State(internal): State<Internal>, Json(request): Json<LayerRequest>) -> Response {
+    internal.backend.images.serve(request)
 }
 
 /// Whether the calling node hosts that member.
@@ -480,6 +487,10 @@ async fn standby_minimums(State(internal): State<Internal>, Path(member): Path<M
         .map(Json)
         .map_err(|why| (StatusCode::CONFLICT, why))
         .into_response()
+}
+
+async fn runtime_change(State(internal): State<Internal>, Json(asked): Json<runtime_change::Question>) -> Response {
+    internal.backend.answer_about_runtime(asked).await.map(Json).map_err(|why| (StatusCode::CONFLICT, why)).into_response()
 }
 
 async fn minor_versions(

@@ -133,6 +133,12 @@ pub fn descendants_of(ancestor: i32) -> io::Result<Vec<Stat>> {
     Ok(found)
 }
 
+/// The real uid of a process. `None` if it is gone.
+pub fn user_of(pid: i32) -> Option<u32> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("Uid:")?.split_whitespace().next()?.parse().ok())
+}
+
 /// The arguments of a process. For a Postgres process, the first one holds the whole process title.
 pub fn command_line(pid: i32) -> Vec<String> {
     let bytes = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();

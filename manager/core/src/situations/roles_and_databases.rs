@@ -34,7 +34,9 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         let text = format!("Postgres refuses what the spec asks for: {}", seen.refused.join("; "));
         plan.findings.push(Finding::warning("objects_refused", text).on_cluster(cluster.id));
     }
-    if !seen.host_access.is_empty() {
+    // While a cluster is changing over, some of its members may still be outside a container.
+    let is_confined = cluster.spec.is_isolated() && cluster.previous_environment().is_none();
+    if !seen.host_access.is_empty() && !is_confined {
         let text = format!(
             "these roles can log in over the network and act as Postgres' OS user, and so reach all other clusters on the same \
              hosts: {}. Each is a superuser, or a member of one or of {}",

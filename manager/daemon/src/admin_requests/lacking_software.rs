@@ -1,5 +1,8 @@
 //! Names the nodes that lack software which a new cluster needs, for the refusal of its creation.
 
+use pgstead_api::backend::Rejected;
+use pgstead_types::images::Image;
+use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_core::{Placed, PlacementError};
 use pgstead_types::placement::Against;
 use pgstead_types::record::Record;
@@ -17,6 +20,12 @@ pub(super) fn describe_lacking_software(record: &Record, placed: &Placed) -> Opt
         let what = match &judged.against {
             Some(Against::LacksSoftware { what }) => what.clone(),
             Some(Against::NoPostgres { major: Some(major) }) => format!("Postgres {major}"),
+            Some(Against::NoRuntime { why }) => {
+                let name = record.nodes.get(&judged.node).map_or("a node", |node| node.name.as_str());
+                return Some(format!(
+                    "too few nodes can take a member: {found} of the {asked} needed{others}. {name} cannot run the cluster: {why}"
+                ));
+            }
             _ => continue,
         };
         lacking.entry(what).or_default().extend(record.nodes.get(&judged.node).map(|node| node.name.as_str()));
@@ -35,4 +44,10 @@ pub(super) fn describe_lacking_software(record: &Record, placed: &Placed) -> Opt
             parts.join("; ")
         )
     })
+}
+
+pub(super) fn check_image_has(image: &Image, used: &SoftwareUsed) -> Result<(), Rejected> {
+    let Some(lacks) = software::named(&image.lacks(used)) else { return Ok(()) };
+    let why = format!("image {} lacks {lacks}, which the cluster needs; use an image that has it", image.name);
+    Err(Rejected::Conflict { why })
 }

@@ -25,6 +25,7 @@ use pgstead_types::record::{
     BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
     Standing,
 };
+use pgstead_types::software::SoftwareUsed;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
 use pgstead_types::{ClusterId, Finding, MemberId, NodeId, OperationId, VolumeId, WallTime};
@@ -68,6 +69,8 @@ pub struct NodeBackend {
     /// Checks Postgres settings with this node's own Postgres programs.
     pub settings: SettingsCheck,
     pub kept_postgres: crate::host::kept_postgres::KeptPostgres,
+    pub runtimes: crate::runtimes::Runtimes,
+    pub images: crate::images::Images,
     pub reachability: Reachability,
     pub lines: LineWatch,
     pub links: super::in_progress::links::Links,
@@ -176,6 +179,11 @@ impl NodeBackend {
         self.check_format(pgstead_types::record::FLEET, what, pgstead_core::why_no_fleet)
     }
 
+    /// Refuses a feature until the record has the format for images and containers.
+    pub(crate) fn check_knows_runtimes(&self, what: &str) -> Result<(), Rejected> {
+        self.check_format(pgstead_types::record::RUNTIMES, what, pgstead_core::why_no_runtimes)
+    }
+
     fn check_format(
         &self,
         form: u32,
@@ -222,6 +230,10 @@ impl NodeBackend {
         if !spec.gateway.own_ports {
             self.check_knows_fleet("a spec with gateway.own_ports")?;
             self.check_gateways_know(pgstead_types::record::FLEET, "a spec with gateway.own_ports")?;
+        }
+        if spec.names_runtime_keys() {
+            self.check_knows_runtimes("a spec with runtime, image or egress")?;
+            self.consensus.record().check_image(spec, spec.postgres)?;
         }
         if spec.warm > 0 {
             self.check_knows_fleet("a spec with warm")?;
@@ -316,6 +328,9 @@ impl NodeBackend {
         if matches!(placement, PlacementRequest::New) {
             check_project(&record, &spec)?;
             check_regions(&record, None, &spec).map_err(|why| Rejected::Conflict { why })?;
+        }
+        if let Some(image) = record.image_of(&spec).filter(|_| matches!(placement, PlacementRequest::New)) {
+            super::lacking_software::check_image_has(image, &SoftwareUsed::of_new(&spec))?;
         }
         let placed = place(&record, &self.facts()?, &spec, placement);
         if let Some(why) = super::lacking_software::describe_lacking_software(&record, &placed) {

@@ -36,7 +36,7 @@ impl NodeBackend {
                     let newer =
                         all.into_iter().filter(|one| one.name == name).filter_map(|one| Some((one.name, one.newer?)));
                     self.check_hosts_have(
-                        &held,
+                        &held, &held.spec,
                         &SoftwareUsed { extensions: newer.collect(), ..SoftwareUsed::default() },
                     )?;
                 }
@@ -120,7 +120,7 @@ impl NodeBackend {
         if !database.locale_choice().is_default() {
             self.check_known(SAFEGUARDS, "a database with a locale or an encoding")?;
         }
-        self.check_hosts_have(held, &needed_by([&database]))?;
+        self.check_hosts_have(held, &held.spec, &needed_by([&database]))?;
         let asked_owner = database.owner.clone().filter(|_| self.check_known(SAFEGUARDS, "").is_ok());
         database.owner.get_or_insert_with(|| held.spec.owner.clone());
         match (self.ask_leader(held, ObjectsAsked::CreateDatabase { name: name.clone(), database }).await?, asked_owner)
@@ -177,7 +177,7 @@ impl NodeBackend {
     pub(crate) fn check_extensions(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         match held.spec.databases == spec.databases {
             true => Ok(()),
-            false => self.check_hosts_have(held, &needed_by(spec.databases.values())),
+            false => self.check_hosts_have(held, spec, &needed_by(spec.databases.values())),
         }
     }
 
@@ -188,10 +188,13 @@ impl NodeBackend {
         extensions: impl Iterator<Item = &'a String>,
     ) -> Result<(), Rejected> {
         let extensions: BTreeMap<String, String> = extensions.map(|name| (name.clone(), String::new())).collect();
-        self.check_hosts_have(cluster, &SoftwareUsed { extensions, ..SoftwareUsed::default() })
+        self.check_hosts_have(cluster, &cluster.spec, &SoftwareUsed { extensions, ..SoftwareUsed::default() })
     }
 
-    fn check_hosts_have(&self, cluster: &ClusterRecord, used: &SoftwareUsed) -> Result<(), Rejected> {
+    pub(super) fn check_hosts_have(&self, cluster: &ClusterRecord, spec: &ClusterSpec, used: &SoftwareUsed) -> Result<(), Rejected> {
+        if let Some(image) = self.consensus.record().image_of(spec) {
+            return super::lacking_software::check_image_has(image, used);
+        }
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         let lacking: Vec<String> = cluster
             .members

@@ -4,7 +4,7 @@ use super::node_backend::NodeBackend;
 use crate::member::settings_check::{SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::settings::{RestartWhen, Settings, apply_delay, changed};
+use pgstead_types::settings::{ENVIRONMENT, RestartWhen, Settings, apply_delay, changed};
 use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{MemberId, NodeId};
@@ -28,6 +28,10 @@ impl NodeBackend {
     fn check_libraries(&self, cluster: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         let libraries = &SoftwareUsed::of_new(spec).libraries - &SoftwareUsed::of_new(&cluster.spec).libraries;
         let used = SoftwareUsed { libraries, ..SoftwareUsed::default() };
+        // The leader's node has tested the same image that all members have.
+        if spec.image.is_some() {
+            return Ok(());
+        }
         let view = self.controller.view().ok_or(Rejected::NotController)?;
         // Look for the new libraries only in the standbys' reported lists of installed software, which may be 30 s old. The leader's host
         // needs no list, because its Postgres tests the settings directly.
@@ -80,6 +84,7 @@ impl NodeBackend {
             member,
             settings: spec.effective_settings(),
             database: Some(spec.database.clone()),
+            image: self.consensus.record().image_of(spec).cloned(),
         };
         if node != self.consensus.node() {
             let body = serde_json::to_vec(&question).map_err(|error| Rejected::Internal { why: error.to_string() })?;
@@ -93,7 +98,7 @@ impl NodeBackend {
                 Err(other) => return Err(other),
             }
         }
-        if !self.settings.has(major) {
+        if !self.settings.has(&question) {
             return Err(Rejected::Conflict {
                 why: format!(
                     "the settings cannot be checked: no node with Postgres {major} answers; try again when one does"
@@ -118,13 +123,18 @@ impl NodeBackend {
             before.map_or_else(|| cluster.spec.effective_settings(), |unproven| unproven.effective(&cluster.spec));
         let (held, after) = (cluster.spec.effective_settings(), spec.effective_settings());
         let differences = changed(&before, &after);
-        if cluster.spec.memory == spec.memory && (held == after || differences.is_empty()) {
+        let running = cluster.previous_environment().cloned().unwrap_or_else(|| cluster.spec.environment());
+        let is_same_environment = cluster.spec.environment() == spec.environment();
+        let environment = (!is_same_environment || running != spec.environment()).then(|| ENVIRONMENT.to_string());
+        if cluster.spec.memory == spec.memory && (held == after || differences.is_empty()) && is_same_environment {
             return Ok(BTreeSet::new());
         }
         let asked = cluster.leadership.leader().or_else(|| cluster.members.keys().next().copied());
         let member = asked.and_then(|member| cluster.members.get(&member));
         let member = member.ok_or_else(|| Rejected::Conflict { why: "the cluster has no members".into() })?;
-        let answer = self.check_settings(member.node, Some(member.id), cluster.postgres_major, spec).await?;
+        // A session of the running member cannot load the libraries of another image.
+        let running = Some(member.id).filter(|_| cluster.spec.image == spec.image);
+        let answer = self.check_settings(member.node, running, cluster.postgres_major, spec).await?;
         self.check_libraries(cluster, spec)?;
         let loads_others = differences.iter().any(|one| one.name.eq_ignore_ascii_case("shared_preload_libraries"));
         let at_start = |name: &&str| {
@@ -137,7 +147,7 @@ impl NodeBackend {
                 None => true,
             }
         };
-        Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).collect())
+        Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).chain(environment).collect())
     }
 
     /// Tests a cluster's changed Postgres settings. Passes on the requested time for the restart (`restart`) if any of them needs a

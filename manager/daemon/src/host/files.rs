@@ -115,6 +115,11 @@ impl Layout {
         self.root.join("images")
     }
 
+    /// The last addresses of the names that isolated members may connect to.
+    pub fn egress_addresses(&self) -> PathBuf {
+        self.root.join("egress-addresses.json")
+    }
+
     pub fn lock(&self) -> PathBuf {
         self.root.join("lock")
     }

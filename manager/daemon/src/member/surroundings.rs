@@ -4,7 +4,7 @@
 //! user and in the container that it really has.
 
 use super::context::NodeContext;
-use crate::member_state::durable_notes::{Noted, NotedEnvironment, NotedImage, Notes};
+use crate::member_state::durable_notes::{FilesOwner, Noted, NotedEnvironment, NotedImage, Notes};
 use pgstead_replication::container::give_tree;
 use pgstead_replication::instance::NewVersion;
 use pgstead_replication::{Instance, InstanceConfig, RunAs};
@@ -109,16 +109,17 @@ pub async fn ensure_owner(
     notes: &mut Notes,
 ) -> Result<(), SurroundingsError> {
     let config = instance.config();
-    let may_differ = cluster.user.is_some() || (cluster.forked.is_some() && notes.get().complete.is_none());
-    let differs = |owner: &RunAs| may_differ && notes.get().owner != Some(owner.uid);
+    let differs = |owner: &RunAs| match notes.get().owner {
+        Some(noted) => noted != FilesOwner::Uid(owner.uid),
+        None => config.container.is_some() || (cluster.forked.is_some() && notes.get().complete.is_none()),
+    };
     let Some(owner) = config.run_as.filter(differs) else { return Ok(()) };
-    // After an interruption the files have both owners, even if the member goes back to the first.
-    notes.change(|noted| noted.owner = None).map_err(SurroundingsError::Owner)?;
+    notes.change(|noted| noted.owner = Some(FilesOwner::Mixed)).map_err(SurroundingsError::Owner)?;
     let runtimes = context.runtimes.clone();
     let give = move || {
         let is_postgres_user = |uid| runtimes.is_postgres_user(uid);
         config.own_directories().into_iter().try_for_each(|directory| give_tree(directory, owner, &is_postgres_user))
     };
     let given = tokio::task::spawn_blocking(give).await.map_err(io::Error::other).flatten();
-    given.and_then(|()| notes.change(|noted| noted.owner = Some(owner.uid))).map_err(SurroundingsError::Owner)
+    given.and_then(|()| notes.change(|noted| noted.owner = Some(FilesOwner::Uid(owner.uid)))).map_err(SurroundingsError::Owner)
 }

@@ -88,6 +88,7 @@ impl MemberTask {
         loop {
             let now = record.get();
             let Some(cluster) = now.clusters.get(&self.cluster).filter(|c| c.held(self.member).is_some()) else {
+                self.end_container().await;
                 self.reports.remove(self.member);
                 self.context.instances.remove(self.member);
                 return;
@@ -140,6 +141,16 @@ impl MemberTask {
                 () = process_exit::ended(receiver) => self.observer.receiver_ended(),
                 () = tokio::time::sleep(wait) => {}
             }
+        }
+    }
+
+    /// Ends the container of a member that the record has dropped while this node was away. It has no filter any more, and its mount
+    /// would keep the volume busy. The data stays.
+    async fn end_container(&self) {
+        if self.instance.config().container.is_some()
+            && let Err(error) = self.instance.fence().await.and(self.instance.release_guard().await)
+        {
+            tracing::error!(member = %self.member, error = %chain(&error), "cannot end the container of a former member");
         }
     }
 

@@ -67,9 +67,17 @@ pub struct Noted {
     pub environment: Option<NotedEnvironment>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused_environment: Option<RefusedEnvironment>,
-    /// The uid that all of the member's files were last given to.
+    /// `None` while the member's files are as its volume was created with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub owner: Option<u32>,
+    pub owner: Option<FilesOwner>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FilesOwner {
+    /// A change of owner has begun. After an interruption the files have both owners, even if the member goes back to the first.
+    Mixed,
+    Uid(u32),
 }
 
 impl Noted {

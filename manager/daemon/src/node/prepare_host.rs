@@ -6,6 +6,7 @@ use crate::host::identity::NodeIdentity;
 use crate::host::saved_keys::SavedKeys;
 use crate::host::{command, files};
 use crate::network::peers::Peers;
+use crate::runtimes::Runtimes;
 use anyhow::{Context, bail};
 use pgstead_replication::RunAs;
 use pgstead_types::Tick;
@@ -28,6 +29,7 @@ pub struct LocalHost {
     pub run_as: Option<RunAs>,
     /// The directory of Postgres' programs for each major version.
     pub postgres: BTreeMap<u16, PathBuf>,
+    pub runtimes: Runtimes,
     _lock: DirectoryLock,
 }
 
@@ -45,7 +47,8 @@ impl LocalHost {
         let saved_keys = SavedKeys::load(&layout)?;
         let run_as = run_as(&config)?;
         let postgres = postgres(&config)?;
-        Ok(Self { config, layout, identity, saved_keys, run_as, postgres, _lock: lock })
+        let runtimes = Runtimes::new(&config, run_as, &postgres)?;
+        Ok(Self { config, layout, identity, saved_keys, run_as, postgres, runtimes, _lock: lock })
     }
 
     /// Binds the daemon's port. Call this before Raft starts, so that a port in use ends the start before the node has promised anything.

@@ -17,6 +17,7 @@ use crate::history::{History, Sampler};
 use crate::hooks::Hooks;
 use crate::host::command;
 use crate::host::kept_postgres::KeptPostgres;
+use crate::images::{Distribution, Images};
 use crate::internal_routes::{self, Internal};
 use crate::io_limits::{Divider, Groups};
 use crate::lease::{Leases, RefusalQueues};
@@ -38,6 +39,7 @@ use crate::pki::node_key::NodeSigner;
 use crate::pki::validity::SigningClock;
 use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
+use crate::runtimes::Egress;
 use crate::storage::Pools;
 use crate::usage::{Measuring, Usage};
 use crate::workers::fan_out::FanOut;
@@ -168,6 +170,7 @@ pub struct Services<'a> {
     refusal_requests: RefusalQueues,
     reports: Reports,
     software: Software,
+    images: Images,
     api_certificate: ApiCertificate,
     mesh: mesh::Exchange,
 }
@@ -185,7 +188,7 @@ impl<'a> Services<'a> {
         mesh: Mesh,
     ) -> Self {
         let mesh = mesh::Exchange { mesh, consensus: consensus.clone(), peers: peers.clone() };
-        let settings = SettingsCheck::new(&host.postgres, host.run_as, &host.layout.run(), instances.clone());
+        let settings = SettingsCheck::new(host.runtimes.clone(), &host.layout.run(), instances.clone());
         let nodes = Nodes { consensus: consensus.clone(), peers: peers.clone(), ended: Default::default() };
         let backups = Backups::new(nodes, instances.clone());
         let audit = Audit::new(host.layout.journal(), consensus.clone(), peers.clone());
@@ -208,6 +211,7 @@ impl<'a> Services<'a> {
             refusal_requests: RefusalQueues::default(),
             reports: Reports::default(),
             software: Software::default(),
+            images: Images::new(&host.layout, host.runtimes.clone()),
             api_certificate: ApiCertificate::new(&host.config),
             mesh,
         }
@@ -238,6 +242,8 @@ impl<'a> Services<'a> {
             drills: Drills::default(),
             usage: self.usage.clone(),
             kept_postgres: KeptPostgres::new(&self.host.layout, &self.host.postgres),
+            runtimes: self.host.runtimes.clone(),
+            images: self.images.clone(),
             links: Default::default(),
             history: self.history.clone(),
             mesh: self.mesh.clone(),
@@ -350,9 +356,20 @@ impl<'a> Services<'a> {
         tokio::spawn(backend.run_rollbacks(stop.clone()));
     }
 
-    pub fn start_software_listing(&self, stop: &Stop) {
+    /// Starts the tasks that list the host's software and fetch the record's images.
+    pub fn start_software_and_images(&self, stop: &Stop) {
         let (consensus, instances) = (self.consensus.clone(), self.instances.clone());
-        tokio::spawn(self.software.clone().run(consensus, instances, self.host.postgres.clone(), stop.clone()));
+        let (postgres, images, reports) = (self.host.postgres.clone(), self.images.clone(), self.reports.clone());
+        tokio::spawn(self.software.clone().run(consensus, instances, postgres, images, reports, stop.clone()));
+        let distribution = Distribution {
+            images: self.images.clone(),
+            consensus: self.consensus.clone(),
+            peers: self.peers.clone(),
+            instances: self.instances.clone(),
+            reports: self.reports.clone(),
+            notes: self.host.layout.members(),
+        };
+        tokio::spawn(distribution.run(stop.clone()));
     }
 
     /// Starts the pools' maintenance, the sampling, and the supervisor that starts a task for each member. Returns the supervisor's task.
@@ -365,7 +382,8 @@ impl<'a> Services<'a> {
             deployment: identity.deployment,
             consensus: self.consensus.clone(),
             storage: self.storage.clone(),
-            postgres: self.host.postgres.clone(),
+            runtimes: self.host.runtimes.clone(),
+            egress: Egress::new(self.consensus.clone(), self.host.runtimes.clone(), layout.egress_addresses()),
             run_as: self.host.run_as,
             groups: Groups::find(config.cgroup.as_deref()),
             shares: shares.subscribe(),
@@ -381,6 +399,7 @@ impl<'a> Services<'a> {
             tried_sources: Default::default(),
         };
         tokio::spawn(self.storage.clone().run(stop.clone()));
+        tokio::spawn(context.egress.clone().run(stop.clone()));
         let groups = context.groups.clone();
         let measuring = Measuring {
             usage: self.usage.clone(),
@@ -425,6 +444,7 @@ impl<'a> Services<'a> {
             storage: self.storage,
             timing: self.host.config.timing,
             software: self.software,
+            images: self.images,
             usage: self.usage,
             api_certificate: self.api_certificate,
             mesh: self.mesh.mesh,

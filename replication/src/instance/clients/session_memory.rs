@@ -5,7 +5,6 @@ use crate::instance::connection::process_titles;
 use crate::instance::handle::processes::takes_connections;
 use crate::instance::{Instance, InstanceError};
 use crate::proc;
-use crate::run::Run;
 use pgstead_types::Bytes;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -64,7 +63,7 @@ impl Instance {
     async fn set_data_limit(&self, pid: i32, limit: u64) -> Result<(), InstanceError> {
         let limit = if limit == u64::MAX { "unlimited".to_string() } else { limit.to_string() };
         let args = [format!("--pid={pid}"), format!("--data={limit}:")];
-        Run::new(Path::new("prlimit"), args).run_as(self.config().owner()).output().await?;
+        self.config().programs().host_tool("prlimit", args).output().await?;
         Ok(())
     }
 }

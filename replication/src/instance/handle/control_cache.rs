@@ -31,6 +31,10 @@ impl Instance {
         let is_intact =
             fs::open(path).and_then(|mut file| file.read_exact(&mut bytes)).is_ok() && checksum_at(&bytes).is_some();
         let found = bytes.first_chunk().filter(|_| is_intact).map(|first| u64::from_ne_bytes(*first).to_string());
+        // An image that does not run must not make the data foreign, or the member could never go back to another image.
+        if let Some(found) = found.as_ref().filter(|_| self.config().container.is_some()) {
+            return Ok(found.clone());
+        }
         let known = {
             let cached = self.control.0.lock().unwrap_or_else(PoisonError::into_inner);
             cached.as_ref().map(|(_, data)| data.system_identifier.clone())

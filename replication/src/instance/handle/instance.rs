@@ -130,6 +130,7 @@ impl Instance {
                     Err(GuardError::Lost) => {}
                     answer => {
                         let status = answer?;
+                        self.check_own_postmaster(&status)?;
                         self.note_guard_status(Some(&status));
                         return Ok(Some(status));
                     }
@@ -137,6 +138,19 @@ impl Instance {
             }
         }
         Err(GuardError::Lost.into())
+    }
+
+    /// Root signals the postmaster and its children. A superuser can replace the guard, and name a process outside its container.
+    fn check_own_postmaster(&self, status: &GuardStatus) -> Result<(), GuardError> {
+        let config = self.config();
+        let Some(postmaster) = status.postmaster.filter(|_| config.container.is_some()) else { return Ok(()) };
+        match crate::proc::user_of(postmaster.pid).filter(|uid| *uid != config.owner().uid) {
+            Some(uid) => {
+                let reply = format!("its postmaster {} belongs to user {uid}", postmaster.pid);
+                Err(GuardError::Confused { request: "tell its status", reply })
+            }
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn applied(&self) -> Applied {

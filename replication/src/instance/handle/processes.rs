@@ -32,11 +32,17 @@ pub(crate) fn postgres_processes(config: &InstanceConfig) -> Result<Vec<proc::St
     proc::postgres_in(&config.data_dir).map_err(InstanceError::file("look for processes in", &config.data_dir))
 }
 
+/// Keeps the processes of the member's own user. A link or a program's arguments can make another cluster's processes look like its own.
+fn own(config: &InstanceConfig, mut found: Vec<proc::Stat>) -> Vec<proc::Stat> {
+    found.retain(|process| proc::user_of(process.pid) == Some(config.owner().uid));
+    found
+}
+
 /// Kills programs such as `pg_basebackup` and `pg_rewind` that a dead daemon has left running on the data directory.
 pub(crate) async fn kill_leftover_programs(config: &InstanceConfig) -> Result<(), InstanceError> {
     let begun = Tick::now();
     loop {
-        let found = proc::programs_on(&config.data_dir).map_err(looking(&config.data_dir))?;
+        let found = own(config, proc::programs_on(&config.data_dir).map_err(looking(&config.data_dir))?);
         if found.is_empty() {
             return Ok(());
         }
@@ -61,7 +67,7 @@ pub(crate) async fn end_leftover_upgrade(config: &InstanceConfig) -> Result<(), 
     for side in std::iter::once(&staging).chain(fs::exists(config.marker()).then_some(config)) {
         kill_leftover_programs(side).await?;
         let begun = Tick::now();
-        while let Some(left) = postgres_processes(side)?.first() {
+        while let Some(left) = own(side, postgres_processes(side)?).first() {
             left.id().signal(Signal::KILL).map_err(looking(&side.data_dir))?;
             let waited = Tick::now().since(begun);
             if waited > KILL_TIME_MAX {

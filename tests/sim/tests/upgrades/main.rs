@@ -146,7 +146,7 @@ impl Run {
             online: method == Method::Online,
             way_back: method == Method::WayBack,
         };
-        let (at, change) = (self.world.observed.wall, UpgradeChange::Request { of, asked });
+        let (at, change) = (self.world.observed.wall, UpgradeChange::Request { of, asked, image: None });
         self.world.apply(&Command::Upgrade { at, operation, change }).expect("a healthy cluster accepts it");
         // The faults begin in a drawn phase, so that short and late phases get their share.
         let calm_phases = self.world.rng.below(match (kind, method) {

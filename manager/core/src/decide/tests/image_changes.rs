@@ -12,14 +12,18 @@ fn seen(is_behind: bool, refused: Option<&str>) -> Option<SettingsSeen> {
 /// The standby b runs with the new image, and c is being restarted.
 fn changing(of_c: Option<SettingsSeen>) -> World {
     let world = three().restart(&["a", "c"], Some("c")).recorded(|record| {
-        let previous = PreviousEnvironment { environment: Default::default(), egress: Default::default(), operation: OPERATION };
+        let previous =
+            PreviousEnvironment { environment: Default::default(), egress: Default::default(), operation: OPERATION };
         let (before, revision) = (Default::default(), record.revision);
         record.unproven = Some(Unproven { before, memory: None, revision, environment: Some(previous) });
     });
     let revision = world.record.revision;
-    [("a", seen(true, None)), ("b", seen(false, None)), ("c", of_c)].into_iter().fold(world, |world, (name, settings)| {
-        world.report(name, |report| (report.settings, report.revision) = (settings, revision))
-    })
+    [("a", seen(true, None)), ("b", seen(false, None)), ("c", of_c)].into_iter().fold(
+        world,
+        |world, (name, settings)| {
+            world.report(name, |report| (report.settings, report.revision) = (settings, revision))
+        },
+    )
 }
 
 fn restarted(change: Option<ClusterChange>) -> Vec<MemberId> {

@@ -69,6 +69,15 @@ fn next_restart(
         });
     };
     if !observed.may_report_soon(current.node, policy) || health::unfit(cluster, observed).contains(&current.id) {
+        if cluster.previous_environment().is_some() {
+            return Some(settings::revert(
+                cluster,
+                observed,
+                policy,
+                current.id,
+                "it is unreachable or unhealthy".into(),
+            ));
+        }
         return Some(ClusterChange::EndRestart {
             failure: Some(format!("{} is unreachable or unhealthy", current.name)),
         });

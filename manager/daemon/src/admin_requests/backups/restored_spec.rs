@@ -33,6 +33,29 @@ pub fn parse(spec: Value) -> Result<ClusterSpec, Rejected> {
     })
 }
 
+/// A stored spec names its image as `name@digest`. This puts in the name that the digest has now, which may differ after a disaster.
+pub fn find_image(record: &Record, stored: &mut ClusterSpec, asked: &RestoreBody) -> Result<(), Rejected> {
+    let Some((name, digest)) = stored.image.as_ref().and_then(|image| image.split_once('@')) else { return Ok(()) };
+    let found = record.images.values().filter(|image| image.digest == digest).max_by_key(|image| image.name == name);
+    // A request that names an image, or none, replaces this name afterwards.
+    let replaced = asked.spec.as_ref().is_some_and(|change| change.image.is_some()).then(|| name.to_string());
+    let name = found.map(|image| image.name.clone()).or(replaced).ok_or_else(|| Rejected::Conflict {
+        why: format!("the backup ran from image {name} ({digest}); add that image, or choose another with --image"),
+    })?;
+    stored.image = Some(name);
+    Ok(())
+}
+
+/// Warns if the restored cluster gets other programs than those that wrote the backup, whose spec is `of_backup`.
+pub fn warn_of_other_image(record: &Record, of_backup: &Value, spec: &ClusterSpec) -> Option<String> {
+    let (had, has) = (of_backup["image"].as_str(), record.image_of(spec));
+    let digest = had.and_then(|image| Some(image.split_once('@')?.1));
+    (digest != has.map(|image| image.digest.as_str())).then(|| {
+        let (had, has) = (had.unwrap_or("the host's packages"), spec.image.as_deref().unwrap_or("the host's packages"));
+        format!("the backup was taken with {had}, and is restored with {has}; if their C library or ICU differs, REINDEX the indexes on text")
+    })
+}
+
 /// Returns the spec of a restored cluster, and a list of the source cluster's settings that the restore drops without being asked to.
 pub fn for_restore(
     record: &Record,

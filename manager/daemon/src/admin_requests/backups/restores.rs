@@ -74,10 +74,13 @@ impl NodeBackend {
                 "the cluster has no leader that could hand over its clients; use `pgstead cluster restore` with a new name",
             ));
         }
-        let source_spec = restored_spec::parse(source_spec)?;
+        let mut source_spec = restored_spec::parse(source_spec)?;
+        restored_spec::find_image(&record, &mut source_spec, &asked)?;
         warnings.extend(standby_plan::check_delay(delay, &source_spec, plan.moment)?);
         let (spec, left_out) = restored_spec::for_restore(&record, live, &source_spec, &asked)?;
         warnings.extend(restored_spec::warn_of_absent_settings(&source_spec, &asked));
+        let of_backup = Some(&plan.backup.spec).filter(|_| old_major.is_none());
+        warnings.extend(of_backup.and_then(|of_backup| restored_spec::warn_of_other_image(&record, of_backup, &spec)));
         let placement = PlacementRequest::Restore { of: cluster, major: plan.backup.postgres_major };
         spec.check()?;
         refuse_apply_delay(&source_spec.settings, &spec.settings)?;
@@ -305,6 +308,10 @@ impl NodeBackend {
 
 /// The first member restores the backup, so its host needs the version from before the upgrade too.
 fn put_old_version_first(record: &Record, new: &mut NewCluster, major: u16) -> Result<(), Rejected> {
+    if new.spec.image.is_some() {
+        let why = format!("the backup is from before an upgrade; add an image of Postgres {major} too");
+        return if record.images.values().any(|image| image.major == major) { Ok(()) } else { Err(refused(why)) };
+    }
     let nodes = || new.members.iter().filter_map(|member| record.nodes.get(&member.node));
     let first = nodes().position(|node| node.postgres_majors.contains(&major)).ok_or_else(|| {
         let names = nodes().map(|node| node.name.as_str()).collect::<Vec<_>>().join(" or ");

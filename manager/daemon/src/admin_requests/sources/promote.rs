@@ -41,7 +41,7 @@ impl NodeBackend {
         };
         obstacle.map_or(Ok(()), |why| Err(refused(why)))?;
         let mut warnings = match record.imports.get(&id).filter(|_| source.primary_position().is_some()) {
-            Some(import) => check_running_source(import, &cluster, &view.observed).await?,
+            Some(import) => check_running_source(&self.consensus.record(), import, &cluster, &view.observed).await?,
             None => Vec::new(),
         };
         let limits = self.limits_of_head(&cluster).await?;
@@ -70,6 +70,7 @@ impl NodeBackend {
 
 /// Checks the source again, because it may have got new roles or extensions since the copy. Returns warnings.
 async fn check_running_source(
+    record: &pgstead_types::record::Record,
     import: &Import,
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -80,7 +81,7 @@ async fn check_running_source(
     let mut obstacles: Vec<String> = obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
     for member in cluster.members.values() {
         let installed = observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
-        let lacking = installed.and_then(|installed| software::named(&installed.lacks(facts.major, &facts.software)));
+        let lacking = installed.and_then(|installed| software::named(&record.lacks(&cluster.spec, installed, facts.major, &facts.software)));
         obstacles.extend(lacking.map(|lacking| format!("the host of {} lacks {lacking} (install it)", member.name)));
     }
     if !obstacles.is_empty() {

@@ -3,7 +3,7 @@
 use super::execute::{ExecuteError, Executor};
 use crate::error_chain::chain;
 use crate::member::surroundings;
-use crate::member_state::durable_notes::RefusedEnvironment;
+use crate::member_state::durable_notes::{FilesOwner, RefusedEnvironment};
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{StartAs, extract_error_text};
 
@@ -23,7 +23,11 @@ impl Executor<'_> {
                 left => left?,
             }
             let config = surroundings::surround(context, cluster, &wanted, (*config).clone())?;
-            self.note(|noted| noted.environment = Some(wanted.clone()))?;
+            let is_other_user = config.run_as != self.instance.config().run_as;
+            self.note(|noted| {
+                noted.environment = Some(wanted.clone());
+                noted.owner = if is_other_user { Some(FilesOwner::Mixed) } else { noted.owner };
+            })?;
             self.instance.set_config(config);
             tracing::info!(cluster = %cluster.spec.name, member = %self.member, to = %wanted.named(), "changes its runtime or image");
             current = wanted;

@@ -6,12 +6,14 @@ mod ruleset;
 use super::surroundings::Runtimes;
 use crate::error_chain::chain;
 use crate::host::command::{self, ToolError};
+use crate::host::files;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::Record;
 use pgstead_types::spec::clients::Network;
 use pgstead_types::spec::{Destination, DestinationHost};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
@@ -19,7 +21,9 @@ use tokio::sync::{Mutex, watch};
 /// Names are resolved and the filter is loaded again this often. A firewall's reload may have flushed it.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
 /// A start of Postgres waits at most this long for a new name.
-const RESOLVE_TIME_MAX: Duration = Duration::from_secs(2);
+const FIRST_LOOKUP_TIME_MAX: Duration = Duration::from_secs(2);
+/// The C library asks the next name server only after 5 s.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(30);
 const DNS_PORT: u16 = 53;
 
 /// The destinations of each uid.
@@ -31,18 +35,22 @@ pub struct Egress {
     consensus: Consensus<TokioRuntime>,
     runtimes: Runtimes,
     loaded: Arc<Mutex<Loaded>>,
+    /// Keeps the addresses across restarts of the daemon.
+    file: PathBuf,
 }
 
-#[derive(Default)]
 struct Loaded {
-    wanted: Wanted,
+    wanted: Option<Wanted>,
     /// The last answer for each name. A resolver that fails must not cut a standby from its leader.
     addresses: Addresses,
+    saved: Addresses,
 }
 
 impl Egress {
-    pub fn new(consensus: Consensus<TokioRuntime>, runtimes: Runtimes) -> Self {
-        Self { consensus, runtimes, loaded: Arc::default() }
+    pub fn new(consensus: Consensus<TokioRuntime>, runtimes: Runtimes, file: PathBuf) -> Self {
+        let addresses: Addresses = files::read_json(&file).ok().flatten().unwrap_or_default();
+        let loaded = Loaded { wanted: Some(Wanted::new()), saved: addresses.clone(), addresses };
+        Self { consensus, runtimes, loaded: Arc::new(Mutex::new(loaded)), file }
     }
 
     fn calc_wanted(&self, record: &Record) -> Wanted {
@@ -56,17 +64,17 @@ impl Egress {
     pub async fn ensure(&self) -> Result<(), ToolError> {
         let mut loaded = self.loaded.lock().await;
         let wanted = self.calc_wanted(&self.consensus.record());
-        if wanted == loaded.wanted {
+        if loaded.wanted.as_ref() == Some(&wanted) {
             return Ok(());
         }
-        let found = resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name))).await;
+        let found = resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name)), FIRST_LOOKUP_TIME_MAX).await;
         loaded.addresses.extend(found);
         self.load(&mut loaded, wanted).await
     }
 
     async fn renew(&self) -> Result<(), ToolError> {
         // The resolver is asked without the lock, so that a slow one delays no start.
-        let found = resolve(names_in(&self.calc_wanted(&self.consensus.record()))).await;
+        let found = resolve(names_in(&self.calc_wanted(&self.consensus.record())), LOOKUP_TIME_MAX).await;
         let mut loaded = self.loaded.lock().await;
         loaded.addresses.extend(found);
         self.load(&mut loaded, self.calc_wanted(&self.consensus.record())).await
@@ -81,8 +89,17 @@ impl Egress {
             (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.addresses)).chain(dns).collect())
         });
         let script = ruleset::render(&format!("pgstead_{}", self.consensus.node().short()), &allowed.collect());
+        // If this call is cancelled, the filter may be the old one or the new one.
+        loaded.wanted = None;
         command::network_tool("nft", &["--file", "-"], &script).await?;
-        loaded.wanted = wanted;
+        loaded.wanted = Some(wanted);
+        if loaded.saved != loaded.addresses {
+            let (file, addresses) = (self.file.clone(), loaded.addresses.clone());
+            // The next load tries again after a failure.
+            if let Ok(Ok(())) = tokio::task::spawn_blocking(move || files::write_json(&file, &addresses)).await {
+                loaded.saved = loaded.addresses.clone();
+            }
+        }
         Ok(())
     }
 
@@ -90,19 +107,26 @@ impl Egress {
         let (mut watched, mut last_failure, mut is_due) = (self.consensus.watch_record(), None, false);
         loop {
             let wanted = self.calc_wanted(&watched.get());
-            let done = if is_due { self.renew().await } else { self.ensure().await };
-            let failure = done.err().map(|error| chain(&error));
-            if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
-                tracing::error!(%error, "cannot load the filter for the connections of isolated clusters");
-            }
-            last_failure = failure;
+            let work = async {
+                let done = if is_due { self.renew().await } else { self.ensure().await };
+                let failure = done.err().map(|error| chain(&error));
+                if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
+                    tracing::error!(%error, "cannot load the filter for the connections of isolated clusters");
+                }
+                last_failure = failure;
+                match wanted.is_empty() && last_failure.is_none() {
+                    true => std::future::pending().await,
+                    false => tokio::time::sleep(RENEW_EVERY).await,
+                }
+            };
+            // A change of the record does not wait for a slow resolver.
             is_due = tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 changed = watched.wait_until(|next| self.calc_wanted(next) != wanted) => match changed {
                     Ok(_) => false,
                     Err(_) => return,
                 },
-                () = tokio::time::sleep(RENEW_EVERY), if !wanted.is_empty() => true,
+                () = work => true,
             };
         }
     }
@@ -125,9 +149,9 @@ fn networks_of(destination: &Destination, addresses: &Addresses) -> Vec<(Network
 }
 
 /// A name that does not resolve is left out.
-async fn resolve(names: impl Iterator<Item = &String>) -> Addresses {
+async fn resolve(names: impl Iterator<Item = &String>, limit: Duration) -> Addresses {
     let look_up = |name: String| async move {
-        let found = tokio::time::timeout(RESOLVE_TIME_MAX, tokio::net::lookup_host((name.clone(), 0))).await;
+        let found = tokio::time::timeout(limit, tokio::net::lookup_host((name.clone(), 0))).await;
         Some((name, found.ok()?.ok()?.map(|found| found.ip()).collect()))
     };
     let names: BTreeSet<String> = names.cloned().collect();

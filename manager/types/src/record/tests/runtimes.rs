@@ -29,7 +29,10 @@ fn apply(record: &mut Record, change: ClusterChange) -> Result<Applied, Refusal>
 fn change_to(record: &mut Record, image: &str, restart: Option<RestartWhen>) -> Result<Applied, Refusal> {
     let spec = Box::new(ClusterSpec { image: Some(image.into()), ..record.clusters[&APP].spec.clone() });
     let (added, consumer_password, passwords) = Default::default();
-    apply(record, ClusterChange::ChangeSettings { operation: OPERATION, spec, added, consumer_password, restart, passwords })
+    apply(
+        record,
+        ClusterChange::ChangeSettings { operation: OPERATION, spec, added, consumer_password, restart, passwords },
+    )
 }
 
 fn settle(record: &mut Record) {
@@ -88,4 +91,18 @@ fn a_failed_image_is_taken_from_the_members_that_already_run_it() {
     assert_eq!((&restart.remaining, restart.current), (&switched, Some(member(3))));
     assert_eq!(cluster.members[&member(3)].restarts, 1, "it may not stream, so it is restarted at once");
     assert!(matches!(record.operations[&OPERATION].state, OperationState::Failed { .. }));
+}
+
+#[test]
+fn the_way_back_from_an_image_does_not_reopen_a_removed_destination() {
+    let mut record = with_images();
+    change_to(&mut record, "old", None).unwrap();
+    settle(&mut record);
+    record.clusters.get_mut(&APP).unwrap().spec.egress.insert("db.example.com".parse().unwrap());
+    change_to(&mut record, "new", None).unwrap();
+    record.clusters.get_mut(&APP).unwrap().spec.egress.clear();
+    let revert = ClusterChange::RevertEnvironment { member: member(3), why: "why".into(), switched: BTreeSet::new() };
+    apply(&mut record, revert).unwrap();
+    let spec = &record.clusters[&APP].spec;
+    assert_eq!((spec.image.as_deref(), spec.egress.len()), (Some("old"), 0));
 }

@@ -59,7 +59,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    fn check_no_minor_upgrade(&self) -> Result<(), Refusal> {
+    pub(super) fn check_no_minor_upgrade(&self) -> Result<(), Refusal> {
         match self.planned.minor.running() {
             Some(MinorUpgrade { operation, .. }) => Err(conflict(format!(
                 "a minor upgrade is under way; follow it with `pgstead operation wait {operation}`"

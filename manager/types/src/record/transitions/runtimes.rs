@@ -160,7 +160,13 @@ impl ClusterRecord {
         let (name, failed, back) = (self.member_name(member), self.spec.environment(), previous.environment);
         self.go_back(format!("{name} does not run with {failed}, so {back} is back: {why}"), outcome)?;
         self.spec.runtime = Some(back.runtime).filter(|runtime| *runtime != Runtime::Process && back.image.is_none());
-        (self.spec.image, self.spec.egress) = (back.image, previous.egress);
+        self.spec.image = back.image;
+        // Between two containers the list stays, because an admin may have changed it since.
+        if !self.spec.is_isolated() {
+            self.spec.egress.clear();
+        } else if failed.runtime == Runtime::Process {
+            self.spec.egress = previous.egress;
+        }
         let remaining: BTreeSet<MemberId> =
             switched.iter().copied().filter(|id| self.members.contains_key(id)).collect();
         // A rolling restart takes only standbys that stream, and the failed member may not.

@@ -52,6 +52,9 @@ impl ClusterRecord {
         self.check_active()?;
         spec.check().map_err(|error| conflict(error.to_string()))?;
         let same_environment = (self.spec.runtime, &self.spec.image) == (spec.runtime, &spec.image);
+        if !same_environment {
+            self.check_no_minor_upgrade()?;
+        }
         self.change_environment(operation, (spec.runtime, spec.image.clone()), outcome);
         let before = std::mem::replace(&mut self.spec.settings, spec.settings.clone());
         let memory = std::mem::replace(&mut self.spec.memory, spec.memory);
