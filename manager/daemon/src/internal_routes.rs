@@ -490,7 +490,13 @@ async fn standby_minimums(State(internal): State<Internal>, Path(member): Path<M
 }
 
 async fn runtime_change(State(internal): State<Internal>, Json(asked): Json<runtime_change::Question>) -> Response {
-    internal.backend.answer_about_runtime(asked).await.map(Json).map_err(|why| (StatusCode::CONFLICT, why)).into_response()
+    internal
+        .backend
+        .answer_about_runtime(asked)
+        .await
+        .map(Json)
+        .map_err(|why| (StatusCode::CONFLICT, why))
+        .into_response()
 }
 
 async fn minor_versions(

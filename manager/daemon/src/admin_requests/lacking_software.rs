@@ -1,11 +1,11 @@
 //! Names the nodes that lack software which a new cluster needs, for the refusal of its creation.
 
 use pgstead_api::backend::Rejected;
-use pgstead_types::images::Image;
-use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_core::{Placed, PlacementError};
+use pgstead_types::images::Image;
 use pgstead_types::placement::Against;
 use pgstead_types::record::Record;
+use pgstead_types::software::{self, SoftwareUsed};
 use std::collections::BTreeMap;
 
 /// The most nodes that a refusal names for one piece of missing software.

@@ -36,7 +36,8 @@ impl NodeBackend {
                     let newer =
                         all.into_iter().filter(|one| one.name == name).filter_map(|one| Some((one.name, one.newer?)));
                     self.check_hosts_have(
-                        &held, &held.spec,
+                        &held,
+                        &held.spec,
                         &SoftwareUsed { extensions: newer.collect(), ..SoftwareUsed::default() },
                     )?;
                 }
@@ -191,7 +192,12 @@ impl NodeBackend {
         self.check_hosts_have(cluster, &cluster.spec, &SoftwareUsed { extensions, ..SoftwareUsed::default() })
     }
 
-    pub(super) fn check_hosts_have(&self, cluster: &ClusterRecord, spec: &ClusterSpec, used: &SoftwareUsed) -> Result<(), Rejected> {
+    pub(super) fn check_hosts_have(
+        &self,
+        cluster: &ClusterRecord,
+        spec: &ClusterSpec,
+        used: &SoftwareUsed,
+    ) -> Result<(), Rejected> {
         if let Some(image) = self.consensus.record().image_of(spec) {
             return super::lacking_software::check_image_has(image, used);
         }

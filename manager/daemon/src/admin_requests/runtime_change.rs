@@ -65,7 +65,8 @@ impl NodeBackend {
             self.check_hosts_have(cluster, spec, &SoftwareUsed::of_new(spec).and(&answer.used))?;
         }
         let next = record.image_of(spec).map(|image| &image.collation_libraries).or(answer.of_host.as_ref());
-        if let Some(why) = next.and_then(|next| collation_refusal(&answer, next)).filter(|_| !consent.collation_change) {
+        if let Some(why) = next.and_then(|next| collation_refusal(&answer, next)).filter(|_| !consent.collation_change)
+        {
             return Err(conflict(why));
         }
         let is_filtered_anew = spec.is_isolated() && !cluster.spec.is_isolated() && !consent.cut_connections;
@@ -122,15 +123,18 @@ impl NodeBackend {
 }
 
 fn listed(names: &[impl AsRef<str>], unknown_databases: usize) -> String {
-    let mut shown: Vec<String> = names.iter().take(NAMED_MAX).map(|name| name.as_ref().chars().take(100).collect()).collect();
+    let mut shown: Vec<String> =
+        names.iter().take(NAMED_MAX).map(|name| name.as_ref().chars().take(100).collect()).collect();
     shown.extend((names.len() > NAMED_MAX).then(|| "and more".to_string()));
-    shown.extend((unknown_databases > 0).then(|| format!("those of {unknown_databases} databases that did not answer")));
+    shown
+        .extend((unknown_databases > 0).then(|| format!("those of {unknown_databases} databases that did not answer")));
     if shown.is_empty() { "none now".to_string() } else { shown.join(", ") }
 }
 
 fn collation_refusal(Answer { running, dependencies, .. }: &Answer, next: &CollationLibraries) -> Option<String> {
     let libc = |of: &CollationLibraries| of.libc.clone().unwrap_or_else(|| "another C library".to_string());
-    let mut changes = Vec::from_iter((running.libc != next.libc).then(|| format!("{} to {}", libc(running), libc(next))));
+    let mut changes =
+        Vec::from_iter((running.libc != next.libc).then(|| format!("{} to {}", libc(running), libc(next))));
     let icu = running.icu.as_ref().zip(next.icu.as_ref()).filter(|(from, to)| from != to);
     changes.extend(icu.map(|(from, to)| format!("ICU {from} to {to}")));
     (!changes.is_empty()).then(|| {
@@ -175,8 +179,12 @@ mod tests {
 
     #[test]
     fn only_connections_outside_egress_are_named() {
-        let to = |name: &str, host: &str, port| Outgoing { name: name.into(), hosts: vec![HostPort { host: host.into(), port }] };
-        let outgoing = vec![to("a", "10.1.2.3", 5432), to("b", "DB.example.com", 5432), to("c", "db.example.com", 6432)];
+        let to = |name: &str, host: &str, port| Outgoing {
+            name: name.into(),
+            hosts: vec![HostPort { host: host.into(), port }],
+        };
+        let outgoing =
+            vec![to("a", "10.1.2.3", 5432), to("b", "DB.example.com", 5432), to("c", "db.example.com", 6432)];
         let egress = ["10.1.0.0/16", "db.example.com:5432"].map(|text| text.parse().unwrap()).into();
         let spec = ClusterSpec { egress, ..ClusterSpec::named("app") };
         let why = connection_refusal(&Dependencies { outgoing, ..Dependencies::default() }, &spec).unwrap();

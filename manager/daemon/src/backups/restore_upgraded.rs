@@ -5,8 +5,8 @@ use super::detached_threads::{blocking, stoppable};
 use pgstead_backups::{Catalog, Origin, Progress, Repository, extend_wal, request_replay, restore};
 use pgstead_replication::instance::{NewVersion, Replayed};
 use pgstead_replication::{Instance, InstanceConfig};
-use pgstead_types::record::{RepositoryRecord, Restored};
 use pgstead_types::ClusterId;
+use pgstead_types::record::{RepositoryRecord, Restored};
 use std::sync::Arc;
 
 /// The old version may not know the spec's other settings, and its replay does not depend on them.

@@ -440,7 +440,10 @@ impl NodeConfig {
         self.check_user()?;
         if let Some(user) = users().into_iter().find(|user| self.uid_range.contains(user.uid)) {
             let range = self.uid_range;
-            return Err(format!("uid_range = \"{range}\" includes the user {}; choose a range without users", user.name));
+            return Err(format!(
+                "uid_range = \"{range}\" includes the user {}; choose a range without users",
+                user.name
+            ));
         }
         if self.postgres_bin.is_empty() {
             return Err(

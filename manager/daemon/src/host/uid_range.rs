@@ -41,7 +41,9 @@ impl UidRange {
     pub fn user(self, number: u32) -> Result<RunAs, String> {
         let uid = self.first.checked_add(number).filter(|uid| *uid <= self.last);
         uid.map(|uid| RunAs { uid, gid: uid }).ok_or_else(|| {
-            format!("uid_range = \"{self}\" has no user number {number}; raise its end in node.toml, and restart the daemon")
+            format!(
+                "uid_range = \"{self}\" has no user number {number}; raise its end in node.toml, and restart the daemon"
+            )
         })
     }
 }
@@ -56,10 +58,14 @@ impl TryFrom<String> for UidRange {
     type Error = String;
 
     fn try_from(text: String) -> Result<Self, String> {
-        let ends = text.split_once('-').and_then(|(first, last)| first.trim().parse().ok().zip(last.trim().parse().ok()));
+        let ends =
+            text.split_once('-').and_then(|(first, last)| first.trim().parse().ok().zip(last.trim().parse().ok()));
         match ends {
             Some((first, last)) if FIRST_MIN <= first && first < last && last <= LAST_MAX => Ok(Self { first, last }),
-            _ => Err(format!("expected a range of user ids between {FIRST_MIN} and {LAST_MAX}, such as \"{}\"", Self::default())),
+            _ => Err(format!(
+                "expected a range of user ids between {FIRST_MIN} and {LAST_MAX}, such as \"{}\"",
+                Self::default()
+            )),
         }
     }
 }

@@ -8,10 +8,10 @@ use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
 use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
+use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
 use pgstead_types::report::Upstream;
 use pgstead_types::timing::TimingConfig;
-use pgstead_types::Step;
 use pgstead_volumes::Volume;
 
 #[derive(Debug, thiserror::Error)]

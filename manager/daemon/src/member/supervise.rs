@@ -109,7 +109,8 @@ async fn task(
     growth.opened(volume.as_ref(), context.storage.limits_size(member.volume));
     let mut certificates = Certificates::found(context, member.id);
     let tls = certificates.calc_wanted(context, record, cluster)?;
-    let mut notes = Notes::open(&context.layout.members(), member.id).context("cannot read the member's saved state")?;
+    let mut notes =
+        Notes::open(&context.layout.members(), member.id).context("cannot read the member's saved state")?;
     let config = instance_config::instance_config(context, cluster, member, volume.as_ref(), &mut notes, tls)?;
     let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
     address_change::end_at_old_address(&instance, &context.config.listen_host())

@@ -121,5 +121,7 @@ pub async fn ensure_owner(
         config.own_directories().into_iter().try_for_each(|directory| give_tree(directory, owner, &is_postgres_user))
     };
     let given = tokio::task::spawn_blocking(give).await.map_err(io::Error::other).flatten();
-    given.and_then(|()| notes.change(|noted| noted.owner = Some(FilesOwner::Uid(owner.uid)))).map_err(SurroundingsError::Owner)
+    given
+        .and_then(|()| notes.change(|noted| noted.owner = Some(FilesOwner::Uid(owner.uid))))
+        .map_err(SurroundingsError::Owner)
 }

@@ -3,9 +3,9 @@
 use crate::host::files;
 use pgstead_types::images::Image;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::spec::{Environment, Runtime};
 use pgstead_types::report::{PromiseAnswer, SetBy};
 use pgstead_types::settings::{OverridesSeen, Settings};
+use pgstead_types::spec::{Environment, Runtime};
 use pgstead_types::{Bytes, Epoch, Incarnation, MemberId, OperationId, Position, SnapshotId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -113,7 +113,13 @@ pub struct NotedImage {
 impl From<&Image> for NotedImage {
     fn from(image: &Image) -> Self {
         let Image { name, digest, major, bin_dir, variables, .. } = image;
-        Self { name: name.clone(), digest: digest.clone(), major: *major, bin_dir: bin_dir.clone(), variables: variables.clone() }
+        Self {
+            name: name.clone(),
+            digest: digest.clone(),
+            major: *major,
+            bin_dir: bin_dir.clone(),
+            variables: variables.clone(),
+        }
     }
 }
 

@@ -65,7 +65,8 @@ impl Instance {
             PostgresSeen::Unresponsive { .. } => status.postmaster.is_some(),
             PostgresSeen::Down { .. } | PostgresSeen::Starting | PostgresSeen::Standby(_) => false,
         };
-        let stop = status.last_stop.filter(|_| !may_be_primary)?;
+        let inherited = *self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner);
+        let stop = status.last_stop.or(inherited).filter(|_| !may_be_primary)?;
         let ago = Tick::now().since(Tick::from_nanos(stop.at_boottime_ns));
         Some(StopSeen { ago_ms: u64::try_from(ago.as_millis()).unwrap_or(u64::MAX), by_lease: stop.by_lease })
     }

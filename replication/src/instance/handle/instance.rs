@@ -2,6 +2,7 @@
 
 use super::applied_config::{Applied, DynamicConfig};
 use super::background_work;
+use crate::guard::protocol::LastStop;
 use crate::guard::{GuardClient, GuardError, GuardEvent, GuardStatus};
 use crate::instance::connection::local_sql;
 use crate::instance::disk::control_data;
@@ -31,6 +32,8 @@ pub struct Instance {
     pub(crate) lease: AtomicU64,
     /// The guard's last answer about its processes. See [`Instance::last_stop`].
     pub(crate) last_status: Mutex<Option<GuardStatus>>,
+    /// The last stop that a container's previous guard knew of, if a start has replaced that guard by the present one.
+    pub(crate) inherited_stop: Mutex<Option<LastStop>>,
     /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
     /// True if the running Postgres was seen to have the gateways' role. See [`Instance::has_gateway_role`].
@@ -72,6 +75,7 @@ impl Instance {
             local_users: tokio::sync::OnceCell::new(),
             lease: AtomicU64::new(0),
             last_status: Mutex::new(None),
+            inherited_stop: Mutex::new(None),
             false_sender: Mutex::new(None),
             gateway_role_seen: AtomicBool::new(false),
             copies: tokio::sync::Mutex::new(()),
@@ -114,6 +118,7 @@ impl Instance {
         let config = self.config();
         let (run_dir, data_dir) = (&config.run_dir, &config.data_dir);
         let fresh = config.programs().spawn_guard(&config.guard, run_dir, data_dir, self.events.clone()).await?;
+        self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner).take();
         *guard = Some(fresh.clone());
         Ok(fresh)
     }

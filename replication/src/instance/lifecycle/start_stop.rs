@@ -56,8 +56,12 @@ impl Instance {
         let _changing = self.changing.lock().await;
         let config = self.config();
         // A container keeps the mounts that it was started with. Since then, the volume may have been mounted anew.
-        if config.container.is_some() && self.guard_status().await?.is_some_and(|status| status.tree_empty) {
+        if config.container.is_some()
+            && let Some(idle) = self.guard_status().await?.filter(|status| status.tree_empty)
+        {
             self.quit_guard().await?;
+            self.ensure_guard().await?;
+            *self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner) = idle.last_stop;
         }
         let guard = self.ensure_guard().await?;
         if guard.status().await?.postmaster.is_some() {

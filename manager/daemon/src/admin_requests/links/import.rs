@@ -66,7 +66,8 @@ impl NodeBackend {
         };
         let lacking = |node| {
             let installed = view.as_ref()?.observed.nodes.get(&node)?.report.software.as_ref()?;
-            let (name, what) = (&record.nodes.get(&node)?.name, software::named(&record.lacks(&new.spec, installed, major, &used))?);
+            let (name, what) =
+                (&record.nodes.get(&node)?.name, software::named(&record.lacks(&new.spec, installed, major, &used))?);
             Some(format!("node {name} lacks {what} for Postgres {major}; install that, or drop it on the source"))
         };
         new.members.iter().filter_map(|member| lacking(member.node)).collect()

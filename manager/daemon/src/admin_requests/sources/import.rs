@@ -132,7 +132,8 @@ impl NodeBackend {
             Err(other) => return Err(other),
         };
         let (major, address, collations) = (facts.major, import.address.clone(), facts.collations.clone());
-        let question = SourceQuestion { major, address, collations, image: self.consensus.record().image_of(&plan.spec).cloned() };
+        let question =
+            SourceQuestion { major, address, collations, image: self.consensus.record().image_of(&plan.spec).cloned() };
         let asked = new.members.iter().map(|member| self.ask_about_source(member.node, &question));
         let verdicts = futures::future::join_all(asked).await;
         for (member, verdict) in new.members.iter().zip(verdicts) {
@@ -161,7 +162,11 @@ impl NodeBackend {
             plan.refuse(format!("on {name}, the collation {collation}"), remedy);
         }
         let Some(seen) = view.as_ref().and_then(|view| view.observed.nodes.get(&node)) else { return };
-        let lacking = seen.report.software.as_ref().map(|installed| record.lacks(&plan.spec, installed, facts.major, &facts.software));
+        let lacking = seen
+            .report
+            .software
+            .as_ref()
+            .map(|installed| record.lacks(&plan.spec, installed, facts.major, &facts.software));
         if let Some(lacking) = software::named(&lacking.unwrap_or_default()) {
             plan.refuse(format!("{name} lacks {lacking}"), "install it there, or drop it on the source");
         }

@@ -81,7 +81,9 @@ async fn check_running_source(
     let mut obstacles: Vec<String> = obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
     for member in cluster.members.values() {
         let installed = observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
-        let lacking = installed.and_then(|installed| software::named(&record.lacks(&cluster.spec, installed, facts.major, &facts.software)));
+        let lacking = installed.and_then(|installed| {
+            software::named(&record.lacks(&cluster.spec, installed, facts.major, &facts.software))
+        });
         obstacles.extend(lacking.map(|lacking| format!("the host of {} lacks {lacking} (install it)", member.name)));
     }
     if !obstacles.is_empty() {

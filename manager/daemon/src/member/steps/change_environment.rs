@@ -16,7 +16,8 @@ impl Executor<'_> {
             return Ok(());
         }
         let mut current = surroundings::calc_current(context, cluster, self.notes.get(), config.major)?;
-        let wanted = surroundings::noted_of(context, &surroundings::calc_wanted(cluster, self.notes.get(), config.major))?;
+        let wanted =
+            surroundings::noted_of(context, &surroundings::calc_wanted(cluster, self.notes.get(), config.major))?;
         if wanted != current && surroundings::check_present(context, wanted.image.as_ref()).is_ok() {
             match self.instance.leave_surroundings().await {
                 Err(InstanceError::StillRunning) => return Ok(()),

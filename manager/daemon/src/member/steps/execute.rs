@@ -5,6 +5,7 @@ use super::keep_abandoned_data;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::killpoint::{self, When};
+use crate::member::surroundings::SurroundingsError;
 use crate::member_state::durable_notes::{Keeping, NotedSnapshot, Notes};
 use crate::member_state::latest_reports::Reports;
 use crate::network::peers::PeerAddress;
@@ -19,7 +20,6 @@ use pgstead_volumes::{
     Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeError,
     VolumeTags,
 };
-use crate::member::surroundings::SurroundingsError;
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;

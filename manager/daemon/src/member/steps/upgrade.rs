@@ -3,13 +3,13 @@
 use super::execute::{ExecuteError, Executor};
 use crate::error_chain::chain;
 use crate::member::instance_config::SetupError;
+use crate::member::surroundings;
+use anyhow::Context;
 use pgstead_replication::instance::{self as postgres, ChangedCollations, NewVersion, UpgradeError};
+use pgstead_types::ClusterId;
 use pgstead_types::report::CleanStop;
 use pgstead_types::upgrades::{Conversion, ConversionSeen, Converted, ConvertedData, Survey, UpgradeStage};
 use pgstead_types::{Bytes, Lsn, Position};
-use crate::member::surroundings;
-use anyhow::Context;
-use pgstead_types::ClusterId;
 use std::time::Duration;
 
 /// How long the old leader waits for the consumers of its logical slots. The controller allows 10 s for this and the stop.
@@ -33,7 +33,8 @@ impl<'a> Executor<'a> {
         let own = record.clusters.get(&of).and_then(|kept| record.image_of(&kept.spec));
         let newest = || record.images.values().filter(|image| image.major == major).max_by_key(|image| image.added_at);
         let image = own.or_else(newest);
-        let image = image.with_context(|| format!("the backup is from before an upgrade; add an image of Postgres {major}"))?;
+        let image =
+            image.with_context(|| format!("the backup is from before an upgrade; add an image of Postgres {major}"))?;
         Ok(surroundings::version_of(self.context, Some(&image.name), major)?)
     }
 

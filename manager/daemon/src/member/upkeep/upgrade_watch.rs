@@ -2,10 +2,10 @@
 
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
-use crate::member_state::durable_notes::Notes;
 use crate::member::surroundings;
+use crate::member_state::durable_notes::Notes;
 use pgstead_replication::Instance;
-use pgstead_replication::instance::{UpgradeError};
+use pgstead_replication::instance::UpgradeError;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::upgrades::{ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};

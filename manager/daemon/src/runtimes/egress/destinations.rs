@@ -22,7 +22,8 @@ pub fn calc_destinations(record: &Record, cluster: &ClusterRecord) -> BTreeSet<D
     let ldap = cluster.spec.clients.ldap.as_ref().and_then(|ldap| ldap.server());
     let ldap = ldap.map(|server| (server.host.trim_matches(['[', ']']), server.port));
     let needed = members.chain(servers).chain(ldap);
-    let needed = needed.filter_map(|(host, port)| Some(Destination { host: DestinationHost::parse(host)?, port: Some(port) }));
+    let needed =
+        needed.filter_map(|(host, port)| Some(Destination { host: DestinationHost::parse(host)?, port: Some(port) }));
     // Until a change to the runtime process is complete, some members are still behind the filter, and the spec has no `egress`.
     let previous = cluster.unproven.as_ref().and_then(|unproven| unproven.environment.as_ref());
     let previous = previous.filter(|_| !cluster.spec.is_isolated()).into_iter().flat_map(|previous| &previous.egress);

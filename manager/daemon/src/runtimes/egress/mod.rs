@@ -55,7 +55,10 @@ impl Egress {
 
     fn calc_wanted(&self, record: &Record) -> Wanted {
         let isolated = record.held_on(self.consensus.node()).filter_map(|(cluster, _)| {
-            Some((self.runtimes.users().user(cluster.user?).ok()?.uid, destinations::calc_destinations(record, cluster)))
+            Some((
+                self.runtimes.users().user(cluster.user?).ok()?.uid,
+                destinations::calc_destinations(record, cluster),
+            ))
         });
         isolated.collect()
     }
@@ -67,7 +70,9 @@ impl Egress {
         if loaded.wanted.as_ref() == Some(&wanted) {
             return Ok(());
         }
-        let found = resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name)), FIRST_LOOKUP_TIME_MAX).await;
+        let found =
+            resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name)), FIRST_LOOKUP_TIME_MAX)
+                .await;
         loaded.addresses.extend(found);
         self.load(&mut loaded, wanted).await
     }
@@ -159,7 +164,8 @@ async fn resolve(names: impl Iterator<Item = &String>, limit: Duration) -> Addre
 }
 
 fn name_servers(resolv_conf: &str) -> Vec<IpAddr> {
-    let address = |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.split('%').next()?.parse().ok();
+    let address =
+        |line: &str| line.strip_prefix("nameserver")?.split_whitespace().next()?.split('%').next()?.parse().ok();
     resolv_conf.lines().filter_map(address).collect()
 }
 
@@ -169,7 +175,8 @@ mod tests {
 
     #[test]
     fn name_servers_are_read_with_and_without_a_zone() {
-        let found = name_servers("# nameserver 10.0.0.9\nsearch lan\nnameserver\t10.0.0.1\r\nnameserver fe80::1%eth0\n");
+        let found =
+            name_servers("# nameserver 10.0.0.9\nsearch lan\nnameserver\t10.0.0.1\r\nnameserver fe80::1%eth0\n");
         assert_eq!(found, ["10.0.0.1", "fe80::1"].map(|text| text.parse::<IpAddr>().unwrap()));
     }
 }

@@ -21,7 +21,9 @@ pub fn render(table: &str, allowed: &Allowed) -> String {
     }
     text += &format!("table inet {table} {{\nchain admit {{\nmeta priority set {ADMITTED} accept\n}}\n");
     for (uid, destinations) in allowed {
-        text += &format!("chain user_{uid} {{\ntcp flags & (syn | ack) != syn goto admit\nmeta priority {ADMITTED} accept\n");
+        text += &format!(
+            "chain user_{uid} {{\ntcp flags & (syn | ack) != syn goto admit\nmeta priority {ADMITTED} accept\n"
+        );
         for (network, port) in destinations {
             let family = if network.is_ipv4() { "ip" } else { "ip6" };
             let port = port.map(|port| format!(" meta l4proto {{ tcp, udp }} th dport {port}")).unwrap_or_default();

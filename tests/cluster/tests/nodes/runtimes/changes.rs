@@ -28,7 +28,7 @@ async fn a_cluster_moves_into_an_image_and_comes_back_from_one_that_does_not_sta
     bed.wait_healthy("app", LATER).await?;
     bed.superuser("app", "app").await?.batch_execute("CREATE EXTENSION pg_cron").await?;
     bed.expect_refusal("cluster update app --image broken --restart now", "lacks extension pg_cron").await?;
-    bed.expect_refusal("image remove cron --yes", "is used by app").await?;
+    bed.expect_refusal("image remove cron", "is used by app").await?;
     bed.crash_leader("app").await?;
     bed.nothing_is_lost(writers).await.map(drop)
 }
@@ -59,12 +59,15 @@ async fn a_change_names_the_connections_and_indexes_at_risk_and_can_be_taken_bac
     bed.wait_healthy("app", LATER).await?;
 
     bed.add_image("other-libc").await?;
-    bed.expect_refusal("cluster update app --image other-libc --restart now", "app: words_pkey").await?;
+    bed.expect_refusal("cluster update app --image other-libc --restart now", "app: public.words_pkey").await?;
     bed.run_command("cluster update app --image other-libc --restart now --allow-collation-change").await?;
     bed.all_members_print(SURROUNDINGS, "image").await?;
     bed.wait_healthy("app", LATER).await?;
 
-    bed.run_command("cluster update app --runtime process --image none --egress none --restart now --allow-collation-change").await?;
+    bed.run_command(
+        "cluster update app --runtime process --image none --egress none --restart now --allow-collation-change",
+    )
+    .await?;
     bed.all_members_print(SURROUNDINGS, "process").await?;
     bed.nothing_is_lost(writers).await.map(drop)
 }
@@ -78,13 +81,16 @@ async fn a_backup_is_restored_with_the_image_of_its_digest() -> anyhow::Result<(
     bed.add_image("cron").await?;
     std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
     bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
-    bed.run_command("cluster create app --members 1 --repository near --image cron --set shared_preload_libraries=pg_cron").await?;
+    bed.run_command(
+        "cluster create app --members 1 --repository near --image cron --set shared_preload_libraries=pg_cron",
+    )
+    .await?;
     bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY); INSERT INTO t VALUES (1)").await?;
     bed.wait_protected("app").await?;
     bed.run_command("backup drill app").await?;
 
     bed.run_command("cluster delete app --now --yes").await?;
-    let removed = async || bed.run_command("image remove cron --yes").await.map_err(|error| format!("{error:#}"));
+    let removed = async || bed.run_command("image remove cron").await.map_err(|error| format!("{error:#}"));
     bed.wait_for("the image has no cluster any more", LATER, removed).await?;
     bed.expect_refusal("cluster restore app copy", "the backup ran from image cron (sha256:").await?;
     let archive = pgstead_cluster_tests::test_image("cron");
