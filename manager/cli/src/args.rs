@@ -404,7 +404,7 @@ pub struct PsqlArgs {
     /// Connect as this role [default: the cluster's owner]
     #[arg(long, value_name = "ROLE")]
     pub role: Option<String>,
-    /// Connect as postgres, through the member's socket. Run it on the leader's host, as root or as Postgres' user
+    /// Connect as postgres, through the member's socket. Run it on the leader's host as root; without a container, Postgres' user may too
     #[arg(long, conflicts_with = "role")]
     pub superuser: bool,
     /// Connect to this database [default: the cluster's own]

@@ -107,7 +107,7 @@ pub enum RoleCommands {
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum ExtensionCommands {
-    /// Create an extension and its dependencies. Its package must be installed on every member's host
+    /// Create an extension and its dependencies. Its package must be in the cluster's image, or else on every member's host
     #[command(
         after_help = "Examples:\n  pgstead extension create app pg_trgm\n  pgstead extension create app vector --database shop"
     )]

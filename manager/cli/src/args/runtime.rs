@@ -55,6 +55,8 @@ pub fn parse_runtime(text: &str) -> Result<Runtime, &'static str> {
 }
 
 fn egress(text: &str) -> Result<BTreeSet<Destination>, String> {
+    // `None` must not pass as a host's name.
+    let text = text.trim().to_ascii_lowercase();
     let one = |text: &str| match text.trim() {
         "none" => Err("none cannot go with destinations; expected one or the other".to_string()),
         other => other.parse().map_err(|error: BadDestination| error.to_string()),

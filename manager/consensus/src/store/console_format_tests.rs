@@ -51,9 +51,9 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
 }
 
 #[test]
-fn the_later_formats_migrate_version_13_to_14_and_15_and_change_no_cluster() {
+fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster() {
     let (before, mut record) = (migrated(), migrated());
-    for (kind, version, form) in [("begin_moving", 14, 9), ("begin_fleet", 15, 10)] {
+    for (kind, version, form) in [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11)] {
         record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
         assert_eq!(record.clusters, before.clusters);
         let snapshot = SnapshotEnvelope::Known(Arc::new(record.clone()));
@@ -61,8 +61,8 @@ fn the_later_formats_migrate_version_13_to_14_and_15_and_change_no_cluster() {
         assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(version), &json!(form)));
         assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
 
-        stored["version"] = 16.into();
-        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 16, .. }));
+        stored["version"] = 17.into();
+        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 17, .. }));
     }
 }
 

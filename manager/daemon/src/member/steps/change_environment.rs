@@ -48,7 +48,10 @@ impl Executor<'_> {
         let is_new = noted.environment.as_ref().zip(previous).is_some_and(|(held, previous)| held.named() != *previous);
         let Some(unproven) = self.cluster.unproven.as_ref().filter(|_| is_new) else { return Err(error) };
         let why = match &error {
-            ExecuteError::Instance(InstanceError::EndedAtStart { log }) => extract_error_text(log),
+            ExecuteError::Instance(InstanceError::EndedAtStart { log }) => {
+                // The end of the log also has the reloads of the previous postmaster.
+                extract_error_text(&Vec::from_iter(log.lines().filter(|line| !line.contains("LOG:"))).join("\n"))
+            }
             other => pgstead_types::text::shortened(&chain(other)),
         };
         tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "does not start with the new runtime or image; goes back");
