@@ -1,6 +1,7 @@
 //! Tests when a change of image goes back, and which members are then restarted.
 
 use super::*;
+use pgstead_types::MemberId;
 use pgstead_types::record::{PreviousEnvironment, Unproven};
 use pgstead_types::settings::{ENVIRONMENT, SettingsSeen};
 

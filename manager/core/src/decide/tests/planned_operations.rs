@@ -231,7 +231,7 @@ fn a_change_of_settings_waits_for_a_node_that_is_only_late() {
     let changed = || {
         let world = three().recorded(|record| {
             record.updating = Some(OPERATION);
-            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: 0 });
+            record.unproven = Some(Unproven { before: Settings::new(), memory: None, revision: 0, environment: None });
         });
         let loaded =
             SettingsSeen { loaded: true, waiting: ["shared_buffers".to_string()].into(), ..SettingsSeen::default() };

@@ -35,10 +35,15 @@ async fn a_cluster_is_upgraded_from_image_to_image_and_restored_across_the_upgra
     ensure!(view.spec.image.as_deref() == Some("pg17"), "{:?}", view.spec);
 
     bed.wait_protected("app").await?;
-    let old_backup = bed.run_command("backup list app-15 --output json").await?;
-    let old_backup: serde_json::Value = serde_json::from_str(&old_backup)?;
-    let old_backup = old_backup[0]["backups"][0]["id"].as_str().unwrap_or_default();
-    bed.run_command(&format!("cluster restore app copy --from-backup {old_backup}")).await?;
+    // Without a backup of the new version, the restore must replay the old one's with the old image.
+    let client = bed.client()?;
+    let has_backup = async || {
+        let listed = client.backups("app", None).await.map_err(|error| error.to_string())?;
+        listed.iter().any(|archive| !archive.backups.is_empty()).then_some(()).ok_or("it has none".to_string())
+    };
+    bed.wait_for("the new version has its first backup", LATER, has_backup).await?;
+    std::fs::remove_dir_all(bed.folder().join(format!("near/clusters/{}/backups", view.id)))?;
+    bed.run_command("cluster restore app copy").await?;
     ensure!(version("copy").await?.starts_with("17"));
     Ok(())
 }
