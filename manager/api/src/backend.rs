@@ -5,6 +5,7 @@ use crate::audit::AuditService;
 use crate::backups::BackupService;
 use crate::certificates::CertificateService;
 use crate::minor_upgrade::MinorUpgradeBody;
+pub use crate::runtime_consent::RuntimeConsent;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
@@ -351,13 +352,4 @@ pub struct Peer {
     pub node: NodeId,
     pub host: String,
     pub port: u16,
-}
-
-/// The risks of a change of runtime or image that the operator has accepted.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct RuntimeConsent {
-    /// The new programs may have another C library or ICU.
-    pub collation_change: bool,
-    /// Subscriptions and foreign servers may lose their connections.
-    pub cut_connections: bool,
 }

@@ -53,6 +53,7 @@ pub mod retry_headers;
 mod route_table;
 mod router;
 mod routes;
+mod runtime_consent;
 pub mod servers;
 pub mod sessions;
 mod spec_change;

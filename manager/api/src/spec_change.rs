@@ -1,6 +1,6 @@
 //! The body of a request that changes a cluster's spec.
 
-use crate::backend::RuntimeConsent;
+use crate::runtime_consent::RuntimeConsent;
 use crate::view::{
     AutoscaleSchema, ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema,
 };

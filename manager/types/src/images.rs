@@ -1,8 +1,9 @@
-//! The images that members run from, and what each node says about its containers.
+//! The images that members run from.
 
 use crate::ids::NodeId;
 use crate::position::Bytes;
-use crate::report::software::{Installation, Lacking, SoftwareUsed};
+pub use crate::software::ContainersSeen;
+use crate::software::{Installation, Lacking, SoftwareUsed};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -75,22 +76,6 @@ impl Image {
 pub enum ImageChange {
     Add(Box<Image>),
     Remove { name: String },
-}
-
-/// A node's report on its ability to run containers.
-#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
-pub struct ContainersSeen {
-    /// The host's CPU architecture as OCI names it.
-    pub architecture: String,
-    /// Why the node cannot run containers. `None` if it has started one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub refusal: Option<String>,
-    /// The digests of the images that are unpacked on its disk.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub images: BTreeSet<String>,
-    /// The last failure to fetch each missing image, by digest.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub failures: BTreeMap<String, String>,
 }
 
 impl ContainersSeen {

@@ -30,6 +30,7 @@ pub mod settings;
 pub mod shared_map;
 pub mod sleep;
 pub mod slots;
+pub mod software;
 pub mod source_facts;
 pub mod spec;
 mod spec_values;
@@ -49,7 +50,7 @@ pub use ids::{
 };
 pub use position::{Bytes, Epoch, Lsn, Position, Timeline};
 pub use report::member_trouble::Trouble;
-pub use report::{sessions, software, storage};
+pub use report::{sessions, storage};
 pub use secret::Secret;
 pub use shared_map::SharedMap;
 pub use spec::{locale, objects};

@@ -20,6 +20,8 @@ const EXEMPT: &[&str] = &[
     "replication/src/guard/log.rs",
     "replication/src/guard/server.rs",
     "replication/src/guard/tree.rs",
+    // This writes to a tmpfs of its own, and opens a member's directories through `pgstead_nofollow`.
+    "replication/src/container/root_directory.rs",
     // These use only the kernel's files, Postgres' programs, or the daemon's own directory.
     "replication/src/cgroup.rs",
     "manager/daemon/src/member/killpoint.rs",

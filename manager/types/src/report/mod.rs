@@ -4,7 +4,6 @@
 pub mod following;
 pub(crate) mod member_trouble;
 pub mod sessions;
-pub mod software;
 pub mod storage;
 pub mod update;
 
@@ -18,12 +17,13 @@ use crate::record::{ClusterRecord, SyncSet};
 use crate::routes::sessions::ParkReport;
 use crate::settings::{OverridesSeen, SettingsSeen};
 use crate::slots::SlotsSeen;
+pub use crate::software;
+use crate::software::SoftwareSeen;
 use crate::spec::objects::ObjectsSeen;
 use crate::step::Step;
 use crate::trust::seen::TrustSeen;
 use member_trouble::Trouble;
 use serde::{Deserialize, Serialize};
-use software::SoftwareSeen;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use storage::StorageSeen;
@@ -50,13 +50,13 @@ pub struct NodeReport {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub round_trip_us: Option<u64>,
     /// The node's capacity and measurements. Most reports leave them out, and the controller keeps the last ones.
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::report::software::shared")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::software::shared")]
     pub usage: Option<Arc<crate::resources::NodeUsage>>,
     /// The daemon's version. Older daemons do not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
     /// The host's Postgres extensions, libraries and locales. `None` if they have not changed since the last report.
-    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::report::software::shared")]
+    #[serde(default, skip_serializing_if = "Option::is_none", with = "crate::software::shared")]
     pub software: Option<Arc<SoftwareSeen>>,
     /// The newest format version of the record that this daemon understands ([`crate::record::FORM`]). Older daemons report 0.
     #[serde(default, skip_serializing_if = "is_zero")]

@@ -8,6 +8,7 @@ pub mod clients;
 mod creation;
 mod error;
 pub mod gateway;
+mod isolation;
 mod limits;
 pub mod locale;
 mod names;

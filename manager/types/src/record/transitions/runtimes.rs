@@ -6,7 +6,7 @@ use crate::images::{IMAGES_MAX, Image, ImageChange};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::pending_requests::{PreviousEnvironment, Restart, Unproven};
 use crate::record::{ClusterRecord, RUNTIMES, Record};
-use crate::report::software::{Lacking, SoftwareSeen, SoftwareUsed};
+use crate::software::{Lacking, SoftwareSeen, SoftwareUsed};
 use crate::spec::{ClusterSpec, Environment, Runtime, check_name};
 use crate::time::WallTime;
 use std::collections::BTreeSet;

@@ -3,10 +3,10 @@
 use super::gauges;
 use crate::backups::ArchiveSeen;
 use crate::ids::{ClusterId, MemberId};
-use crate::report::software::{SoftwareSeen, shared};
 use crate::report::storage::StorageSeen;
 use crate::report::{MemberReport, NodeReport};
 use crate::resources::NodeUsage;
+use crate::software::{SoftwareSeen, shared};
 use crate::time::{Tick, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};

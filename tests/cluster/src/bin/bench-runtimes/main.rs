@@ -10,6 +10,8 @@ use std::time::Duration;
 
 const CLUSTERS: [(&str, Runtime); 2] = [("plain", Runtime::Process), ("isolated", Runtime::Container)];
 const ROUND_SECONDS: &str = "3";
+/// With more kills, members count as crashing in a loop, and their starts are delayed.
+const FAILOVER_ROUNDS_MAX: usize = 6;
 const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::main(flavor = "current_thread")]
@@ -37,7 +39,7 @@ async fn bench(rounds: usize) -> anyhow::Result<()> {
         compare(&format!("pgbench {script}, transactions a second"), rounds, rate).await?;
     }
     let failover = async |cluster: &str| failover_ms(&bed, cluster).await;
-    compare("failover after a killed postmaster, ms without writes", rounds, failover).await
+    compare("failover after a killed postmaster, ms without writes", rounds.min(FAILOVER_ROUNDS_MAX), failover).await
 }
 
 /// Prints one row. The order changes with each round.

@@ -34,7 +34,23 @@ pub struct SoftwareSeen {
     pub memory: Option<Bytes>,
     /// `None` from a node of an earlier version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub containers: Option<crate::images::ContainersSeen>,
+    pub containers: Option<ContainersSeen>,
+}
+
+/// A node's report on its ability to run containers.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
+pub struct ContainersSeen {
+    /// The host's CPU architecture as OCI names it.
+    pub architecture: String,
+    /// Why the node cannot run containers. `None` if it has started one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refusal: Option<String>,
+    /// The digests of the images that are unpacked on its disk.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub images: BTreeSet<String>,
+    /// The last failure to fetch each missing image, by digest.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub failures: BTreeMap<String, String>,
 }
 
 /// The extensions and libraries of one Postgres installation. An empty list means that it could not be read.
