@@ -150,7 +150,7 @@ fn write_certificates(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Finds the port in the log line `listening on 127.0.0.1:PORT, tls`.
+/// Reads the port that docker-registry has chosen from its log line `listening on 127.0.0.1:PORT, tls`.
 fn listening_port(log: &str) -> Option<u16> {
     let (_, rest) = log.split_once(&format!("listening on {HOST}:"))?;
     rest.split_once(',')?.0.parse().ok()

@@ -55,7 +55,7 @@ impl Instance {
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
         let _changing = self.changing.lock().await;
         let config = self.config();
-        // A container keeps the mounts that it was started with. Since then, the volume may have been mounted anew.
+        // The guard's container keeps the mounts from the guard's start. The daemon may have remounted the volume, so it replaces the guard.
         if config.container.is_some()
             && let Some(idle) = self.guard_status().await?.filter(|status| status.tree_empty)
         {
@@ -209,7 +209,8 @@ impl Instance {
         self.quit_guard().await
     }
 
-    /// Ends the guard and all programs of a stopped member, before it gets another OS user or container, or its volume is mounted anew.
+    /// Stops the guard, and kills leftover programs such as `pg_rewind`. Fails if Postgres runs. The daemon calls this before it changes
+    /// the member's OS user or container, or remounts its volume.
     pub async fn leave_surroundings(&self) -> Result<(), InstanceError> {
         self.must_be_down().await?;
         kill_leftover_programs(&self.config()).await?;

@@ -49,7 +49,7 @@ impl Executor<'_> {
         let Some(unproven) = self.cluster.unproven.as_ref().filter(|_| is_new) else { return Err(error) };
         let why = match &error {
             ExecuteError::Instance(InstanceError::EndedAtStart { log }) => {
-                // The end of the log also has the reloads of the previous postmaster.
+                // The tail of the server log may include LOG lines from the previous postmaster's reloads. Only the errors are kept.
                 extract_error_text(&Vec::from_iter(log.lines().filter(|line| !line.contains("LOG:"))).join("\n"))
             }
             other => pgstead_types::text::shortened(&chain(other)),
