@@ -35,7 +35,7 @@ pub(crate) fn plan(
     plan.or_else(|| after_recovery(cluster, observed, policy))
         .or_else(|| rebuilds::plan(cluster, observed, policy, memory, head))
         .or_else(|| settings::plan(cluster, observed, policy))
-        .or_else(|| members::plan(cluster, observed, policy, head))
+        .or_else(|| members::plan(cluster, observed, policy, memory, head))
 }
 
 /// A recovered record may lack a promotion. No member has taken writes if all survivors can still follow the source.

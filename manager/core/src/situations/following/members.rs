@@ -3,6 +3,7 @@
 use crate::assessments::following::Replaying;
 use crate::assessments::streaming::CAUGHT_UP;
 use crate::assessments::{evacuation, health};
+use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::situations::{remove_members, settings};
@@ -12,8 +13,18 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Restart,
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-pub(super) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head: MemberId) -> Plan {
+pub(super) fn plan(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    head: MemberId,
+) -> Plan {
     if let Some(restart) = &cluster.restart {
+        let current = restart.current.and_then(|id| cluster.members.get(&id));
+        if let Some(current) = current.filter(|_| cluster.previous_environment().is_some()) {
+            return prove_environment(cluster, observed, policy, memory, current);
+        }
         return Plan { change: next_restart(cluster, observed, policy, restart, head), ..Plan::default() };
     }
     let Some(head) = Replaying::of(cluster, observed, policy, head) else { return Plan::default() };
@@ -68,24 +79,50 @@ fn next_restart(
             None => ClusterChange::EndRestart { failure: None },
         });
     };
-    if !observed.may_report_soon(current.node, policy) || health::unfit(cluster, observed).contains(&current.id) {
-        if cluster.previous_environment().is_some() {
-            return Some(settings::revert(
-                cluster,
-                observed,
-                policy,
-                current.id,
-                "it is unreachable or unhealthy".into(),
-            ));
-        }
+    if is_lost(cluster, observed, policy, current) {
         return Some(ClusterChange::EndRestart {
             failure: Some(format!("{} is unreachable or unhealthy", current.name)),
         });
     }
-    let again = Replaying::of(cluster, observed, policy, current.id)?;
+    restarted(cluster, observed, policy, current).map(|_| ClusterChange::RestartMember { member: None })
+}
+
+/// Waits until the restarted member streams with the new runtime or image. Both go back if it does not.
+fn prove_environment(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &mut Memory,
+    current: &MemberRecord,
+) -> Plan {
+    let go_back = |why: &str| Plan::change(settings::revert(cluster, observed, policy, current.id, why.to_string()));
+    let deadline = memory.phase_began(cluster, observed.now) + policy.restart_deadline;
+    if is_lost(cluster, observed, policy, current) {
+        go_back("it is unreachable or unhealthy")
+    } else if restarted(cluster, observed, policy, current).is_some_and(|again| again.is_following()) {
+        Plan::change(ClusterChange::RestartMember { member: None })
+    } else if observed.now >= deadline {
+        go_back("it did not stream again in time")
+    } else {
+        Plan::default().until(deadline)
+    }
+}
+
+fn is_lost(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+    !observed.may_report_soon(member.node, policy) || health::unfit(cluster, observed).contains(&member.id)
+}
+
+/// The member, if it runs again after its restart and has its upstream.
+fn restarted<'a>(
+    cluster: &'a ClusterRecord,
+    observed: &'a Observed,
+    policy: &Policy,
+    member: &MemberRecord,
+) -> Option<Replaying<'a>> {
     // The report of its settings must come first, so that settings with which it does not start reach no other member.
-    let is_back = again.report.restarts >= current.restarts && again.has_upstream() && again.report.settings.is_some();
-    is_back.then_some(ClusterChange::RestartMember { member: None })
+    Replaying::of(cluster, observed, policy, member.id).filter(|again| {
+        again.report.restarts >= member.restarts && again.has_upstream() && again.report.settings.is_some()
+    })
 }
 
 /// The next step by which a moved or surplus member leaves: it is marked, it is removed, and its volume is released.

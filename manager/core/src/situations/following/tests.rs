@@ -1,9 +1,12 @@
 //! The decisions for a cluster with a head that protect the last copy of a commit.
 
 use crate::observed::testing::{END, FORK, OPERATION, World, at, lag, member, world};
-use pgstead_types::record::{ClusterChange, EpochReason, Leadership, Recovered, Source, StandbyStep, Successor};
+use pgstead_types::record::{
+    ClusterChange, EpochReason, Leadership, PreviousEnvironment, Recovered, Source, StandbyStep, Successor, Unproven,
+};
 use pgstead_types::report::following::{FollowingSeen, SourceProblem, WalHistory};
 use pgstead_types::report::{CleanStop, Upstream};
+use pgstead_types::settings::SettingsSeen;
 use pgstead_types::{ClusterId, Lsn, RecoveryId, Timeline};
 
 const SEAL: u64 = END - 200;
@@ -84,4 +87,27 @@ fn a_promotion_copies_no_member_whose_report_is_only_a_timeline_behind() {
     let end = |world: &World| crate::following_end(&world.record, &world.observed, &world.policy, Timeline(3));
     assert_eq!(end(&world), None, "c streams, and is waited for");
     assert_eq!(end(&world.disconnected("c")).unwrap().rebuild, [member("a")].into());
+}
+
+#[test]
+fn a_new_image_reaches_the_head_only_after_a_standby_streams_with_it() {
+    let changing = || {
+        let world = following(None).restart(&["b", "c"], Some("c")).recorded(|record| {
+            let previous = PreviousEnvironment {
+                environment: Default::default(),
+                egress: Default::default(),
+                operation: OPERATION,
+            };
+            let (before, revision) = (Default::default(), record.revision);
+            record.unproven = Some(Unproven { before, memory: None, revision, environment: Some(previous) });
+        });
+        world.report("c", |report| report.settings = Some(SettingsSeen { loaded: true, ..SettingsSeen::default() }))
+    };
+    assert_eq!(changing().decide().change, Some(ClusterChange::RestartMember { member: None }));
+
+    let mut world = changing().disconnected("c");
+    assert_eq!(world.decide().change, None);
+    let deadline = world.policy.restart_deadline;
+    let change = world.later(deadline).decide().change;
+    assert!(matches!(change, Some(ClusterChange::RevertEnvironment { .. })), "{change:?}");
 }
