@@ -215,8 +215,7 @@ impl NodeBackend {
             true => Ok(()),
             false => Err(Rejected::Conflict {
                 why: format!(
-                    "it is missing on some members' hosts: {}. Install the package there first; pgstead detects it \
-                     within 30 s",
+                    "some members' hosts lack software: {}. Install the package there first; pgstead detects it within 30 s",
                     lacking.join("; ")
                 ),
             }),

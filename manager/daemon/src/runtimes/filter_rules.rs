@@ -5,6 +5,7 @@
 
 use pgstead_types::spec::clients::Network;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// An admitted packet gets this priority. A tunnel such as WireGuard or VXLAN wraps it into a UDP packet that still belongs to the user,
 /// and passes the filter again. The priority survives that, and only root can give a socket a priority above 6.
@@ -33,4 +34,10 @@ pub fn render(table: &str, allowed: &Allowed) -> String {
     }
     let users = Vec::from_iter(allowed.keys().map(|uid| format!("{uid} : goto user_{uid}"))).join(", ");
     text + &format!("chain output {{\ntype filter hook output priority filter\nmeta skuid vmap {{ {users} }}\n}}\n}}\n")
+}
+
+/// A script for `nft --check` with every kind of rule that [`render`] writes. Some kinds need a kernel module of their own.
+pub fn render_trial(uid: u32) -> String {
+    let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), IpAddr::from(Ipv6Addr::LOCALHOST)];
+    render("pgstead_check", &[(uid, loopback.map(|address| (address.into(), Some(1))).into())].into())
 }

@@ -3,6 +3,7 @@
 
 pub mod collation_libraries;
 mod egress;
+mod filter_rules;
 mod surroundings;
 
 pub use egress::Egress;

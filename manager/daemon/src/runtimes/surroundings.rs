@@ -1,5 +1,6 @@
 //! Turns a runtime and an image into the OS user, container and programs that they mean on this host.
 
+use super::filter_rules;
 use crate::error_chain::chain;
 use crate::host::command;
 use crate::host::config::NodeConfig;
@@ -108,7 +109,8 @@ impl Runtimes {
         if self.0.has_run_container.load(Ordering::Relaxed) {
             return None;
         }
-        if let Err(error) = command::network_tool("nft", &["--check", "add table inet pgstead_check"], "").await {
+        let rules = filter_rules::render_trial(self.0.users.for_checks().uid);
+        if let Err(error) = command::network_tool("nft", &["--check", "--file", "-"], &rules).await {
             return Some(chain(&error));
         }
         let programs = self.confined_for_checks(Path::new("/"), None);

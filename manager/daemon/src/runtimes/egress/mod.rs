@@ -1,8 +1,8 @@
 //! Keeps the kernel's filter of isolated members' connections in line with the record. The filter stays while the daemon is down.
 
 mod destinations;
-mod ruleset;
 
+use super::filter_rules;
 use super::surroundings::Runtimes;
 use crate::error_chain::chain;
 use crate::host::command::{self, ToolError};
@@ -93,7 +93,7 @@ impl Egress {
             let dns = name_servers.iter().map(|address| (Network::from(*address), Some(DNS_PORT)));
             (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.addresses)).chain(dns).collect())
         });
-        let script = ruleset::render(&format!("pgstead_{}", self.consensus.node().short()), &allowed.collect());
+        let script = filter_rules::render(&format!("pgstead_{}", self.consensus.node().short()), &allowed.collect());
         // If this call is cancelled, the filter may be the old one or the new one.
         loaded.wanted = None;
         command::network_tool("nft", &["--file", "-"], &script).await?;
