@@ -125,7 +125,16 @@ async fn a_frozen_postgres_is_unresponsive_and_can_be_fenced() {
 
 #[tokio::test]
 async fn processes_that_outlive_a_killed_guard_are_fenced_by_the_next_guard() {
-    let cluster = Cluster::new();
+    fence_what_outlives_a_guard(Cluster::new()).await;
+}
+
+#[tokio::test]
+async fn the_next_guard_fences_the_processes_of_an_earlier_container() {
+    let Some(cluster) = Cluster::isolated() else { return };
+    fence_what_outlives_a_guard(cluster).await;
+}
+
+async fn fence_what_outlives_a_guard(cluster: Cluster) {
     let member = cluster.leader(1, &[], 0).await;
     let guard = member.guard().await;
     freeze_below(guard);
@@ -220,6 +229,35 @@ async fn another_process_on_the_socket_is_not_taken_for_the_guard() {
     other.start_time += 1;
     std::fs::write(&paths.state, serde_json::to_vec(&other).unwrap()).unwrap();
     assert!(member.instance.guard_if_any().await.is_none());
+}
+
+/// The daemon runs as root, and signals the postmaster that a guard names.
+#[tokio::test]
+async fn a_false_guard_cannot_name_a_process_outside_its_container() {
+    use serde_json::{Value, json};
+    use std::io::{BufRead, BufReader, Write};
+    let Some(cluster) = Cluster::isolated() else { return };
+    let member = cluster.member(1).await;
+    let paths = GuardPaths::under(&member.instance.config().run_dir);
+    let (listener, own) = (std::os::unix::net::UnixListener::bind(&paths.socket).unwrap(), ProcessId::of_self());
+    std::fs::write(&paths.state, serde_json::to_vec(&own).unwrap()).unwrap();
+    std::thread::spawn(move || {
+        let stream = listener.accept().unwrap().0;
+        for line in BufReader::new(&stream).lines().map_while(Result::ok) {
+            let asked: Value = serde_json::from_str(&line).unwrap();
+            let reply = match asked["request"].as_str() {
+                Some("hello") => json!({"hello": {"guard": own, "version": 2}}),
+                Some("subscribe") => json!("subscribed"),
+                _ => json!({"status": {"postmaster": own, "tree_empty": false}}),
+            };
+            writeln!(&stream, "{}", json!({"v": 2, "id": asked["id"], "reply": reply})).unwrap();
+        }
+    });
+    let status = member.instance.guard_status().await;
+    // Dropping the cluster kills the process that this file names.
+    std::fs::remove_file(&paths.state).unwrap();
+    let error = format!("{:?}", status.unwrap_err());
+    assert!(error.contains("belongs to user 0"), "{error}");
 }
 
 #[tokio::test]

@@ -21,7 +21,16 @@ async fn short_lease(member: &Member, length: Duration) -> Tick {
 
 #[tokio::test]
 async fn the_guard_stops_postgres_when_the_lease_expires_without_a_daemon() {
-    let cluster = Cluster::new();
+    let_a_lease_expire_without_a_daemon(Cluster::new()).await;
+}
+
+#[tokio::test]
+async fn an_expired_lease_is_still_known_after_a_container_got_a_new_guard() {
+    let Some(cluster) = Cluster::isolated() else { return };
+    let_a_lease_expire_without_a_daemon(cluster).await;
+}
+
+async fn let_a_lease_expire_without_a_daemon(cluster: Cluster) {
     let member = cluster.leader(1, &[], 0).await;
     let postmaster = member.postmaster().await;
     let config = (*member.instance.config()).clone();

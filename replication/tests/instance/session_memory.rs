@@ -10,7 +10,16 @@ const LARGE: &str = "SELECT cardinality(array_agg(repeat('x', 1000000))) FROM ge
 
 #[tokio::test]
 async fn an_oversized_query_fails_and_its_session_survives() {
-    let cluster = Cluster::new();
+    run_oversized_queries(Cluster::new()).await;
+}
+
+#[tokio::test]
+async fn an_oversized_query_fails_in_a_container_too() {
+    let Some(cluster) = Cluster::isolated() else { return };
+    run_oversized_queries(cluster).await;
+}
+
+async fn run_oversized_queries(cluster: Cluster) {
     let member = cluster.leader(1, &[], 0).await;
     let limit = async |memory| {
         until("the limit is set", async || member.instance.ensure_session_memory(memory).await.unwrap().then_some(()))

@@ -39,11 +39,9 @@ pub fn postgres_user() -> RunAs {
     RunAs { uid: fields[2].parse().unwrap(), gid: fields[3].parse().unwrap() }
 }
 
-/// With `PGSTEAD_TEST_RUNTIME=container`, every member runs in a container.
-fn container(launcher: &Path) -> Option<Container> {
-    let newer = || Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap().join("target");
-    let container = || Container { launcher: launcher.to_path_buf(), installations: vec![newer()], image: None };
-    std::env::var("PGSTEAD_TEST_RUNTIME").is_ok_and(|runtime| runtime == "container").then(container)
+fn container(launcher: &Path) -> Container {
+    let newer = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap().join("target");
+    Container { launcher: launcher.to_path_buf(), installations: vec![newer], image: None }
 }
 
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
@@ -105,9 +103,11 @@ pub struct Cluster {
     server_key: String,
     guard: PathBuf,
     owner: RunAs,
+    is_isolated: bool,
 }
 
 impl Cluster {
+    /// With `PGSTEAD_TEST_RUNTIME=container`, every member runs in a container.
     pub fn new() -> Self {
         let owner = postgres_user();
         let folder = tempfile::Builder::new().prefix("pgr").tempdir_in("/tmp").unwrap().keep();
@@ -124,7 +124,20 @@ impl Cluster {
         params.subject_alt_names.push(SanType::IpAddress(IpAddr::V4(Ipv4Addr::LOCALHOST)));
         let key = KeyPair::generate().unwrap();
         let server_cert = params.signed_by(&key, &issuer).unwrap().pem();
-        Self { folder, issuer, server_cert, server_key: key.serialize_pem(), guard, owner }
+        let is_isolated = std::env::var("PGSTEAD_TEST_RUNTIME").is_ok_and(|runtime| runtime == "container");
+        Self { folder, issuer, server_cert, server_key: key.serialize_pem(), guard, owner, is_isolated }
+    }
+
+    /// A cluster whose members run in containers. Without root there is none, and the test says that it did not run.
+    pub fn isolated() -> Option<Self> {
+        if !rustix::process::geteuid().is_root() {
+            assert!(std::env::var_os("CI").is_none(), "in CI this test must run: containers need root");
+            eprintln!("not run: containers need root");
+            return None;
+        }
+        let mut cluster = Self::new();
+        cluster.is_isolated = true;
+        Some(cluster)
     }
 
     /// Configures a test member with the given number, in its first incarnation. It has no data yet.
@@ -145,7 +158,7 @@ impl Cluster {
             ("autovacuum", "off"),
         ];
         let config = InstanceConfig {
-            container: container(&self.guard),
+            container: self.is_isolated.then(|| container(&self.guard)),
             bin_dir: "/usr/lib/postgresql/15/bin".into(),
             major: 15,
             data_dir: root.join("data"),
