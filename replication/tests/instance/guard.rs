@@ -188,7 +188,16 @@ async fn a_process_seen_in_the_data_directory_is_tracked_after_it_leaves_the_dir
 
 #[tokio::test]
 async fn the_guard_outlives_its_client_and_a_second_guard_is_refused() {
-    let cluster = Cluster::new();
+    replace_guards(Cluster::new()).await;
+}
+
+#[tokio::test]
+async fn releasing_the_guard_of_a_container_kills_no_running_postgres() {
+    let Some(cluster) = Cluster::isolated() else { return };
+    replace_guards(cluster).await;
+}
+
+async fn replace_guards(cluster: Cluster) {
     let member = cluster.leader(1, &[], 0).await;
     let (guard, postmaster) = (member.guard().await, member.postmaster().await);
     let config = member.instance.config();

@@ -203,10 +203,12 @@ impl Instance {
     /// Makes the guard exit. This is for a stopped member that is being removed.
     pub async fn release_guard(&self) -> Result<(), InstanceError> {
         end_leftover_upgrade(&self.config()).await?;
+        // A guard with a running Postgres refuses. That must come first, because a postmaster looks like a leftover program.
+        self.quit_guard().await?;
         if self.config().container.is_some() {
             kill_leftover_programs(&self.config()).await?;
         }
-        self.quit_guard().await
+        Ok(())
     }
 
     /// Stops the guard, and kills leftover programs such as `pg_rewind`. Fails if Postgres runs. The daemon calls this before it changes
