@@ -44,7 +44,13 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         plan.findings.extend(waiting(cluster, &behind.collect::<Vec<_>>()));
     }
     for member in cluster.members.values() {
-        let seen = observed.fresh(cluster, member.id, policy).and_then(|report| report.settings.as_ref());
+        let seen = observed.fresh(cluster, member.id, policy).and_then(|report| {
+            // An older report may still refuse an image that the record has taken back.
+            let is_outdated = |seen: &SettingsSeen| {
+                report.revision < cluster.revision && seen.waiting.contains(settings::ENVIRONMENT)
+            };
+            report.settings.as_ref().filter(|seen| !is_outdated(seen))
+        });
         let found =
             seen.into_iter().flat_map(|seen| refused(member, seen).into_iter().chain(outdated(cluster, member, seen)));
         plan.findings.extend(found.map(|finding| finding.on_cluster(cluster.id).on_member(member.id)));

@@ -46,3 +46,10 @@ fn a_member_that_does_not_stream_with_the_new_image_goes_back_at_the_deadline() 
     let deadline = Policy::default().restart_deadline;
     assert_eq!(restarted(world.later(deadline).decide().change), [member("b"), member("c")]);
 }
+
+#[test]
+fn the_settings_are_not_blamed_for_an_image_that_has_gone_back() {
+    let mut world = changing(seen(true, Some("it exits")));
+    world.decide_and_apply().unwrap();
+    assert!(!world.findings().contains(&"settings_refused".to_string()));
+}
