@@ -91,7 +91,7 @@ kmod() {
 }
 kmod depmod -b "$work/kernel" "$version"
 wanted=(virtio_blk virtio_pci ext4 xfs loop dm-mod dm-thin-pool dm-snapshot dm-crypt dm-flakey dm-delay dm-zero dm-bufio
-    veth bridge nf_tables nft_ct nf_conntrack virtio_net virtio_rng crc32c_generic aes_generic xts ecb sha256_generic algif_skcipher
+    veth bridge nf_tables nft_ct nft_reject_inet nf_conntrack virtio_net virtio_rng crc32c_generic aes_generic xts ecb sha256_generic algif_skcipher
     algif_hash sch_netem crypto_simd wireguard)
 mkdir -p "$modules"
 cp "$work/kernel/lib/modules/$version"/modules.{builtin,builtin.modinfo,order} "$modules/"

@@ -52,7 +52,8 @@ for n in 2 3; do
 done
 within 120 bash -c "[ \$(pgstead mesh show --output json | grep -c '\"trouble\": *null') = 3 ]"
 
-within 120 pgstead cluster create app --members 3
+# The filter of a container sees each packet twice: as Postgres sends it, and as WireGuard has wrapped it.
+within 180 pgstead cluster create app --members 3 --runtime container
 healthy() { within 120 bash -c "pgstead cluster list | tr -s ' ' | grep '^app healthy .* 3/3 '"; }
 # A WAL stream that breaks comes back with another pid.
 senders() { pgstead psql app -- -qAt -c "SELECT string_agg(pid::text, ' ' ORDER BY pid) FROM pg_stat_replication"; }

@@ -15,7 +15,7 @@ const SUITE: [&str; 2] = ["ext4:: xfs:: wal::", "lvm::"];
 /// The one test script that `make vm` runs by default, in addition to the volume tests. `tests/machine.rs` covers a single node.
 const FIRST: &str = "three-nodes-on-lvm.sh";
 /// The test scripts that run in a virtual machine, each with the number of disks that it needs and the size of each disk in GiB.
-const SCRIPTS: [(&str, usize, u64); 11] = [
+const SCRIPTS: [(&str, usize, u64); 12] = [
     ("postgres-on-lvm.sh", 2, 8),
     ("three-nodes-on-lvm.sh", 3, 3),
     ("pool-repair.sh", 3, 6),
@@ -25,6 +25,7 @@ const SCRIPTS: [(&str, usize, u64); 11] = [
     ("encrypted-pool.sh", 2, 6),
     ("wal-volume.sh", 2, 6),
     ("backups.sh", 2, 6),
+    ("containers.sh", 1, 8),
     ("mesh.sh", 1, 1),
     (UPGRADE, 2, 8),
 ];

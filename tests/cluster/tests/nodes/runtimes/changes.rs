@@ -100,3 +100,29 @@ async fn a_backup_is_restored_with_the_image_of_its_digest() -> anyhow::Result<(
     ensure!(bed.shell_in("copy", 1, SURROUNDINGS).await? == "cron");
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_standby_cluster_changes_its_image_and_goes_on_following() -> anyhow::Result<()> {
+    if !can_run()? {
+        return Ok(());
+    }
+    let bed = Bed::with_backups(2, "", "").await?;
+    bed.add_image("cron").await?;
+    bed.add_image("broken").await?;
+    bed.run_command("cluster create dr --follow-repository near/app --members 2").await?;
+
+    bed.expect_refusal("cluster update dr --image broken --restart now", "broken on purpose").await?;
+    bed.wait_healthy("dr", LATER).await?;
+    bed.run_command("cluster update dr --image cron --restart now").await?;
+    bed.sql("app", "CREATE TABLE later AS SELECT 7 AS number").await?;
+    for node in 1..=2 {
+        ensure!(bed.shell_in("dr", node, SURROUNDINGS).await? == "cron");
+        let has_row = async || {
+            let read =
+                async { anyhow::Ok(bed.superuser_on("dr", node, "app").await?.query_one("TABLE later", &[]).await?) };
+            read.await.map(drop).map_err(|error| format!("{error:#}"))
+        };
+        bed.wait_for("the source's new table arrives", LATER, has_row).await?;
+    }
+    Ok(())
+}
