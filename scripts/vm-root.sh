@@ -25,7 +25,7 @@ have() { [ "$(cat "$home/made" 2>/dev/null)" = "$made_as" ]; }
 
 if have; then exit 0; fi
 if [ "${1-}" = --have ]; then exit 1; fi
-for tool in apt-get apt-cache dpkg-deb mke2fs; do
+for tool in apt-get apt-cache dpkg-deb mke2fs xz; do
     PATH="$PATH:/usr/sbin:/sbin" command -v "$tool" >/dev/null 2>&1 ||
         fail "this machine has no $tool; the virtual machine can be made on Debian and its kin only"
 done
@@ -92,7 +92,7 @@ kmod() {
 kmod depmod -b "$work/kernel" "$version"
 wanted=(virtio_blk virtio_pci ext4 xfs loop dm-mod dm-thin-pool dm-snapshot dm-crypt dm-flakey dm-delay dm-zero dm-bufio
     veth bridge nf_tables nft_ct nft_reject_inet nf_conntrack virtio_net virtio_rng crc32c_generic aes_generic xts ecb sha256_generic algif_skcipher
-    algif_hash sch_netem crypto_simd wireguard)
+    algif_hash sch_netem crypto_simd wireguard virtio_mmio overlay)
 mkdir -p "$modules"
 cp "$work/kernel/lib/modules/$version"/modules.{builtin,builtin.modinfo,order} "$modules/"
 for module in "${wanted[@]}"; do
@@ -152,6 +152,11 @@ chmod 755 "$work/first/init"
 mkdir "$home.new" 2>/dev/null || { rm -rf "$home.new" && mkdir "$home.new"; }
 (cd "$work/first" && find . | "$work/root/usr/bin/busybox" cpio -o -H newc 2>/dev/null | gzip -1 >"$home.new/first.img")
 cp "$work/kernel/boot/vmlinuz-$version" "$home.new/kernel"
+# For the tests of members in microVMs. An emulated processor takes seconds to unpack a kernel, so it is unpacked here.
+cp -a "$modules" "$home.new/modules"
+xz_at=$(LC_ALL=C grep -abo -P '\xfd7zXZ' "$home.new/kernel" | LC_ALL=C sed -n '1s/:.*//p')
+xz --decompress --single-stream < <(tail -c "+$((xz_at + 1))" "$home.new/kernel") >"$home.new/vmlinux" ||
+    fail "the kernel of $suite is not packed with xz"
 
 size_mb=$(($(du -sm "$work/root" | cut -f 1) + 200))
 mke2fs -q -t ext4 -O ^has_journal -m 0 -d "$work/root" -E root_owner=0:0 "$home.new/root.img" "${size_mb}M" ||

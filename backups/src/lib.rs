@@ -32,6 +32,7 @@ mod wal;
 mod work;
 
 pub use base::copy::{Reuse, copy};
+pub use base::files::Root;
 pub use base::publish::publish;
 pub use base_format::manifest::{Contents, Manifest};
 pub use catalog::{Backup, Catalog};

@@ -64,12 +64,18 @@ pub struct RunArgs {
     /// The directory with the Postgres programs of a throwaway cluster. Repeat it for a drill that upgrades [default: those in /usr/lib/postgresql]
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     pub postgres_bin: Vec<PathBuf>,
-    /// Run the members of a throwaway cluster as a process or in a container. A container needs root [default: as the drill says]
+    /// Run the members of a throwaway cluster as a process, in a container or in a vm. The last two need root [default: as the drill says]
     #[arg(long, value_name = "HOW", value_parser = pgstead_cli::parse_runtime, conflicts_with = "cluster")]
     pub runtime: Option<pgstead_types::spec::Runtime>,
-    /// Run the members of a throwaway cluster in containers, from the image in this OCI archive
+    /// Run the members of a throwaway cluster from the image in this OCI archive
     #[arg(long, value_name = "ARCHIVE", conflicts_with = "cluster")]
     pub image_file: Option<PathBuf>,
+    /// The kernel that the microVMs of a throwaway cluster boot [default: the host's]
+    #[arg(long, value_name = "FILE", requires = "vm_modules", conflicts_with = "cluster")]
+    pub vm_kernel: Option<PathBuf>,
+    /// The directory with that kernel's modules
+    #[arg(long, value_name = "DIR", requires = "vm_kernel")]
+    pub vm_modules: Option<PathBuf>,
     #[command(flatten)]
     pub application: ApplicationArgs,
     #[command(flatten)]

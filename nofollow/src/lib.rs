@@ -4,11 +4,13 @@
 //! exception is `pg_wal`, if it leads to a directory of the same owner. Links above such a directory are the administrator's, and
 //! are followed. A file is opened only if it is a regular file. See `docs/decisions/0070-root-follows-no-link.md`.
 
+mod readable;
 mod refused;
 #[cfg(test)]
 mod tests;
 mod walk;
 
+pub use readable::{Files, Kind, OnHost, OpenFile};
 pub use refused::is_refusal;
 pub use std::fs::{File, Metadata, Permissions, TryLockError};
 

@@ -15,9 +15,13 @@ pub mod remote;
 mod run;
 mod sys;
 mod user;
+mod vm;
+mod vm_config;
 
 pub use guard::{GuardClient, GuardEvent, GuardLaunch, GuardOptions, GuardStatus, guard_main};
 pub use instance::{Instance, InstanceConfig, InstanceError, copy_directory};
 pub use postgres_programs::{PostgresPrograms, Program};
 pub use run::RunError;
 pub use user::RunAs;
+pub use vm::{AnyBackupSession, AnyInstance, check_host as check_vm_host, guest_main, remove_unused_roots};
+pub use vm_config::{Accel, VmConfig, VmHost};

@@ -135,6 +135,11 @@ impl PostgresPrograms {
         Self::new(&self.bin_dir, Some(self.user)).inside(of_host).surround(Run::new(Path::new(name), args))
     }
 
+    /// Prepares a tool that is installed beside these programs.
+    pub(crate) fn tool<'a>(&self, name: &str, args: impl IntoIterator<Item = String>) -> Run<'a> {
+        self.surround(Run::new(Path::new(name), args))
+    }
+
     /// Starts a member's guard. In a container the guard enters it, so that no other process stands between it and the postmaster.
     pub(crate) async fn spawn_guard(
         &self,

@@ -3,7 +3,7 @@
 
 use super::changes::Changes;
 use super::earlier::{Draft, Earlier, Part};
-use super::files::{self, open_plain, unless_removed};
+use super::files::{self, Root, unless_removed};
 use super::source::{Checked, Source};
 use super::vanished::Comparison;
 use crate::base_format::manifest::{Contents, EXTENT, Hashes, Index, Layer, Slice, all_pages, page_runs};
@@ -18,7 +18,6 @@ use crate::work::{self, Progress};
 use pgstead_types::{Bytes, Lsn};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use twox_hash::XxHash3_64;
@@ -42,7 +41,7 @@ pub enum Reuse {
 }
 
 /// Call it between `pg_backup_start`, which returns `start`, and `pg_backup_stop`. The result is no backup before it is published.
-pub fn copy(archive: &Archive, root: &Path, start: Lsn, reuse: Reuse, progress: &Progress) -> Result<Contents> {
+pub fn copy(archive: &Archive, root: Root<'_>, start: Lsn, reuse: Reuse, progress: &Progress) -> Result<Contents> {
     let catalog = Catalog::read(archive)?;
     let parent = catalog.backups.last().filter(|_| reuse != Reuse::Nothing);
     let changes = match parent.filter(|parent| parent.flaw.is_none()) {
@@ -132,7 +131,7 @@ pub(crate) fn check_index_size(size: Bytes) -> Result<()> {
 /// What the threads of a copy share.
 struct Job<'a> {
     archive: &'a Archive,
-    root: &'a Path,
+    root: Root<'a>,
     progress: &'a Progress,
     pace: Pace,
     seed: u64,
@@ -236,8 +235,9 @@ impl Copier<'_> {
     /// `None` where Postgres has removed this part of the file.
     fn slice(&mut self, part: &Part, buffer: &mut [u8]) -> Result<Option<Slice>> {
         let (path, offset, earlier) = (part.0.as_str(), part.1, &self.job.earlier);
-        let opened = open_plain(&self.job.root.join(path)).and_then(|file| Ok((file.metadata()?.len(), file)));
-        let opened = unless_removed(self.job.root, path, opened)?.filter(|(size, _)| offset == 0 || *size > offset);
+        let root = self.job.root;
+        let opened = root.files.open(&root.path.join(path)).and_then(|file| Ok((file.size_bytes()?, file)));
+        let opened = unless_removed(root, path, opened)?.filter(|(size, _)| offset == 0 || *size > offset);
         let Some((size, file)) = opened else { return Ok(None) };
         let (source, length) = (&Source::new(file, path), SLICE.min((size - offset) as usize));
 

@@ -2,7 +2,7 @@
 
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
-use pgstead_nofollow as fs;
+use pgstead_nofollow::{Files, Kind};
 use pgstead_types::Bytes;
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -29,16 +29,25 @@ const LEFT_OUT: [&str; 12] = [
 /// Of one file of a relation.
 const BLOCKS_PER_FILE: u64 = 131_072;
 
-/// Follows no link and waits for nothing, whatever the folder's owner has put there.
-pub fn open_plain(path: &Path) -> io::Result<fs::File> {
-    fs::open(path)
+/// The most files and folders of a backup. A microVM could invent them without end.
+const ENTRIES_MAX: usize = 20_000_000;
+/// The work of a backup is listed in memory beforehand, and a sparse file can claim any size.
+const TOTAL_MAX: Bytes = Bytes(256 << 40);
+
+/// A data directory, and the way to its files.
+#[derive(Clone, Copy)]
+pub struct Root<'a> {
+    pub files: &'a dyn Files,
+    pub path: &'a Path,
 }
 
 /// `None` for what Postgres has removed meanwhile; replay removes it too. A data directory that is gone as a whole is an error.
-pub fn unless_removed<T>(root: &Path, path: &str, read: io::Result<T>) -> Result<Option<T>> {
+pub fn unless_removed<T>(root: Root<'_>, path: &str, read: io::Result<T>) -> Result<Option<T>> {
     match read {
-        Err(error) if error.kind() == ErrorKind::NotFound && fs::exists(root.join("PG_VERSION")) => Ok(None),
-        read => read.map(Some).map_err(Error::file("read", &root.join(path))),
+        Err(error) if error.kind() == ErrorKind::NotFound && root.files.kind(&root.path.join("PG_VERSION")).is_ok() => {
+            Ok(None)
+        }
+        read => read.map(Some).map_err(Error::file("read", &root.path.join(path))),
     }
 }
 
@@ -82,32 +91,39 @@ pub struct Found {
     pub files: Vec<(String, Bytes)>,
 }
 
-pub fn find(root: &Path) -> Result<Found> {
+pub fn find(root: Root<'_>) -> Result<Found> {
     let (mut found, mut queue) = (Found::default(), vec![String::new()]);
     while let Some(folder) = queue.pop() {
-        let entries = fs::read_dir(root.join(&folder)).and_then(Iterator::collect::<io::Result<Vec<_>>>);
-        for entry in unless_removed(root, &folder, entries)?.unwrap_or_default() {
+        if found.files.len() + found.folders.len() > ENTRIES_MAX {
+            return Err(Error::Refused(format!(
+                "the data directory has too many files; expected at most {ENTRIES_MAX}"
+            )));
+        }
+        let directory = root.path.join(&folder);
+        for (name, kind) in unless_removed(root, &folder, root.files.list(&directory))?.unwrap_or_default() {
             let refused = |why| {
                 Error::Refused(format!(
                     "{} {why}; a backup takes only plain files and folders, and no tablespaces",
-                    entry.path().display()
+                    directory.join(&name).display()
                 ))
             };
-            let name = entry.file_name().into_string().map_err(|_| refused("has a name that is not UTF-8"))?;
+            let name = name.to_str().ok_or_else(|| refused("has a name that is not UTF-8"))?;
             let path = format!("{folder}{name}");
-            if LEFT_OUT.contains(&path.as_str()) || is_temporary(&folder, &name) {
+            if LEFT_OUT.contains(&path.as_str()) || is_temporary(&folder, name) {
                 continue;
             }
-            match unless_removed(root, &path, entry.metadata())? {
-                Some(kind) if kind.is_file() => found.files.push((path, Bytes(kind.len()))),
-                Some(kind) if kind.is_dir() => {
+            match kind {
+                Kind::File { bytes } => found.files.push((path, Bytes(bytes))),
+                Kind::Directory => {
                     queue.extend((!EMPTIED.contains(&path.as_str())).then(|| format!("{path}/")));
                     found.folders.push(path);
                 }
-                Some(_) => return Err(refused("is a link or a special file")),
-                None => {}
+                Kind::Other => return Err(refused("is a link or a special file")),
             }
         }
+    }
+    if found.files.iter().fold(0, |sum, (_, size)| size.0.saturating_add(sum)) > TOTAL_MAX.0 {
+        return Err(Error::Refused(format!("the data directory is too large; expected at most {TOTAL_MAX}")));
     }
     // Recovery empties unlogged tables. Only they have an init fork.
     let relations = found.files.iter().filter_map(|(path, _)| relation(path));

@@ -5,8 +5,7 @@ use crate::base_format::pages::{PAGE, is_intact};
 use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
 use crate::work::Progress;
-use pgstead_nofollow::File;
-use std::os::unix::fs::FileExt;
+use pgstead_nofollow::OpenFile;
 use std::time::Duration;
 
 /// A page that Postgres is writing can be read half old and half new. It is read again so often, with this pause.
@@ -25,13 +24,13 @@ pub enum Checked {
 }
 
 pub struct Source<'a> {
-    file: File,
+    file: Box<dyn OpenFile>,
     pub path: &'a str,
     first_block: Option<u64>,
 }
 
 impl<'a> Source<'a> {
-    pub fn new(file: File, path: &'a str) -> Self {
+    pub fn new(file: Box<dyn OpenFile>, path: &'a str) -> Self {
         Self { file, path, first_block: files::first_block(path) }
     }
 
@@ -42,17 +41,7 @@ impl<'a> Source<'a> {
 
     /// What was truncated meanwhile reads as zeros; replay truncates it too.
     pub fn read(&self, into: &mut [u8], offset: u64) -> Result<()> {
-        let mut filled = 0;
-        while filled < into.len() {
-            match self
-                .file
-                .read_at(&mut into[filled..], offset + filled as u64)
-                .map_err(Error::file("read", self.path.as_ref()))?
-            {
-                0 => break,
-                count => filled += count,
-            }
-        }
+        let filled = self.file.fill(into, offset).map_err(Error::file("read", self.path.as_ref()))?;
         into[filled..].fill(0);
         Ok(())
     }

@@ -1,6 +1,5 @@
 //! The data directory that a restore writes. One restore at a time has it.
 
-use crate::base::files::open_plain;
 use crate::base_format::manifest::EXTENT;
 use crate::error::{Error, Result};
 use crate::work::Progress;
@@ -106,7 +105,9 @@ impl<'a> Folder<'a> {
 
     pub fn read(&self, name: &str, offset: u64, into: &mut [u8]) -> Result<()> {
         let path = self.path(name)?;
-        open_plain(&path).and_then(|file| file.read_exact_at(into, offset)).map_err(Error::file("read", &path))
+        pgstead_nofollow::open(&path)
+            .and_then(|file| file.read_exact_at(into, offset))
+            .map_err(Error::file("read", &path))
     }
 
     /// A small file, whole or not at all, and durably.

@@ -3,7 +3,6 @@
 //! The note is removed before the control file appears. So Postgres has never run in a folder that has one.
 
 use super::folder::Folder;
-use crate::base::files::open_plain;
 use crate::base_format::pack::Frame;
 use crate::error::Result;
 use crate::repository::json;
@@ -40,7 +39,7 @@ pub struct Unfinished {
 
 impl Unfinished {
     pub fn find(folder: &Path) -> Option<Self> {
-        serde_json::from_reader(std::io::BufReader::new(open_plain(&folder.join(FILE)).ok()?)).ok()
+        serde_json::from_reader(std::io::BufReader::new(pgstead_nofollow::open(&folder.join(FILE)).ok()?)).ok()
     }
 
     pub(super) fn save(&self, folder: &Folder<'_>) -> Result<()> {

@@ -9,7 +9,15 @@ impl World {
     /// Of a member whose oldest segment has this number.
     fn sender_from(&self, segment: usize) -> Sender {
         let (chain, oldest) = (&self.chain, Lsn((segment * SEGMENT) as u64));
-        Sender::open(self.archive.clone(), &self.path("pg_wal"), chain.timeline, chain.segment_size, oldest).unwrap()
+        Sender::open(
+            self.archive.clone(),
+            std::sync::Arc::new(pgstead_nofollow::OnHost),
+            &self.path("pg_wal"),
+            chain.timeline,
+            chain.segment_size,
+            oldest,
+        )
+        .unwrap()
     }
 
     fn send_from(&self, segment: usize) {

@@ -69,7 +69,7 @@ fn a_short_or_missing_file_fails_every_backup_until_the_loss_is_accepted() {
         assert_eq!(lost(world.backup()), Some((TABLE.into(), 10)));
     }
     let mut full = world.copy().unwrap();
-    full.contents = copy(&world.archive, world.data.path(), full.start, Reuse::Nothing, &Progress::default()).unwrap();
+    full.contents = copy(&world.archive, world.root(), full.start, Reuse::Nothing, &Progress::default()).unwrap();
     assert_eq!(lost(publish(&world.archive, &full)), Some((TABLE.into(), 10)));
     assert_eq!(world.catalog().backups.len(), 1);
     full.contents.accept_lost_pages();

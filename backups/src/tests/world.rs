@@ -64,6 +64,10 @@ pub struct World {
 }
 
 impl World {
+    pub fn root(&self) -> crate::Root<'_> {
+        crate::Root { files: &pgstead_nofollow::OnHost, path: self.data.path() }
+    }
+
     pub fn new() -> Self {
         let place = folder();
         Repository::ensure(&at(place.path()), Some(&KEY)).unwrap();
@@ -169,7 +173,14 @@ impl World {
     }
 
     pub fn sender(&self) -> Result<Sender> {
-        Sender::open(self.archive.clone(), &self.path("pg_wal"), self.chain.timeline, self.chain.segment_size, Lsn(0))
+        Sender::open(
+            self.archive.clone(),
+            std::sync::Arc::new(pgstead_nofollow::OnHost),
+            &self.path("pg_wal"),
+            self.chain.timeline,
+            self.chain.segment_size,
+            Lsn(0),
+        )
     }
 
     pub fn send(&self) -> Result<Position> {
@@ -185,7 +196,7 @@ impl World {
         if self.logs_changes {
             self.send()?;
         }
-        let contents = copy(&self.archive, self.data.path(), start, Reuse::UnchangedPages, &Progress::default())?;
+        let contents = copy(&self.archive, self.root(), start, Reuse::UnchangedPages, &Progress::default())?;
         self.change(100);
         Ok(Manifest {
             id,

@@ -8,14 +8,19 @@ use super::tablespaces::mark_tablespaces;
 use crate::error::{Error, Result, if_intact};
 use crate::repository::{Archive, json};
 use crate::work::Progress;
+use pgstead_nofollow::Files;
 use pgstead_types::backups::Moment;
 use pgstead_types::{Bytes, Lsn, Position, Timeline};
 use std::io::ErrorKind;
-use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+/// A history has one short line for each timeline.
+const HISTORY_BYTES_MAX: u64 = 16 << 20;
 
 pub struct Sender {
     archive: Archive,
+    files: Arc<dyn Files>,
     pg_wal: PathBuf,
     chain: Chain,
     sent: Lsn,
@@ -25,9 +30,20 @@ pub struct Sender {
 
 impl Sender {
     /// For the confirmed leader of `timeline`, whose oldest segment begins at `oldest`.
-    pub fn open(archive: Archive, pg_wal: &Path, timeline: Timeline, segment_size: Bytes, oldest: Lsn) -> Result<Self> {
+    pub fn open(
+        archive: Archive,
+        files: Arc<dyn Files>,
+        pg_wal: &Path,
+        timeline: Timeline,
+        segment_size: Bytes,
+        oldest: Lsn,
+    ) -> Result<Self> {
         let path = pg_wal.join(format!("{:08X}.history", timeline.0));
-        let history = pgstead_nofollow::open(&path).and_then(std::io::read_to_string);
+        let history = files.open(&path).and_then(|file| {
+            let mut bytes = vec![0; file.size_bytes()?.min(HISTORY_BYTES_MAX) as usize];
+            file.fill(&mut bytes, 0)?;
+            String::from_utf8(bytes).map_err(|_| ErrorKind::InvalidData.into())
+        });
         let chain =
             history.and_then(|text| Chain::parse(timeline, &text, segment_size).ok_or(ErrorKind::InvalidData.into()));
         let chain = chain.map_err(Error::file("read", &path))?;
@@ -47,6 +63,7 @@ impl Sender {
         };
         Ok(Self {
             archive,
+            files,
             pg_wal: pg_wal.to_path_buf(),
             chain,
             sent: sent.max(oldest),
@@ -149,8 +166,11 @@ impl Sender {
             let (begin, end) = ((part.start.0 - self.sent.0) as usize, (part.end.0 - self.sent.0) as usize);
             let path = self.pg_wal.join(self.chain.segment_file(part.start, flushed));
             let offset = part.start.0 % self.chain.segment_size.0;
-            match pgstead_nofollow::open(&path).and_then(|file| file.read_exact_at(&mut bytes[begin..end], offset)) {
-                Err(error) if error.kind() == ErrorKind::NotFound && pgstead_nofollow::is_dir(&self.pg_wal) => {
+            let read = self.files.open(&path).and_then(|file| file.fill(&mut bytes[begin..end], offset));
+            match read
+                .and_then(|count| if count == end - begin { Ok(()) } else { Err(ErrorKind::UnexpectedEof.into()) })
+            {
+                Err(error) if error.kind() == ErrorKind::NotFound && self.files.list(&self.pg_wal).is_ok() => {
                     bytes.truncate(begin);
                     break;
                 }

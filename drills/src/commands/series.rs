@@ -109,7 +109,12 @@ async fn on_throwaway(drill: &Drill, args: &RunArgs, interrupt: &Interrupt) -> a
     say(drill, &format!("starting {} nodes", drill.hosts.len()));
     let mut nodes = Throwaway::new(drill).await?;
     let verdict = async {
-        let deployment = &interrupt.or(nodes.start(drill, &args.postgres_bin, args.image_file.as_deref())).await?;
+        let software = crate::stage::throwaway::Software {
+            postgres_bin: &args.postgres_bin,
+            image_file: args.image_file.as_deref(),
+            vm_kernel_and_modules: args.vm_kernel.as_deref().zip(args.vm_modules.as_deref()),
+        };
+        let deployment = &interrupt.or(nodes.start(drill, software)).await?;
         let (stage, scratch) = (Stage::Throwaway(&nodes), &nodes.scratch);
         perform(&Site { drill, stage, deployment, scratch, application: &args.application, interrupt }).await
     };

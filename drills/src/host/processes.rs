@@ -24,8 +24,10 @@ fn file_id(path: impl AsRef<Path>) -> io::Result<(u64, u64)> {
     fs::metadata(path).map(|file| (file.dev(), file.ino()))
 }
 
+/// The monitor of a microVM stands for its Postgres.
 pub(super) fn is_postgres(pid: i32) -> bool {
-    fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "postgres")
+    fs::read_to_string(format!("/proc/{pid}/comm"))
+        .is_ok_and(|name| name.trim() == "postgres" || name.starts_with("qemu-system"))
 }
 
 impl LocalNode {

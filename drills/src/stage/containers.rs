@@ -36,8 +36,14 @@ pub fn unsupported(drill: &Drill) -> Option<String> {
         () if drill.spec.image.is_some() && drill.has(|action| action == Action::Upgrade) => {
             "an upgrade needs a second image, and a drill takes only one"
         }
+        () if drill.spec.is_in_vm() && drill.has(|action| action == Action::Import) => {
+            "an import does not work in the runtime vm"
+        }
+        () if drill.spec.is_in_vm() && command::output(&["qemu-system-x86_64", "--version"]).is_err() => {
+            "the runtime vm needs QEMU; install the package qemu-system-x86"
+        }
         () if command::output(&["unshare", "--mount", "--ipc", "true"]).is_err() => {
-            "the runtime container needs root; use sudo, or a privileged container"
+            "the runtimes container and vm need root; use sudo, or a privileged container"
         }
         () if command::output(&["nft", "-v"]).is_err() => "it needs the program nft; install the package nftables",
         () => return None,

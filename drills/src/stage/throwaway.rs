@@ -40,6 +40,14 @@ pub struct Throwaway {
     disks: BTreeMap<String, Disk>,
 }
 
+/// What the members run from, where the command line names it.
+#[derive(Clone, Copy)]
+pub struct Software<'a> {
+    pub postgres_bin: &'a [PathBuf],
+    pub image_file: Option<&'a Path>,
+    pub vm_kernel_and_modules: Option<(&'a Path, &'a Path)>,
+}
+
 /// Why this machine cannot run the drill.
 pub fn unsupported(drill: &Drill) -> Option<String> {
     if let Some(why) = containers::unsupported(drill) {
@@ -79,13 +87,9 @@ impl Throwaway {
     }
 
     /// Starts the nodes, and waits until the cluster is healthy.
-    pub async fn start(
-        &mut self,
-        drill: &Drill,
-        postgres_bin: &[PathBuf],
-        image_file: Option<&Path>,
-    ) -> anyhow::Result<Deployment> {
-        self.add_node(drill, 1, "", postgres_bin).await?;
+    pub async fn start(&mut self, drill: &Drill, software: Software<'_>) -> anyhow::Result<Deployment> {
+        let Software { postgres_bin, image_file, .. } = software;
+        self.add_node(drill, 1, "", software).await?;
         let numbers = || (1..).take(drill.hosts.len());
         let mut profile = Profile::load(Path::new(&self.file("n1", "d/secrets/admin.json")))?;
         profile.servers =
@@ -96,7 +100,7 @@ impl Throwaway {
             let token = wait_for("the first node answers", STEP_TIME, async || {
                 api.create_token(None).await.map_err(|error| error.to_string())
             });
-            self.add_node(drill, number, &token.await?.token, postgres_bin).await?;
+            self.add_node(drill, number, &token.await?.token, software).await?;
         }
         let joined = wait_for("every node has joined", STEP_TIME, async || {
             let nodes = api.nodes().await.map_err(|error| error.to_string())?;
@@ -181,7 +185,7 @@ impl Throwaway {
         drill: &Drill,
         number: u8,
         token: &str,
-        postgres_bin: &[PathBuf],
+        Software { postgres_bin, vm_kernel_and_modules, .. }: Software<'_>,
     ) -> anyhow::Result<()> {
         let (name, place) = (format!("n{number}"), &drill.hosts[usize::from(number) - 1]);
         let [home, config, log, disk] = ["", "node.toml", "daemon.log", "disk"].map(|file| self.file(&name, file));
@@ -196,6 +200,9 @@ impl Throwaway {
         if !postgres_bin.is_empty() {
             keys["postgres_bin"] =
                 serde_json::to_value(postgres_bin.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?)?;
+        }
+        if let Some((kernel, modules)) = vm_kernel_and_modules {
+            keys["vm"] = json!({ "kernel": std::path::absolute(kernel)?, "modules": std::path::absolute(modules)? });
         }
         if rustix::process::geteuid().is_root() {
             keys["run_as"] = "postgres".into();

@@ -200,6 +200,12 @@ fn main() -> ExitCode {
     if std::env::args_os().nth(1).is_some_and(|command| command == "enter") {
         return pgstead_replication::container::enter_main(std::env::args_os().skip(2));
     }
+    // The first process of a microVM.
+    if std::env::args_os().nth(1).is_some_and(|command| command == "guest") {
+        tls::install_provider();
+        log_to_stderr();
+        return pgstead_replication::guest_main();
+    }
     match Resident::try_parse() {
         Ok(Resident::Guard(args)) => guard(args),
         Ok(Resident::Gateway(args)) => gateway(args),

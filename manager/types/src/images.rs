@@ -79,6 +79,11 @@ pub enum ImageChange {
 }
 
 impl ContainersSeen {
+    /// Why the node cannot run a microVM, if it can run the container around it.
+    pub fn vm_refusal(&self) -> Option<String> {
+        self.vms.clone().map_or(Some("its node.toml has no [vm] section".to_string()), Result::err)
+    }
+
     /// Why the node cannot run a container, from `image` if one is given. An image that is still on its way is no reason.
     pub fn refusal_of(&self, image: Option<&Image>) -> Option<String> {
         let foreign = image.filter(|image| image.architecture != self.architecture);

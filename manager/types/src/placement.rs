@@ -155,7 +155,7 @@ impl fmt::Display for Against {
             }
             Self::NoPostgres { major: Some(major) } => write!(f, "it has no Postgres {major}"),
             Self::NoPostgres { major: None } => f.write_str("it has no Postgres"),
-            Self::NoRuntime { why } => write!(f, "it cannot run the cluster's containers: {why}"),
+            Self::NoRuntime { why } => write!(f, "it lacks the cluster's runtime: {why}"),
             Self::HasMember => f.write_str("it has a member of it already"),
             Self::HasVolume => f.write_str("it still holds the volume of a departed member"),
             Self::LacksSoftware { what } => {

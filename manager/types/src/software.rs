@@ -45,6 +45,9 @@ pub struct ContainersSeen {
     /// Why the node cannot run containers. `None` if it has started one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// Whether the node can run microVMs. `None` if its `node.toml` does not ask for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub vms: Option<Result<(), String>>,
     /// The digests of the images that are unpacked on its disk.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub images: BTreeSet<String>,

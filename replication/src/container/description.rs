@@ -15,6 +15,9 @@ pub struct Container {
     pub installations: Vec<PathBuf>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageRoot>,
+    /// The container of a microVM's monitor may use `/dev/kvm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_kvm: bool,
 }
 
 /// An unpacked image on this host.

@@ -19,7 +19,14 @@ pub fn enter(description: &str) -> Result<Confinement, EnterError> {
     sys::unshare_mounts_and_ipc().map_err(cannot("create namespaces, which needs root with CAP_SYS_ADMIN"))?;
     root_directory::build_and_enter(&confinement)?;
     let switching = format!("become user {}, which the node's uid_range gives it", confinement.user.uid);
-    thread::set_thread_groups(&[])
+    let kvm = confinement
+        .container
+        .has_kvm
+        .then(|| rustix::fs::stat("/dev/kvm"))
+        .transpose()
+        .map_err(cannot("use /dev/kvm"))?;
+    let groups = Vec::from_iter(kvm.map(|device| Gid::from_raw(device.st_gid)).filter(|group| !group.is_root()));
+    thread::set_thread_groups(&groups)
         .and_then(|()| thread::set_thread_res_gid(gid, gid, gid))
         .and_then(|()| thread::set_thread_res_uid(uid, uid, uid))
         .map_err(cannot(&switching))?;

@@ -108,7 +108,7 @@ fn shared_with_host(confinement: &Confinement) -> io::Result<(Vec<Bind>, Vec<Lin
             opened => binds.push(opened?),
         }
     }
-    for name in DEVICES {
+    for name in DEVICES.into_iter().chain(confinement.container.has_kvm.then_some("kvm")) {
         let path = Path::new("/dev").join(name);
         binds.push(Bind { source: open(&path)?, target: path, flags: None });
     }

@@ -7,6 +7,7 @@ use crate::run;
 use crate::user::RunAs;
 use pgstead_nofollow as fs;
 use pgstead_types::Tick;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -54,7 +55,7 @@ pub enum GuardError {
 }
 
 /// How to start a guard.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct GuardLaunch {
     /// The pgstead binary.
     pub program: PathBuf,

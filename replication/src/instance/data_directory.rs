@@ -19,7 +19,7 @@ impl InstanceConfig {
     pub(crate) fn restore_note(&self) -> std::path::PathBuf {
         self.beside_data("restore")
     }
-    fn identity_file(&self) -> std::path::PathBuf {
+    pub(crate) fn identity_file(&self) -> std::path::PathBuf {
         self.beside_data("identity")
     }
     /// The file that names the last incarnation with complete data. It is outside the volume, so an emptied volume is recognized as data

@@ -138,9 +138,26 @@ pub enum InstanceError {
     SingleUserMode { doing: String, why: String },
     #[error("a certificate or key is not usable: {why}")]
     BadCertificate { why: String },
+    #[error("the microVM {why}")]
+    Vm { why: String },
+    /// An error of the instance in a microVM.
+    #[error("{text}")]
+    InGuest { text: String, sql_state: Option<String>, refusal: Option<String> },
 }
 
 impl InstanceError {
+    /// The SQLSTATE with which Postgres refused a statement.
+    pub fn sql_state(&self) -> Option<&str> {
+        match self {
+            Self::Sql { error, .. } => error.code().map(SqlState::code),
+            Self::InGuest { sql_state, .. } => sql_state.as_deref(),
+            _ => None,
+        }
+    }
+    pub(crate) fn with_causes(&self) -> String {
+        let causes = std::iter::successors(Some(self as &dyn std::error::Error), |error| error.source());
+        causes.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    }
     /// For `or_else`: logs and ignores the error that `max_replication_slots` is exhausted. A lack of slots must not stop a member from
     /// leading.
     pub(crate) fn without_slots(self) -> Result<(), Self> {

@@ -4,13 +4,15 @@ use crate::container::Container;
 use crate::guard::GuardLaunch;
 use crate::postgres_programs::PostgresPrograms;
 use crate::user::RunAs;
+use crate::vm_config::VmConfig;
 use pgstead_types::spec::clients::ClientRules;
 use pgstead_types::{Incarnation, Secret};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 /// The location, identity and settings of a member's Postgres.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InstanceConfig {
     /// The directory with `postgres`, `initdb`, `pg_basebackup` and the other programs.
     pub bin_dir: PathBuf,
@@ -27,6 +29,9 @@ pub struct InstanceConfig {
     pub run_as: Option<RunAs>,
     /// The container of all programs. With an image, `bin_dir` is a path in that image.
     pub container: Option<Container>,
+    /// The microVM in which that container runs. Only [`AnyInstance`](crate::AnyInstance) looks at it.
+    #[serde(skip)]
+    pub vm: Option<VmConfig>,
     /// The host name or address for `listen_addresses`.
     pub listen_host: String,
     pub port: u16,
@@ -50,7 +55,7 @@ pub struct InstanceConfig {
 }
 
 /// The member's server certificate with its key, and the CAs that the member trusts.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ServerTls {
     /// The cluster's CAs in PEM format: one, or two during a rotation. They prove the member's upstream.
     pub ca_pem: String,

@@ -2,7 +2,7 @@
 //! the step that the next probe calls for, gives the same result. Code that needs no running instance is a plain function.
 //!
 //! Each module uses only the modules before it in this list: `instance_config`, `error`, `disk`, `connection`, `handle`, `wal`,
-//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`.
+//! `data_directory`, `config`, `slots`, `clients`, `lifecycle`, `copy`, `following`, `restore`, `upgrade`, `observe`, `error_on_wire`.
 
 mod clients;
 mod config;
@@ -11,6 +11,7 @@ mod copy;
 mod data_directory;
 mod disk;
 mod error;
+mod error_on_wire;
 mod following;
 mod handle;
 mod instance_config;

@@ -41,7 +41,7 @@ pub fn postgres_user() -> RunAs {
 
 fn container(launcher: &Path) -> Container {
     let newer = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").canonicalize().unwrap().join("target");
-    Container { launcher: launcher.to_path_buf(), installations: vec![newer], image: None }
+    Container { launcher: launcher.to_path_buf(), installations: vec![newer], image: None, has_kvm: false }
 }
 
 /// Returns the `bin` directory of Postgres 17: `PGSTEAD_NEWER_POSTGRES`, or the download of `scripts/newer-postgres.sh`.
@@ -158,6 +158,7 @@ impl Cluster {
             ("autovacuum", "off"),
         ];
         let config = InstanceConfig {
+            vm: None,
             container: self.is_isolated.then(|| container(&self.guard)),
             bin_dir: "/usr/lib/postgresql/15/bin".into(),
             major: 15,

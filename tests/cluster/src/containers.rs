@@ -4,9 +4,10 @@
 use crate::command::run_blocking;
 use crate::place::END_TIME;
 use crate::processes::{all_processes, wait_until_gone};
+use pgstead_types::spec::Runtime;
 use rustix::process::{Signal, geteuid};
 use std::ops::Range;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The ids of all testbeds end below 1400000000, where those of `pgstead drill` begin.
 const FIRST_UID: u32 = 1_000_000_000;
@@ -14,9 +15,25 @@ const UIDS_PER_NODE: u32 = 250;
 /// A testbed with more nodes also uses the ids of its next ports.
 const NODES_PER_PORT: u32 = 24;
 
-/// Whether `PGSTEAD_TEST_RUNTIME=container` asks for all clusters to run in containers.
-pub fn tests_run_in_containers() -> bool {
-    std::env::var("PGSTEAD_TEST_RUNTIME").is_ok_and(|runtime| runtime == "container")
+/// The runtime that `PGSTEAD_TEST_RUNTIME` asks for all clusters: `container` or `vm`.
+pub fn test_runtime() -> Option<Runtime> {
+    serde_json::from_value(std::env::var("PGSTEAD_TEST_RUNTIME").ok()?.into()).ok()
+}
+
+/// The kernel of the tests' microVMs, and its modules.
+///
+/// # Panics
+/// If they have not been fetched.
+pub fn vm_kernel_and_modules() -> [PathBuf; 2] {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/vm-root").canonicalize();
+    let root = root.expect("target/vm-root is missing; run `scripts/setup.sh vm`");
+    ["vmlinux", "modules"].map(|name| root.join(name))
+}
+
+/// The part of `node.toml` with which a node runs microVMs.
+pub fn vm_table() -> String {
+    let [kernel, modules] = vm_kernel_and_modules();
+    format!("[vm]\nkernel = {kernel:?}\nmodules = {modules:?}\n")
 }
 
 /// The user ids of one node. Its testbed has reserved `port`, so no other testbed has them.

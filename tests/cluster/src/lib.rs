@@ -24,7 +24,7 @@ pub use command::{
     Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
     spawn_as_postgres, spawn_piped,
 };
-pub use containers::tests_run_in_containers;
+pub use containers::{test_runtime, vm_kernel_and_modules, vm_table};
 pub use foreign_postgres::ForeignPostgres;
 pub use lab::{Direction, Disk, Lab, between};
 pub use pgstead_drills::load::{

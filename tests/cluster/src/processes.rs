@@ -10,8 +10,11 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+/// The monitor of a microVM takes the postmaster's place. The kernel cuts its name short.
+const MONITOR: &str = "qemu-system-x86";
 /// Programs that can belong to a node. Other programs that name the node's directory, such as an editor or `tail`, are ignored.
-const PROGRAMS: [&str; 10] = [
+const PROGRAMS: [&str; 11] = [
+    MONITOR,
     "pgstead",
     "setsid",
     "nsenter",
@@ -88,7 +91,7 @@ impl Process {
         match (self.program.as_str(), word(1)) {
             ("pgstead", "node") => "daemon".to_string(),
             ("pgstead", other) => other.to_string(),
-            ("postgres", "-D") => "postmaster".to_string(),
+            ("postgres", "-D") | (MONITOR, _) => "postmaster".to_string(),
             // A process title looks like `postgres: <cluster_name>: walsender pgstead_replication 127.0.0.1(5) streaming 0/1`.
             ("postgres", _) => {
                 let title = word(0).rsplit_once(": ").map_or(word(0), |(_, title)| title);

@@ -2,7 +2,7 @@
 //! If the test itself is killed, the next testbed kills the processes that it left behind.
 
 use crate::command::{self, Said};
-use crate::containers::{clear_containers, tests_run_in_containers, uids_of_node};
+use crate::containers::{clear_containers, test_runtime, uids_of_node, vm_table};
 use crate::diagnostics::in_short;
 use crate::lab::{Disk, Lab};
 use crate::place::{END_TIME, Place, address, clear, end_all_below};
@@ -148,6 +148,9 @@ impl Testbed {
                     lab.mount_disk(number, &node.disk(), disk)?;
                     pool = format!("[[pool]]\nname = \"default\"\ndriver = \"dir\"\npath = {:?}\n", node.disk());
                 }
+            }
+            if test_runtime() == Some(Runtime::Vm) && !setup.config.contains("[vm]") {
+                pool += &vm_table();
             }
             let zone = number.checked_rem(setup.zones).unwrap_or(number);
             let region =
@@ -309,16 +312,24 @@ impl Testbed {
         on_host.or_else(|| Some(self.setup.lab.as_ref()?.launcher(number))).unwrap_or_default()
     }
 
-    /// With `PGSTEAD_TEST_RUNTIME=container`, puts a spec that names no runtime into a container. Nodes in a lab are not root, so their
-    /// clusters stay processes.
-    pub fn with_test_runtime(&self, spec: &ClusterSpec) -> ClusterSpec {
-        let asked = (tests_run_in_containers() && self.setup.lab.is_none()).then_some(Runtime::Container);
-        ClusterSpec { runtime: spec.runtime.or(asked), ..spec.clone() }
+    /// Gives a spec that names no runtime the one of `PGSTEAD_TEST_RUNTIME`, and an image if that needs one. Nodes in a lab are not root, so
+    /// their clusters stay processes.
+    pub async fn with_test_runtime(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterSpec> {
+        let runtime = spec.runtime.or(test_runtime().filter(|_| self.setup.lab.is_none()));
+        let mut spec = ClusterSpec { runtime, ..spec.clone() };
+        if spec.is_in_vm() && spec.image.is_none() {
+            if !self.pgstead(&["image", "list"]).await?.output()?.contains("official") {
+                let archive = crate::test_image("official").display().to_string();
+                self.pgstead(&["image", "add", "official", "--file", &archive]).await?.output()?;
+            }
+            spec.image = Some("official".to_string());
+        }
+        Ok(spec)
     }
 
     /// Creates a cluster and waits until it is healthy.
     pub async fn create_cluster(&self, spec: &ClusterSpec) -> anyhow::Result<ClusterView> {
-        let (client, spec) = (self.client()?, &self.with_test_runtime(spec));
+        let (client, spec) = (self.client()?, &self.with_test_runtime(spec).await?);
         // Retrying the cluster's creation is safe if the node was unreachable or had no controller, because it has then created nothing.
         let asked = async || match client.create_cluster(spec).await {
             Err(error @ ClientError::Unreachable { .. }) => Err(error.to_string()),
@@ -491,7 +502,7 @@ impl Testbed {
         Ok(killed)
     }
 
-    /// Returns the postmaster of the cluster's member on node `number`.
+    /// Returns the postmaster of the cluster's member on node `number`, or the monitor of its microVM.
     pub async fn postmaster(&self, cluster: &str, number: usize) -> anyhow::Result<Process> {
         let member = self.member_on(cluster, number).await?;
         let run_dir = self.node(number).data_dir().join("run").join(member.id.short());
@@ -499,7 +510,7 @@ impl Testbed {
         let guard =
             all.iter().find(|one| one.role() == "guard" && one.words.iter().any(|word| Path::new(word) == run_dir));
         let guard = guard.with_context(|| format!("{} has no guard", member.name))?;
-        let postmaster = all.iter().find(|one| one.parent == guard.pid && one.program == "postgres");
+        let postmaster = all.iter().find(|one| one.parent == guard.pid && one.role() == "postmaster");
         postmaster.cloned().with_context(|| format!("{} has no postmaster", member.name))
     }
 

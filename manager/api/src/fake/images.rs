@@ -64,6 +64,7 @@ impl ImageService for Fake {
         let seen = |name: &str| ContainersSeen {
             architecture: "amd64".into(),
             refusal: (name == "n3").then(|| "its daemon does not run as root".to_string()),
+            vms: None,
             images: [digest()].into(),
             failures: Default::default(),
         };

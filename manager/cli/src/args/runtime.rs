@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 #[derive(Args, Clone, Debug)]
 pub struct RuntimeArgs {
     /// process: run Postgres as the node's user for all clusters. container: run it as the cluster's own user, in its own root
-    /// directory. A new cluster without --image gets process
+    /// directory. vm: run each member in a microVM, from --image. A new cluster without --image gets process
     #[arg(long, value_name = "HOW", value_parser = parse_runtime)]
     pub runtime: Option<Runtime>,
-    /// Run Postgres in a container from this image (see `pgstead image list`). none: use the hosts' packages, and stay in a container
+    /// Run Postgres in a container or a microVM from this image (see `pgstead image list`). none: use the hosts' packages, and stay in a container
     #[arg(long, value_name = "NAME")]
     pub image: Option<String>,
     /// Let Postgres connect from its container to these hosts or networks, such as db.example.com:5432,10.0.0.0/24; or none. They
@@ -50,8 +50,8 @@ impl From<RuntimeConsentArgs> for RuntimeConsent {
 }
 
 pub fn parse_runtime(text: &str) -> Result<Runtime, &'static str> {
-    let mut all = [Runtime::Process, Runtime::Container].into_iter();
-    all.find(|runtime| runtime.as_str() == text).ok_or("expected process or container")
+    let mut all = [Runtime::Process, Runtime::Container, Runtime::Vm].into_iter();
+    all.find(|runtime| runtime.as_str() == text).ok_or("expected process, container or vm")
 }
 
 fn egress(text: &str) -> Result<BTreeSet<Destination>, String> {

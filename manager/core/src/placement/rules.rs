@@ -77,7 +77,7 @@ impl std::fmt::Display for ExcludedNodes {
             "other_region" => "in another region".to_string(),
             "region_full" => "in a region that has all its members_in".to_string(),
             "no_postgres" => "without that version of Postgres".to_string(),
-            "no_runtime" => "unable to run its containers".to_string(),
+            "no_runtime" => "without its runtime".to_string(),
             "lacks_software" => "without the required software".to_string(),
             "no_pool_of_class" => "without a pool of that class".to_string(),
             "no_room" => "without room".to_string(),
@@ -183,7 +183,9 @@ impl<'a> Rules<'a> {
     fn no_runtime(&self, node: NodeId) -> Option<String> {
         let software = self.facts.of(node).software.as_ref().filter(|_| self.spec.is_isolated())?;
         match &software.containers {
-            Some(containers) => containers.refusal_of(self.record.image_of(self.spec)),
+            Some(containers) => containers
+                .refusal_of(self.record.image_of(self.spec))
+                .or_else(|| containers.vm_refusal().filter(|_| self.spec.is_in_vm())),
             None => Some("its pgstead is too old".to_string()),
         }
     }

@@ -2,7 +2,7 @@
 
 use super::peer_requests::Call;
 use super::state::Backups;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::sleep::AwakeReason;
 use pgstead_types::{ClusterId, Lsn, RepositoryId};
@@ -33,7 +33,7 @@ impl Backups {
     }
 
     /// Advances the member's slots to what the repositories have. The regular advance may not come once in a short waking time.
-    pub async fn release_sent_wal(&self, cluster: ClusterId, instance: &Instance) -> anyhow::Result<()> {
+    pub async fn release_sent_wal(&self, cluster: ClusterId, instance: &AnyInstance) -> anyhow::Result<()> {
         if self.nodes.cluster(cluster)?.spec.repositories.is_empty() {
             return Ok(());
         }

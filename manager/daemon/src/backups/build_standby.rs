@@ -10,7 +10,7 @@ use pgstead_api::backups::JobAsked;
 use pgstead_api::view::ArchiveView;
 use pgstead_backups::{Catalog, Progress, Repository, restore};
 use pgstead_replication::instance::{CloneProgress, UpstreamSource};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::DataSeen;
 use pgstead_types::{BackupId, MemberId, Tick};
@@ -37,7 +37,7 @@ impl Builds {
     pub async fn try_build(
         &self,
         nodes: &Nodes,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         leader: &UpstreamSource,
         tell: CloneProgress<'_>,
@@ -80,7 +80,7 @@ impl Builds {
 
 async fn fetch(
     nodes: &Nodes,
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     repository: &str,
     progress: &Arc<Progress>,

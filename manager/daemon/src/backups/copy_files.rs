@@ -24,10 +24,17 @@ pub async fn copy(
     let archive = blocking(move || Repository::open(&repository)).await?.archive(cluster);
     let session = instance.begin_backup(after).await?;
     nodes.flush(cluster, &name, FLUSH_TIME_MAX).await;
-    let (data_dir, start) = (instance.config().data_dir.clone(), session.start);
-    let contents =
-        stoppable(&progress, move |progress| pgstead_backups::copy(&archive, &data_dir, start, reuse, progress))
-            .await?;
+    let (files, data_dir, start) = (instance.files(), instance.config().data_dir.clone(), session.start);
+    let contents = stoppable(&progress, move |progress| {
+        pgstead_backups::copy(
+            &archive,
+            pgstead_backups::Root { files: &*files, path: &data_dir },
+            start,
+            reuse,
+            progress,
+        )
+    })
+    .await?;
     let end = session.end().await?;
     ensure!(instance.config().incarnation == source, "the member is being rebuilt");
     Ok(Copied { contents, end })

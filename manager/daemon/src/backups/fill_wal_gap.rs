@@ -62,7 +62,8 @@ pub async fn ask_members(
 /// Runs on a member's node, and sends the WAL that the leader lacks. It reads only files, so the member's Postgres may be down.
 pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress>) -> anyhow::Result<bool> {
     let FillAsked { cluster, member, repository, timeline, leader_oldest, flushed, .. } = asked;
-    let wal = instances.get(member).map_err(anyhow::Error::msg)?.wal_on_disk().await?;
+    let instance = instances.get(member).map_err(anyhow::Error::msg)?;
+    let (wal, files) = (instance.wal_on_disk().await?, instance.files());
     if wal.oldest >= leader_oldest {
         return Ok(false);
     }
@@ -70,7 +71,7 @@ pub async fn fill(instances: Instances, asked: FillAsked, progress: Arc<Progress
     // Send as of the current leader's timeline. Its history file says where older timelines end, so a former leader does not send the WAL
     // that a failover has abandoned.
     stoppable(&progress, move |progress| {
-        let mut sender = Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
+        let mut sender = Sender::open(archive, files, &wal.directory, timeline, wal.segment_size, wal.oldest)?;
         sender.fill_gap(leader_oldest, flushed, progress)
     })
     .await

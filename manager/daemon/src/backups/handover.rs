@@ -124,7 +124,7 @@ impl Handover {
 
     async fn send(&self, backups: &Backups, member: MemberId, revision: u64) -> anyhow::Result<()> {
         let (instance, wanted) = (backups.instances.get(member).map_err(anyhow::Error::msg)?, self.clone());
-        let delta = instance.delta_path();
+        let (delta, files) = (instance.config().delta_path(), instance.files());
         let needs_files = self.seal.is_some() || pgstead_nofollow::exists(&delta);
         let wal = if needs_files { Some(instance.wal_on_disk().await?) } else { None };
         stoppable(&Arc::default(), move |progress| {
@@ -142,7 +142,7 @@ impl Handover {
             wanted
                 .seal
                 .filter(|seal| wal.oldest <= seal.lsn)
-                .map_or(Ok(()), |seal| send_last_wal(archive, &wal, seal, progress))
+                .map_or(Ok(()), |seal| send_last_wal(archive, files, &wal, seal, progress))
         })
         .await
     }
@@ -165,9 +165,15 @@ fn origin_of(upgrade: &Conversion, delta: &Path, wal: &WalOnDisk) -> Option<Orig
     })
 }
 
-fn send_last_wal(archive: Archive, wal: &WalOnDisk, seal: Position, progress: &Progress) -> Result<(), Error> {
+fn send_last_wal(
+    archive: Archive,
+    files: Arc<dyn pgstead_nofollow::Files>,
+    wal: &WalOnDisk,
+    seal: Position,
+    progress: &Progress,
+) -> Result<(), Error> {
     let end = checkpoint_end(seal, wal.segment_size).lsn;
-    let mut sender = Sender::open(archive, &wal.directory, seal.timeline, wal.segment_size, wal.oldest)?;
+    let mut sender = Sender::open(archive, files, &wal.directory, seal.timeline, wal.segment_size, wal.oldest)?;
     // WAL after a gap would make another member, which has all of it, take the work for done.
     if sender.would_leave_gap()? {
         return Err(Error::Refused("this member lacks the oldest unsent WAL".into()));

@@ -52,7 +52,7 @@ impl AcrossUpgrade {
         };
         let (old, new) = (self.repository.archive(origin.cluster), self.repository.archive(from.cluster));
         let (backup, stop, start) = (from.backup, from.stop, origin.end);
-        let (archive, data_dir, delta) = (new.clone(), config.data_dir.clone(), instance.delta_path());
+        let (archive, data_dir, delta) = (new.clone(), config.data_dir.clone(), instance.config().delta_path());
         stoppable(&fetching(), move |progress| {
             archive.fetch_delta(&origin, &delta, progress)?;
             restore(&old, backup, origin.seal, &data_dir, progress)
@@ -80,7 +80,7 @@ impl AcrossUpgrade {
         if replayed == Replayed::Whole {
             let image = config.container.as_ref().and_then(|container| container.image.clone());
             let new = NewVersion { bin_dir: config.bin_dir.clone(), major: config.major, image };
-            instance.apply_delta_to_restored(&new, &instance.delta_path(), &self.origin.delta_sha256).await?;
+            instance.apply_delta_to_restored(&new, &instance.config().delta_path(), &self.origin.delta_sha256).await?;
         }
         Ok(replayed)
     }

@@ -6,7 +6,7 @@ use super::peer_requests::Nodes;
 use super::restore_upgraded::{self, AcrossUpgrade};
 use anyhow::Context;
 use pgstead_backups::{Error, Progress, Repository, Unfinished, can_replay_again, restore};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Replayed;
 use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
 use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
@@ -92,7 +92,7 @@ impl Restores {
     pub async fn run(
         &self,
         nodes: &Nodes,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         from: &Restored,
         repository: RepositoryRecord,
@@ -105,11 +105,13 @@ impl Restores {
             let upgrade = AcrossUpgrade::find(&from, &repository, old_version).await?;
             loop {
                 if let Some(upgrade) = &upgrade {
-                    if upgrade.fetch(instance, &from, |stage| reported.set(stage.into())).await? == Replayed::InPart {
+                    if upgrade.fetch(instance.on_host()?, &from, |stage| reported.set(stage.into())).await?
+                        == Replayed::InPart
+                    {
                         ensure_data_dir(instance, &from, &repository).await?;
                         continue;
                     }
-                } else if !instance.awaits_replay()
+                } else if !instance.awaits_replay().await
                     && let Err(error) = fetch(instance, &from, &repository, &reported).await
                 {
                     from = fall_back(nodes, from, error, &reported).await?;
@@ -188,9 +190,9 @@ async fn fall_back(
 }
 
 /// Keeps the data directory of an earlier attempt if the restore can resume from it. Otherwise starts with an empty directory.
-async fn ensure_data_dir(instance: &Instance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
+async fn ensure_data_dir(instance: &AnyInstance, from: &Restored, repository: &RepositoryRecord) -> anyhow::Result<()> {
     let resumes = match instance.take_over_restore().await? {
-        true if instance.awaits_replay() => {
+        true if instance.awaits_replay().await => {
             let (Restored { cluster, backup, stop, .. }, repository) = (from.clone(), repository.clone());
             stoppable(&Arc::default(), move |progress| {
                 can_replay_again(&Repository::open(&repository)?.archive(cluster), backup, stop, progress)
@@ -209,7 +211,7 @@ async fn ensure_data_dir(instance: &Instance, from: &Restored, repository: &Repo
 }
 
 async fn fetch(
-    instance: &Instance,
+    instance: &AnyInstance,
     from: &Restored,
     repository: &RepositoryRecord,
     reported: &ReportedRestore<'_>,
@@ -225,7 +227,7 @@ async fn fetch(
 
 /// Rebuilds the indexes that were sorted by another version of glibc or ICU.
 async fn ensure_indexes_match_collations(
-    instance: &Instance,
+    instance: &AnyInstance,
     database: &str,
     reported: &ReportedRestore<'_>,
 ) -> anyhow::Result<()> {

@@ -93,11 +93,11 @@ async fn open_without_gap(
 
 async fn open(keeper: &Keeper, cluster_name: String) -> anyhow::Result<Open> {
     let (archive, wal) = (keeper.archive().await?, keeper.instance.wal_on_disk().await?);
-    let timeline = keeper.promotion.timeline;
+    let (timeline, files) = (keeper.promotion.timeline, keeper.instance.files());
     blocking(move || {
         archive.note_name(&cluster_name)?;
         Ok(Open {
-            sender: Sender::open(archive, &wal.directory, timeline, wal.segment_size, wal.oldest)?,
+            sender: Sender::open(archive, files, &wal.directory, timeline, wal.segment_size, wal.oldest)?,
             since: Tick::now(),
             cluster_name,
             spec: SpecCopy::default(),

@@ -4,7 +4,7 @@ use super::detached_threads::blocking;
 use super::peer_requests::Nodes;
 use anyhow::anyhow;
 use pgstead_backups::{Archive, Catalog, Repository};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::backups::{Moment, Restorable};
 use pgstead_types::record::{HistoryEntry, RepositoryRecord};
 use pgstead_types::{ClusterId, Incarnation, Lsn, MemberId, Position, Tick, WallTime};
@@ -22,7 +22,7 @@ pub struct Keeper {
     pub cluster: ClusterId,
     pub promotion: HistoryEntry,
     pub repository: RepositoryRecord,
-    pub instance: Arc<Instance>,
+    pub instance: Arc<AnyInstance>,
     pub begun: Tick,
     pub wal: watch::Sender<WalState>,
     pub summary: watch::Sender<ArchiveSummary>,
@@ -86,7 +86,7 @@ impl Keeper {
         cluster: ClusterId,
         promotion: HistoryEntry,
         repository: RepositoryRecord,
-        instance: Arc<Instance>,
+        instance: Arc<AnyInstance>,
     ) -> Self {
         let (wal, summary, send_now, list_now, turn) = Default::default();
         Self {

@@ -44,7 +44,7 @@ pub async fn run(backups: Backups, cluster: ClusterId, member: MemberId, reposit
 /// Returns a finding only if `max_replication_slots` is exhausted. A Postgres that is down or slow has other findings.
 fn refusal(error: &anyhow::Error) -> Option<Finding> {
     const LIMIT_EXCEEDED: &str = "53400";
-    let InstanceError::Sql { error, .. } = error.downcast_ref()? else { return None };
+    let state = error.downcast_ref::<InstanceError>()?.sql_state()?;
     let text = "all replication slots of this member are in use, so it keeps no WAL for a repository, and the backups may get a gap. Drop a slot that is not needed";
-    (error.code()?.code() == LIMIT_EXCEEDED).then(|| Finding::warning("repository_slot_missing", text))
+    (state == LIMIT_EXCEEDED).then(|| Finding::warning("repository_slot_missing", text))
 }

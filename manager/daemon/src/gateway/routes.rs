@@ -127,7 +127,8 @@ fn sessions(cluster: &ClusterRecord, listed: &DirectoryCluster, directory: &Dire
 
 /// The Unix socket of this node's member, if the rules for clients let pools use it. The gateway uses TLS while the member refuses it.
 fn local_socket(cluster: &ClusterRecord, here: &Here) -> Option<(MemberId, PathBuf)> {
-    let member = cluster.member_on(here.node).filter(|_| cluster.spec.clients.allows_socket())?;
+    let member =
+        cluster.member_on(here.node).filter(|_| cluster.spec.clients.allows_socket() && !cluster.spec.is_in_vm())?;
     let name = format!(".s.PGSQL.{}", cluster.ports.postgres);
     Some((member.id, here.layout.run().join(member.id.short()).join(name)))
 }

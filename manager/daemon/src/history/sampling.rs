@@ -15,7 +15,7 @@ use pgstead_api::history::grid::FINE_SECONDS;
 use pgstead_api::history::messages::{LogPart, SessionSample, Subject};
 use pgstead_api::view::SampledSessionView;
 use pgstead_gateway::processes::Slot;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::OldSession;
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::routes::session_list::SessionCounters;
@@ -62,7 +62,7 @@ struct Turn {
     at: WallTime,
     subject: Subject,
     /// `None` unless the last probe found Postgres running.
-    instance: Option<Arc<Instance>>,
+    instance: Option<Arc<AnyInstance>>,
     is_leader: bool,
     /// The nodes that keep a copy.
     copies: Vec<NodeId>,
@@ -233,7 +233,7 @@ impl Turn {
         Some((sample, SessionSample { at: Some(self.at), sessions }))
     }
 
-    async fn disk(&mut self, instance: &Instance) -> Disk {
+    async fn disk(&mut self, instance: &AnyInstance) -> Disk {
         if self.tracker.disk.as_ref().is_some_and(|look| !look.is_finished()) {
             return Disk::default();
         }

@@ -5,6 +5,7 @@ use super::hooks_config::HooksConfig;
 use super::mesh_config::MeshConfig;
 use super::resources_config::{ReserveConfig, check_overcommit, check_rate};
 use super::uid_range::UidRange;
+use super::vm_config::VmTable;
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
@@ -84,6 +85,8 @@ pub struct NodeConfig {
     pub mesh: Option<MeshConfig>,
     #[serde(default, skip_serializing_if = "HooksConfig::is_default")]
     pub hooks: HooksConfig,
+    #[serde(default, skip_serializing_if = "VmTable::is_empty")]
+    pub vm: VmTable,
 }
 
 /// The user's own certificate for the API. Clients that ask for one of its names get it.
@@ -383,6 +386,7 @@ impl NodeConfig {
         named(check_name("zone", &self.zone))?;
         self.api.check()?;
         self.hooks.check()?;
+        self.vm.check()?;
         check_overcommit(self.cpu_overcommit)?;
         check_rate("disk_rate", self.disk_rate)?;
         check_rate("network_rate", self.network_rate)?;

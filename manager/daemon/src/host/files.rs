@@ -110,6 +110,11 @@ impl Layout {
         self.root.join("installations")
     }
 
+    /// The files that microVMs boot from.
+    pub fn vm(&self) -> PathBuf {
+        self.root.join("vm")
+    }
+
     /// The layers and root directories of images.
     pub fn images(&self) -> PathBuf {
         self.root.join("images")

@@ -13,3 +13,4 @@ pub mod pace;
 pub mod resources_config;
 pub mod saved_keys;
 pub mod uid_range;
+pub mod vm_config;

@@ -104,6 +104,7 @@ impl Images {
         let refusal = self.runtimes.refusal().await;
         ContainersSeen {
             architecture: pgstead_images::host_architecture().to_string(),
+            vms: if refusal.is_none() { Some(self.runtimes.check_vms().await) } else { None },
             refusal,
             images: self.store().roots().iter().map(Digest::to_string).collect(),
             failures: self.failures.borrow().clone(),

@@ -54,6 +54,7 @@ pub fn sweep(
         }
     }
     let freed = store.retain(&kept)?;
+    images.runtimes.sweep_vm_images().context("cannot remove an image's disk")?;
     if freed.roots + freed.layers > 0 {
         tracing::info!(
             roots = freed.roots,

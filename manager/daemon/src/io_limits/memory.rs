@@ -6,7 +6,7 @@ use super::memory_high::{self, Pressure};
 use crate::error_chain::chain;
 use crate::stop_signal::stopped;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -74,7 +74,7 @@ pub struct MemoryKeeper {
     pub member: MemberId,
     pub consensus: Consensus<TokioRuntime>,
     pub groups: Groups,
-    pub instance: Arc<Instance>,
+    pub instance: Arc<AnyInstance>,
     pub status: MemoryStatus,
 }
 
@@ -130,7 +130,7 @@ fn check_cgroup(groups: &Groups, member: MemberId, limit: Option<Bytes>) -> Resu
 }
 
 /// Applies the memory limit for single sessions, and returns whether it is in effect.
-async fn limit_sessions(instance: Arc<Instance>, status: MemoryStatus, limit: Option<Bytes>) -> bool {
+async fn limit_sessions(instance: Arc<AnyInstance>, status: MemoryStatus, limit: Option<Bytes>) -> bool {
     let ensured = instance.ensure_session_memory(limit).await;
     status.state().session_error = ensured.as_ref().err().map(|error| chain(error));
     ensured.unwrap_or(false)

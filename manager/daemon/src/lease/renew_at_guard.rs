@@ -7,7 +7,7 @@ use crate::network::peers::{Lane, PeerAddress, Peers};
 use futures::future::join_all;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LeaseEnforcement;
 use pgstead_types::lease::{LeaseTimes, RefusalAnswer};
 use pgstead_types::record::{ClusterRecord, EpochConfig, Record};
@@ -27,7 +27,7 @@ pub struct LeaseKeeper {
     pub cluster: ClusterId,
     pub member: MemberId,
     pub consensus: Consensus<TokioRuntime>,
-    pub instance: Arc<Instance>,
+    pub instance: Arc<AnyInstance>,
     pub reports: Reports,
     pub peers: Peers,
     pub leases: Leases,

@@ -7,7 +7,7 @@ use crate::member_state::durable_notes::Notes;
 use crate::pki;
 use crate::pki::cluster::ReplicaSigner;
 use pgstead_replication::instance::{ServerTls, SourceLogin, UpstreamSource};
-use pgstead_replication::{GuardLaunch, Instance, InstanceConfig, InstanceError};
+use pgstead_replication::{AnyInstance, GuardLaunch, InstanceConfig, InstanceError};
 use pgstead_types::Step;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Source};
 use pgstead_types::report::Upstream;
@@ -51,6 +51,7 @@ pub fn instance_config(
     let config = InstanceConfig {
         bin_dir: Default::default(),
         container: None,
+        vm: None,
         major,
         data_dir,
         wal_dir: volume.and_then(|volume| volume.wal.as_ref()).map(|wal| wal.path.clone()),
@@ -84,13 +85,13 @@ fn converting_major(cluster: &ClusterRecord, volume: Option<&Volume>) -> Option<
 }
 
 /// Updates the instance's configuration if `wanted` differs from it.
-pub fn refresh(instance: &Instance, wanted: InstanceConfig) {
+pub fn refresh(instance: &AnyInstance, wanted: InstanceConfig) {
     let held = instance.config();
     let same_place = held.data_dir == wanted.data_dir && held.wal_dir == wanted.wal_dir;
     let same = held.incarnation == wanted.incarnation
         && held.major == wanted.major
         && held.bin_dir == wanted.bin_dir
-        && (held.run_as, &held.container) == (wanted.run_as, &wanted.container)
+        && (held.run_as, &held.container, &held.vm) == (wanted.run_as, &wanted.container, &wanted.vm)
         && held.forked == wanted.forked
         && held.links == wanted.links
         && same_place;
@@ -100,13 +101,9 @@ pub fn refresh(instance: &Instance, wanted: InstanceConfig) {
     }
 }
 
-pub async fn postgres_runs(instance: &Instance) -> Result<bool, InstanceError> {
-    Ok(instance.guard_status().await?.is_some_and(|status| status.postmaster.is_some()))
-}
-
 /// Reloads a running Postgres if it has not loaded the current settings and certificates. Returns whether it reloaded.
-pub async fn ensure_loaded(context: &NodeContext, instance: &Instance) -> Result<bool, SetupError> {
-    if instance.has_loaded_config() || !postgres_runs(instance).await? {
+pub async fn ensure_loaded(context: &NodeContext, instance: &AnyInstance) -> Result<bool, SetupError> {
+    if instance.has_loaded_config().await || !instance.runs().await? {
         return Ok(false);
     }
     killpoint::pass(When::Before, Step::Reload, &context.layout.members());

@@ -1,10 +1,9 @@
 //! Builds a member's report from the current state of its volume, data directory, Postgres and notes. Earlier reports are not used.
 
 use super::is_steady;
-use super::steps::keep_abandoned_data;
 use super::upkeep::setting_overrides;
 use crate::member_state::durable_notes::Notes;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, LeaseSeen, MemberReport, PostgresSeen};
 use pgstead_types::{MemberId, Tick};
@@ -24,15 +23,17 @@ impl Observer {
 
     pub async fn observe(
         &mut self,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         notes: &mut Notes,
         volume_present: bool,
     ) -> MemberReport {
         let mut data = self.data(instance, cluster, notes, volume_present).await;
-        let kept = keep_abandoned_data::incarnations(&instance.config().data_dir).unwrap_or_else(|error| {
+        let kept = instance.abandoned_incarnations().unwrap_or_else(|error| {
             if cluster.departed.contains_key(&self.member) {
-                data = DataSeen::Foreign { why: format!("the data kept next to it cannot be read: {error}") };
+                data = DataSeen::Foreign {
+                    why: format!("the data kept next to it cannot be read: {}", crate::error_chain::chain(&error)),
+                };
             }
             Default::default()
         });
@@ -98,7 +99,7 @@ impl Observer {
 
     async fn data(
         &self,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         notes: &mut Notes,
         volume_present: bool,

@@ -14,7 +14,7 @@ use crate::lease::{LeaseKeeper, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
 use anyhow::Context as _;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::{MemberId, NodeId, Tick};
 use std::collections::BTreeMap;
@@ -112,7 +112,7 @@ async fn task(
     let mut notes =
         Notes::open(&context.layout.members(), member.id).context("cannot read the member's saved state")?;
     let config = instance_config::instance_config(context, cluster, member, volume.as_ref(), &mut notes, tls)?;
-    let instance = Arc::new(Instance::open(config).await.context("cannot open its Postgres")?);
+    let instance = Arc::new(AnyInstance::open(config).await.context("cannot open its Postgres")?);
     address_change::end_at_old_address(&instance, &context.config.listen_host())
         .await
         .context("cannot stop it at the old address")?;

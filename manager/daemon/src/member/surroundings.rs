@@ -7,7 +7,7 @@ use super::context::NodeContext;
 use crate::member_state::durable_notes::{FilesOwner, Noted, NotedEnvironment, NotedImage, Notes};
 use pgstead_replication::container::give_tree;
 use pgstead_replication::instance::NewVersion;
-use pgstead_replication::{Instance, InstanceConfig, RunAs};
+use pgstead_replication::{AnyInstance, InstanceConfig, RunAs};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::{Environment, Runtime};
 use std::io;
@@ -92,19 +92,20 @@ pub fn surround(
     let pinned = pinned.and_then(|version| crate::host::kept_postgres::programs_of(&context.layout, version));
     let (run_as, container) = match environment.runtime {
         Runtime::Process => (context.run_as, None),
-        Runtime::Container => {
+        Runtime::Container | Runtime::Vm => {
             let number = cluster.user.ok_or_else(|| "the record gives the cluster no user".to_string());
             let user = number.and_then(|number| runtimes.users().user(number)).map_err(SurroundingsError::NoUser)?;
             (Some(user), Some(runtimes.container(version.image)))
         }
     };
-    Ok(InstanceConfig { bin_dir: pinned.unwrap_or(version.bin_dir), run_as, container, ..config })
+    let vm = (environment.runtime == Runtime::Vm).then(|| runtimes.vm(&cluster.spec));
+    Ok(InstanceConfig { bin_dir: pinned.unwrap_or(version.bin_dir), run_as, container, vm, ..config })
 }
 
 /// Makes the member's files belong to the instance's OS user. A new volume belongs to `run_as`, and a fork's files to its source's user.
 pub async fn ensure_owner(
     context: &NodeContext,
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     notes: &mut Notes,
 ) -> Result<(), SurroundingsError> {

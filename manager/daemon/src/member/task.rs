@@ -18,7 +18,7 @@ use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
 use pgstead_agent::{Action, Next, decide, decide_while_serving};
-use pgstead_replication::{GuardEvent, Instance, InstanceConfig};
+use pgstead_replication::{AnyInstance, GuardEvent, InstanceConfig};
 use pgstead_types::lease::RefusalAnswer;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, DataSeen, MemberReport, PostgresSeen, RefusalSeen, Working};
@@ -42,7 +42,7 @@ pub struct MemberTask {
     pub(super) cluster: ClusterId,
     pub(super) member: MemberId,
     pub(super) context: Arc<NodeContext>,
-    pub(super) instance: Arc<Instance>,
+    pub(super) instance: Arc<AnyInstance>,
     /// The member's volume, once it has been opened.
     pub(super) volume: Option<Volume>,
     /// An attempt to open the volume that outlasted its time limit. The task waits for it again instead of starting another, which on a
@@ -164,7 +164,7 @@ impl MemberTask {
             Ok(false) => self.reload_after = None,
             Ok(true) => {
                 self.reload_after = None;
-                self.refused_sessions = RefusedSessions::after_reload(&self.instance);
+                self.refused_sessions = RefusedSessions::after_reload(&self.instance).await;
                 tracing::info!(cluster = %cluster.spec.name, member = %self.member, action = %Step::Reload, "done");
             }
             Err(error) => {
@@ -293,7 +293,7 @@ impl MemberTask {
         };
         let volume_present = left != Some(Left::Nothing);
         let mut seen = self.observer.observe(&self.instance, cluster, &mut self.notes, volume_present).await;
-        false_wal_sender::note(&self.instance, &mut self.notes, cluster.epoch);
+        false_wal_sender::note(&self.instance, &mut self.notes, cluster.epoch).await;
         if leaves && !volume_inspected && matches!(left, None | Some(Left::Whole)) {
             // The volume's contents have not been inspected yet. Report them as foreign, so that the agent does not remove the volume.
             seen.data = DataSeen::Foreign {
@@ -335,7 +335,7 @@ impl MemberTask {
         let login = self.logins.look(&self.instance, &self.context.config.host, cluster, &seen).await;
         let stalled = self.replay.finding(cluster, &seen, Tick::now());
         seen.findings.extend(login.into_iter().chain(stalled));
-        seen.findings.extend(super::checks::client_rules::finding(&self.instance, cluster, self.member));
+        seen.findings.extend(super::checks::client_rules::finding(&self.instance, cluster, self.member).await);
         seen.volume_size = self.growth.size(Part::Data);
         seen.wal_volume_size = self.growth.size(Part::Wal);
         if let Some(member) = cluster.members.get(&self.member) {
@@ -367,7 +367,7 @@ impl MemberTask {
         seen.findings.extend(findings);
         if let Some(member) = cluster.held(self.member) {
             let own = leaves && seen.incarnation().is_some_and(|incarnation| cluster.is_abandoned(incarnation));
-            let kept = keep_abandoned_data::finding(&self.data_dir(), &member.name, own);
+            let kept = keep_abandoned_data::finding(&self.instance.config(), &seen.kept, &member.name, own);
             let doubtful = false_wal_sender::finding(&self.notes, cluster, &member.name);
             let said = kept.into_iter().chain(doubtful);
             seen.findings.extend(said.map(|said| said.on_cluster(self.cluster).on_member(self.member)));
@@ -466,7 +466,7 @@ impl MemberTask {
             let settled = cluster.may_change_members() && (streams || leads);
             self.context.storage.note_settled(member.volume, settled);
         }
-        if !cluster.may_change_members() || !streams || !pgstead_nofollow::exists(self.instance.kept_data()) {
+        if !cluster.may_change_members() || !streams || !self.instance.has_kept_data().await {
             return;
         }
         if let Err(error) = self.instance.discard_kept_data().await {

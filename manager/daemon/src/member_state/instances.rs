@@ -2,7 +2,7 @@
 
 use super::served_copies::ServedCopies;
 use super::shared_answers::SharedAnswers;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::{CloneProgress, WalNeeded};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::queries::{QueriesSeen, StatementsSeen};
@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The instance of each member on this node. Clones share the map.
 #[derive(Clone, Default)]
 pub struct Instances {
-    by_member: Arc<Mutex<BTreeMap<MemberId, Arc<Instance>>>>,
+    by_member: Arc<Mutex<BTreeMap<MemberId, Arc<AnyInstance>>>>,
     served_copies: ServedCopies,
     queries: SharedAnswers<Result<QueriesSeen, String>>,
     statements: SharedAnswers<Result<StatementsSeen, String>>,
@@ -30,7 +30,7 @@ impl Instances {
     pub async fn standby_minimums(&self, member: MemberId) -> Result<BTreeMap<String, u64>, String> {
         self.get(member)?.standby_minimums().await.map_err(|error| error.to_string())
     }
-    pub fn put(&self, member: MemberId, instance: Arc<Instance>) {
+    pub fn put(&self, member: MemberId, instance: Arc<AnyInstance>) {
         self.by_member.lock().expect("nothing panics while it holds the instances").insert(member, instance);
     }
     pub fn remove(&self, member: MemberId) {
@@ -40,7 +40,7 @@ impl Instances {
     pub fn has(&self, member: MemberId) -> bool {
         self.get(member).is_ok()
     }
-    pub(crate) fn get(&self, member: MemberId) -> Result<Arc<Instance>, String> {
+    pub(crate) fn get(&self, member: MemberId) -> Result<Arc<AnyInstance>, String> {
         let held = self.by_member.lock().expect("nothing panics while it holds the instances").get(&member).cloned();
         held.ok_or_else(|| "the member is not on this node".to_string())
     }
@@ -95,12 +95,23 @@ impl Instances {
     /// Whether the member still has the WAL that a copy of its data needs for recovery. `needed` comes from `wal_needed`, called before the
     /// copy.
     pub async fn still_has_wal(&self, member: MemberId, needed: &WalNeeded) -> Result<bool, String> {
-        self.get(member)?.still_has_wal(needed).await.map_err(|error| crate::error_chain::chain(&error))
+        let instance = self.get(member)?;
+        async { instance.on_host()?.still_has_wal(needed).await }
+            .await
+            .map_err(|error| crate::error_chain::chain(&error))
     }
     /// The contents of the member's `pg_control`. `None` if the member has no data yet.
     pub async fn control_file(&self, member: MemberId) -> Option<Vec<u8>> {
-        let path = self.get(member).ok()?.config().data_dir.join("global/pg_control");
-        tokio::task::spawn_blocking(move || pgstead_nofollow::read(path)).await.ok()?.ok()
+        const CONTROL_FILE_BYTES: usize = 8192;
+        let instance = self.get(member).ok()?;
+        let (files, path) = (instance.files(), instance.config().data_dir.join("global/pg_control"));
+        let read = move || {
+            let mut bytes = vec![0; CONTROL_FILE_BYTES];
+            let count = files.open(&path).ok()?.fill(&mut bytes, 0).ok()?;
+            bytes.truncate(count);
+            Some(bytes)
+        };
+        tokio::task::spawn_blocking(read).await.ok()?
     }
     /// Reads one of the member's WAL segments.
     pub async fn segment(&self, member: MemberId, name: &str) -> Result<Vec<u8>, String> {

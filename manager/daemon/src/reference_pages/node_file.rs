@@ -80,6 +80,7 @@ fn the_node_file_page_has_every_key() {
         set_table(&mut page, "gateway", &node.gateway, &Value::Null),
         set_table(&mut page, "api", &node.api, &Value::Null),
         set_table(&mut page, "hooks", &node.hooks, &Value::Null),
+        set_table(&mut page, "vm", &node.vm, &Value::Null),
         set_table(&mut page, "mesh", &crate::host::mesh_config::MeshConfig::default(), &Value::Null),
     ]
     .concat();

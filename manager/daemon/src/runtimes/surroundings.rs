@@ -11,12 +11,22 @@ use anyhow::Context;
 use pgstead_images::{Digest, Store};
 use pgstead_replication::container::{Container, ImageRoot};
 use pgstead_replication::instance::NewVersion;
-use pgstead_replication::{PostgresPrograms, RunAs};
+use pgstead_replication::{Accel, PostgresPrograms, RunAs, VmConfig, VmHost};
 use pgstead_types::images::Image;
+use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{Bytes, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// More need an interrupt controller that the machine type lacks.
+const VM_CPUS_MAX: usize = 255;
+/// The least memory of a microVM whose spec sets none.
+const VM_MEMORY_MIN: Bytes = Bytes(1 << 30);
+/// An operator may install QEMU while the daemon runs.
+const VM_CHECK_AGAIN: Duration = Duration::from_secs(30);
 
 /// Clones share the store.
 #[derive(Clone)]
@@ -30,6 +40,9 @@ struct Shared {
     of_host: Container,
     store: Store,
     has_run_container: AtomicBool,
+    vm: VmHost,
+    /// The last check of whether microVMs can run, and its time.
+    vm_check: tokio::sync::Mutex<Option<(Tick, Result<(), String>)>>,
 }
 
 impl Runtimes {
@@ -39,11 +52,15 @@ impl Runtimes {
         let bin_dirs = postgres.values().flat_map(|bin| [Some(bin.clone()), bin.canonicalize().ok()]).flatten();
         let installations: BTreeSet<PathBuf> = bin_dirs.filter_map(|bin| installation_of(&bin)).collect();
         let installations = installations.into_iter().chain([layout.kept_postgres()]).collect();
+        let of_host = Container { launcher, installations, image: None, has_kvm: false };
+        let ((kernel, modules), accel) = (config.vm.kernel_and_modules(), config.vm.accel());
         Ok(Self(Arc::new(Shared {
+            vm: VmHost { kernel, modules, accel, directory: layout.vm(), container: of_host.clone() },
+            vm_check: Default::default(),
             users: config.uid_range,
             run_as,
             postgres: postgres.clone(),
-            of_host: Container { launcher, installations, image: None },
+            of_host,
             store: Store::open(&layout.images()).context("cannot open the directory of images")?,
             has_run_container: AtomicBool::new(false),
         })))
@@ -99,6 +116,35 @@ impl Runtimes {
     /// Programs in a container, as a user that belongs to no cluster.
     pub fn confined_for_checks(&self, bin_dir: &Path, image: Option<ImageRoot>) -> PostgresPrograms {
         PostgresPrograms::new(bin_dir, Some(self.0.users.for_checks())).inside(Some(self.container(image)))
+    }
+
+    /// Like any member, a guest may use the CPUs that are idle. Emulated CPUs slow each other down, so it gets one of those by default.
+    pub fn vm(&self, spec: &ClusterSpec) -> VmConfig {
+        let of_host = std::thread::available_parallelism().map_or(1, |count| count.get().min(VM_CPUS_MAX) as u32);
+        let usual = if self.0.vm.accel == Accel::Kvm { of_host } else { 1 };
+        let cpus = spec.cpu_limit.map_or(usual, |limit| limit.0.div_ceil(1000)).clamp(1, of_host);
+        let chosen = spec.memory_default.map_or(VM_MEMORY_MIN, |memory| memory.0.max(VM_MEMORY_MIN));
+        VmConfig { host: self.0.vm.clone(), cpus, memory: spec.memory.map_or(chosen, |memory| memory.0) }
+    }
+
+    /// Whether this node can run microVMs. It looks again until it can.
+    pub async fn check_vms(&self) -> Result<(), String> {
+        let mut last = self.0.vm_check.lock().await;
+        match &*last {
+            Some((at, checked)) if checked.is_ok() || Tick::now().since(*at) < VM_CHECK_AGAIN => checked.clone(),
+            _ => {
+                let checked = pgstead_replication::check_vm_host(&self.0.vm, self.0.users.for_checks()).await;
+                last.insert((Tick::now(), checked)).1.clone()
+            }
+        }
+    }
+
+    /// Removes the microVMs' disks of images that the store no longer has.
+    pub fn sweep_vm_images(&self) -> std::io::Result<()> {
+        let roots = Vec::from_iter(self.0.store.roots().into_iter().map(|root| self.0.store.root_path(root)));
+        pgstead_replication::remove_unused_roots(&self.0.vm.directory, |name| {
+            roots.iter().any(|root| root.ends_with(name))
+        })
     }
 
     /// Why this node cannot run containers. It starts one and tries a filter, until that has worked once.

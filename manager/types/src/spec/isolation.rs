@@ -2,16 +2,23 @@
 
 use super::runtime::{EGRESS_MAX, Environment, Runtime};
 use super::{ClusterSpec, SpecError, check_name};
+use crate::Bytes;
+
+const VM_MEMORY_MIN: Bytes = Bytes(768 << 20);
 
 impl ClusterSpec {
     /// The runtime and image that the spec asks for. An image without a runtime means a container.
     pub fn environment(&self) -> Environment {
-        let implied = if self.image.is_some() { Runtime::Container } else { Runtime::Process };
+        let implied = Runtime::implied_by(self.image.as_ref());
         Environment { runtime: self.runtime.unwrap_or(implied), image: self.image.clone() }
     }
 
     pub fn is_isolated(&self) -> bool {
         self.runtime.map_or(self.image.is_some(), |runtime| runtime != Runtime::Process)
+    }
+
+    pub fn is_in_vm(&self) -> bool {
+        self.runtime == Some(Runtime::Vm)
     }
 
     /// Whether the spec has a key that needs the record format `RUNTIMES`.
@@ -32,9 +39,12 @@ impl ClusterSpec {
             if !self.is_isolated() {
                 return refuse(
                     "image",
-                    "the runtime process uses the host's packages; remove the image, or choose container",
+                    "the runtime process uses the host's packages; remove the image (--image none), or choose container",
                 );
             }
+        }
+        if self.is_in_vm() {
+            self.check_vm()?;
         }
         if self.egress.len() > EGRESS_MAX {
             return refuse("egress", &format!("there are too many destinations; expected at most {EGRESS_MAX}"));
@@ -42,8 +52,22 @@ impl ClusterSpec {
         if !self.egress.is_empty() && !self.is_isolated() {
             return refuse(
                 "egress",
-                "the runtime process does not limit connections; remove egress, or choose container",
+                "the runtime process does not limit connections; remove egress (--egress none), or choose container",
             );
+        }
+        Ok(())
+    }
+
+    fn check_vm(&self) -> Result<(), SpecError> {
+        let refuse = |key, why: &str| Err(SpecError::OutOfBounds { key, why: why.to_string() });
+        if self.image.is_none() {
+            return refuse("runtime", "a microVM takes its programs from an image; name one with --image");
+        }
+        if self.wal_volume_size.is_some() {
+            return refuse("wal_volume_size", "a microVM keeps data and WAL on one disk; remove this key");
+        }
+        if self.memory.is_some_and(|memory| memory.0 < VM_MEMORY_MIN) {
+            return refuse("memory", &format!("a microVM also holds a kernel; expected at least {VM_MEMORY_MIN}"));
         }
         Ok(())
     }
@@ -60,6 +84,11 @@ mod tests {
         assert_eq!(of(r#""image":"gis","egress":["db:5432"]"#).check(), Ok(()));
         for keys in [r#""image":"gis","runtime":"process""#, r#""egress":["db"]"#, r#""image":"postgres:17""#] {
             assert!(of(keys).check().is_err(), "{keys}");
+        }
+        assert_eq!(of(r#""image":"gis","runtime":"vm","memory":"1GB""#).check(), Ok(()));
+        for keys in ["", r#","image":"gis","memory":"512MB""#, r#","image":"gis","wal_volume_size":"1GB""#] {
+            let refusal = of(&format!(r#""runtime":"vm"{keys}"#)).check().unwrap_err();
+            assert!(refusal.to_string().contains("microVM"), "{refusal}");
         }
     }
 }

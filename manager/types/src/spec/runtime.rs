@@ -16,13 +16,21 @@ pub enum Runtime {
     Process,
     /// Postgres runs as the cluster's own user, in a root directory of its own.
     Container,
+    /// Postgres runs from an image in a microVM, whose monitor runs in such a container.
+    Vm,
 }
 
 impl Runtime {
+    /// The runtime of a spec that names none.
+    pub fn implied_by(image: Option<&String>) -> Self {
+        image.map_or(Self::Process, |_| Self::Container)
+    }
+
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Process => "process",
             Self::Container => "container",
+            Self::Vm => "vm",
         }
     }
 }

@@ -5,9 +5,10 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::connection::role_names;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Secret;
+use serde::{Deserialize, Serialize};
 
 /// The credentials of the role that consumers of logical slots log in as.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Consumer {
     pub password: Secret,
     /// A fingerprint that changes with the password without revealing it. It has only lower-case letters and digits.

@@ -10,6 +10,7 @@ use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -23,7 +24,7 @@ const APPLICATION_NAME: &str = "pgstead_login_check";
 const SESSION_CONTEXTS: [&str; 4] = ["user", "superuser", "backend", "superuser-backend"];
 
 /// The result of a test login to Postgres.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum LoginResult {
     Works,
     /// Postgres refused the test login because of the role or its password. Other roles may still log in.

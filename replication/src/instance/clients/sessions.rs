@@ -3,7 +3,6 @@
 use super::untrusted_sessions::EarlierLogins;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
-use pgstead_types::Tick;
 use pgstead_types::spec::clients::{SessionSeen, address_in_subject, is_own_role, is_pool_subject};
 use serde::Deserialize;
 use std::net::IpAddr;
@@ -61,12 +60,12 @@ impl Instance {
             let sql = Sql::connect(&self.config()).await?;
             // A backend that was forked before the reload applies the old rules, and is not listed until it has logged in.
             let running = self.backends_logging_in(&sql).await?;
-            let (since, logins) = earlier.0.get_or_insert_with(|| (Tick::now(), running.clone()));
+            let (age, logins) = earlier.age_and_logins(&running);
             logins.retain(|login| running.contains(login));
-            if Tick::now().since(*since) >= LOGINS_TIME_MAX {
+            if age >= LOGINS_TIME_MAX {
                 self.signal_backends(&std::mem::take(logins))?;
             }
-            let gateways_go_first = Tick::now().since(*since) < GATEWAY_TIME_MAX;
+            let gateways_go_first = age < GATEWAY_TIME_MAX;
             let mut awaits_gateway = false;
             for session in list(&sql).await? {
                 let is_denied = state.denied.contains(&session.address.to_canonical());

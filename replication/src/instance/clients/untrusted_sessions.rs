@@ -5,6 +5,7 @@ use crate::instance::connection::process_titles::{end_stalled, running_logins};
 use crate::instance::{Instance, InstanceError};
 use crate::proc::ProcessId;
 use pgstead_types::Tick;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use std::time::Duration;
 const LOGIN_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// The issuers whose sessions may stay, written as in `pg_stat_ssl.issuer_dn`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TrustedIssuers {
     pub names: BTreeSet<String>,
     /// Issuers that begin with this text are trusted too. That column cuts names at 63 bytes, and a cluster's CA may have a longer one.
@@ -20,8 +21,16 @@ pub struct TrustedIssuers {
 }
 
 /// The logins that were in progress when new roots or rules were loaded. They may have passed the old ones, and are not in `pg_stat_ssl` yet.
-#[derive(Default)]
-pub struct EarlierLogins(pub(super) Option<(Tick, Vec<ProcessId>)>);
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub struct EarlierLogins(Option<(u64, Vec<ProcessId>)>);
+
+impl EarlierLogins {
+    /// The first call notes the time, in nanoseconds, and the `running` logins.
+    pub(super) fn age_and_logins(&mut self, running: &[ProcessId]) -> (Duration, &mut Vec<ProcessId>) {
+        let (since_ns, logins) = self.0.get_or_insert_with(|| (Tick::now().as_nanos(), running.to_vec()));
+        (Tick::now().since(Tick::from_nanos(*since_ns)), logins)
+    }
+}
 
 impl Instance {
     /// Terminates the sessions of all other issuers, and returns true once none is left. It never waits, so the caller repeats it with the
@@ -35,9 +44,9 @@ impl Instance {
         let failed = |error| InstanceError::file("look for logins in", &config.data_dir)(error);
         // List the logins before the sessions, so that a login that ends in between is in one of the lists.
         let running = running_logins(&config).map_err(failed)?;
-        let (since, logins) = earlier.0.get_or_insert_with(|| (Tick::now(), running.clone()));
+        let (age, logins) = earlier.age_and_logins(&running);
         logins.retain(|login| running.contains(login));
-        if Tick::now().since(*since) > LOGIN_TIME_MAX {
+        if age > LOGIN_TIME_MAX {
             end_stalled(&config, logins).map_err(failed)?;
         }
         let ended = self.query_briefly("end the sessions of untrusted certificates", &statement(trusted)).await?;

@@ -8,6 +8,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::applied_config::{Applied, SyncNames};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::settings::Overrides;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::sync::PoisonError;
@@ -26,7 +27,7 @@ const PINNED: [(&str, &str); 4] =
 const NAME_BYTES_MAX: usize = 63;
 
 /// Whether a postmaster may be running on the data.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Server {
     Running,
     Stopped,

@@ -7,7 +7,7 @@
 use crate::instance::connection::{process_titles, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_types::settings::CONNECTIONS_DEFAULT;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The connections reserved for members. A rewind needs two, and each standby needs one briefly to read the leader's slots.
@@ -44,7 +44,7 @@ pub fn settings(config: &InstanceConfig, floors: &BTreeMap<String, u64>) -> Vec<
 }
 
 /// The number of client connections in use, and the most that clients can have.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct ClientConnections {
     pub taken: u32,
     pub most: u32,
@@ -132,6 +132,7 @@ pub mod tests {
     /// A configuration with empty paths, for tests that start no Postgres.
     pub fn config(major: u16) -> InstanceConfig {
         InstanceConfig {
+            vm: None,
             bin_dir: PathBuf::new(),
             container: None,
             major,

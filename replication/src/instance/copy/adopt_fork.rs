@@ -11,6 +11,7 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{ClusterId, MemberId, Secret};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -18,7 +19,7 @@ use std::io;
 const SEED: &str = "beginning with a snapshot";
 
 /// The outcome of one step in turning a seed snapshot into this member's data. See [`Instance::adopt_seed`].
-#[derive(Debug)]
+#[derive(Debug, Serialize, Deserialize)]
 pub enum Seeded {
     Marked,
     Adopted,
@@ -29,7 +30,7 @@ pub enum Seeded {
 }
 
 /// The roles and passwords that a fork has after it is isolated from its source.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Isolation {
     /// The id of the fork's cluster.
     pub cluster: ClusterId,

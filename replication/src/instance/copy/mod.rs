@@ -8,5 +8,6 @@ pub mod online_copy;
 mod progress;
 pub mod rewind;
 pub mod safety_copy;
+pub mod set_aside;
 pub mod snapshot_wal_check;
 pub mod system_identifier;

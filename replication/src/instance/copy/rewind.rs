@@ -16,6 +16,7 @@ use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_types::report::{ClientAccess, DataIdentity};
 use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// A rewind normally copies little. If it takes this long, rebuilding the member is the better way.
@@ -24,7 +25,7 @@ const REWIND_TIME_MAX: Duration = Duration::from_secs(1800);
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// The record's facts about where this member's WAL has diverged from the leader's, as input for a rewind.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Divergence {
     /// The timeline of the leader's epoch.
     pub timeline: Timeline,

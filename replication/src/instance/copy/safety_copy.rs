@@ -9,11 +9,12 @@ use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 
 /// The result of an attempt to copy the data directory before `pg_rewind` changes it.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum SafetyCopy {
     /// The safety copy of the data directory was made. If `shared` is true, it consists of reflinks and its `bytes` take no extra space.
     Made { bytes: u64, shared: bool },

@@ -100,6 +100,15 @@ impl Instance {
         self.events.subscribe()
     }
 
+    pub(crate) fn event_sender(&self) -> broadcast::Sender<GuardEvent> {
+        self.events.clone()
+    }
+
+    /// True if the guard has a postmaster.
+    pub async fn runs(&self) -> Result<bool, InstanceError> {
+        Ok(self.guard_status().await?.is_some_and(|status| status.postmaster.is_some()))
+    }
+
     /// The connection to the member's guard, reconnecting if necessary. `None` if no guard answers.
     pub async fn guard_if_any(&self) -> Option<GuardClient> {
         let mut guard = self.guard.lock().await;

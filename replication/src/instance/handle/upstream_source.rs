@@ -12,6 +12,7 @@ use pgstead_types::report::Upstream;
 use pgstead_types::{Epoch, Secret, Tick};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -39,7 +40,7 @@ fn far_receiver_timeout_ms(round_trip: Duration) -> Option<u64> {
 }
 
 /// The address of an upstream, and this member's client certificate for it. The certificate's common name is `<incarnation>.e<epoch>`.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UpstreamSource {
     /// The leader and its epoch, and the relay if this member is a cascaded standby.
     pub of: Upstream,
@@ -124,7 +125,7 @@ impl Follow {
 }
 
 /// The client certificate and key on disk with which a standby streams.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UpstreamCertificate {
     pub epoch: Epoch,
     pub cert_pem: String,

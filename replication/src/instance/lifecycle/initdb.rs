@@ -15,6 +15,7 @@ use pgstead_nofollow as fs;
 use pgstead_types::Secret;
 use pgstead_types::locale::LocaleChoice;
 use pgstead_types::report::{DataIdentity, DataSeen};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 /// `initdb` writes and syncs about 40 MB; slow disks take many seconds for it.
@@ -22,7 +23,7 @@ const INITDB_TIME_MAX: Duration = Duration::from_secs(300);
 const KEPT: &str = "default_text_search_config";
 
 /// The application's database and its owner, which a new cluster starts with.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bootstrap {
     pub database: String,
     /// The role that owns the database and logs in with a password. It has neither `SUPERUSER` nor `REPLICATION`.

@@ -2,7 +2,7 @@
 //! recorded epoch (`docs/decisions/0004-every-start-is-a-standby-start.md`).
 
 use crate::atomic_files::{self, Survives};
-use crate::guard::{GuardError, GuardPaths, StopMode};
+use crate::guard::{GuardClient, GuardError, GuardPaths, StopMode};
 use crate::instance::config::alter_system;
 use crate::instance::config::postgresql_conf::conf_path;
 use crate::instance::connection::local_sql::{NoConnection, Sql};
@@ -19,6 +19,7 @@ use crate::run::tail_of;
 use pgstead_types::record::SyncSet;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::{Tick, Timeline};
+use serde::{Deserialize, Serialize};
 use std::sync::PoisonError;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -32,7 +33,7 @@ const ASK_ANYWAY: Duration = Duration::from_secs(1);
 const FENCE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// The options for starting a member's Postgres as a standby.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct StartAs {
     /// Whether clients are admitted after the start. With `Open`, they may connect and read as soon as the standby is consistent.
     pub access: ClientAccess,
@@ -40,7 +41,7 @@ pub struct StartAs {
     pub alone: bool,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Started {
     /// The start did nothing, because Postgres was already running.
     Already,
@@ -55,15 +56,7 @@ impl Instance {
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
         let _changing = self.changing.lock().await;
         let config = self.config();
-        // The guard's container keeps the mounts from the guard's start. The daemon may have remounted the volume, so it replaces the guard.
-        if config.container.is_some()
-            && let Some(idle) = self.guard_status().await?.filter(|status| status.tree_empty)
-        {
-            self.quit_guard().await?;
-            self.ensure_guard().await?;
-            *self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner) = idle.last_stop;
-        }
-        let guard = self.ensure_guard().await?;
+        let guard = self.ensure_fresh_guard().await?;
         if guard.status().await?.postmaster.is_some() {
             return Ok(Started::Already);
         }
@@ -109,12 +102,7 @@ impl Instance {
         let conf = format!("config_file={}", conf_path(&self.config()).display());
         let mut args = ["-D", &config.data_dir.to_string_lossy(), "-c", &conf].map(str::to_string).to_vec();
         args.extend(alter_system::pinned_arguments());
-        if let Some(group) = &config.guard.cgroup
-            && let Err(error) = crate::cgroup::enter(group, guard.process().pid)
-        {
-            // A member without resource limits is better than no member. The daemon moves Postgres into the cgroup later.
-            tracing::warn!(group = %group.display(), %error, "Postgres starts outside its cgroup");
-        }
+        self.enter_cgroup(&guard);
         let postmaster = config.programs().start_postmaster(&guard, args).await?;
         // The postmaster starts with the files just written, so they are in effect without a reload.
         self.note_seen(applied.generation)?;
@@ -141,6 +129,27 @@ impl Instance {
                 return Ok(Started::Recovering);
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// A guard's container keeps the mounts from the guard's start. The daemon may have remounted the volume, so an idle guard is replaced.
+    pub(crate) async fn ensure_fresh_guard(&self) -> Result<GuardClient, InstanceError> {
+        if self.config().container.is_some()
+            && let Some(idle) = self.guard_status().await?.filter(|status| status.tree_empty)
+        {
+            self.quit_guard().await?;
+            self.ensure_guard().await?;
+            *self.inherited_stop.lock().unwrap_or_else(PoisonError::into_inner) = idle.last_stop;
+        }
+        self.ensure_guard().await
+    }
+
+    pub(crate) fn enter_cgroup(&self, guard: &GuardClient) {
+        if let Some(group) = &self.config().guard.cgroup
+            && let Err(error) = crate::cgroup::enter(group, guard.process().pid)
+        {
+            // A member without resource limits is better than no member. The daemon moves Postgres into the cgroup later.
+            tracing::warn!(group = %group.display(), %error, "Postgres starts outside its cgroup");
         }
     }
 

@@ -4,13 +4,14 @@
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::restore::data_checks::OUTDATED;
 use crate::instance::{Instance, InstanceError};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
 const DATABASES_MAX: usize = 200;
 const TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Selects how thoroughly pgstead searches the databases for collations whose version has changed.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum CollationScan {
     /// Connects to each database only if the default collation of some database has changed its version.
     Defaults,

@@ -8,6 +8,7 @@ use crate::instance::wal::timelines;
 use crate::instance::{Instance, InstanceError};
 use crate::proc;
 use pgstead_types::{Bytes, Lsn};
+use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
 
@@ -15,7 +16,7 @@ use std::path::Path;
 const FREE_MIN: Bytes = Bytes(48 << 20);
 
 /// The progress of the startup process. If it stays the same for a long time, recovery is stuck.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct RecoveryProgress {
     /// The title of the startup process, which names the WAL segment that it is replaying.
     pub title: String,

@@ -79,13 +79,13 @@ impl Instance {
         let unresponsive = |why: String| PostgresSeen::Unresponsive { why };
         let status = match self.guard_status().await {
             Ok(status) => status,
-            Err(error) => return unresponsive(chain(&error)),
+            Err(error) => return unresponsive(error.with_causes()),
         };
         let Some(status) = status else {
             return match postgres_processes(&self.config()) {
                 Ok(left) if left.is_empty() => PostgresSeen::Down { clean: self.clean_stop().await },
                 Ok(left) => unresponsive(format!("the guard is gone and {} processes are left", left.len())),
-                Err(error) => unresponsive(chain(&error)),
+                Err(error) => unresponsive(error.with_causes()),
             };
         };
         let Some(postmaster) = status.postmaster else {
@@ -97,7 +97,7 @@ impl Instance {
         };
         match tokio::time::timeout(PROBE_TIME_MAX, self.observe_postgres(postmaster)).await {
             Ok(Ok(seen)) => seen,
-            Ok(Err(error)) => unresponsive(chain(&error)),
+            Ok(Err(error)) => unresponsive(error.with_causes()),
             Err(_) => unresponsive(format!("no answer within {PROBE_TIME_MAX:?}")),
         }
     }
@@ -299,17 +299,6 @@ pub fn certified(dn: Option<&str>) -> Option<Incarnation> {
     let incarnation: Incarnation = incarnation.parse().ok()?;
     let epoch = pgstead_types::Epoch(epoch.parse().ok()?);
     (dn == Some(&format!("/CN={}", role_names::common_name(incarnation, epoch)))).then_some(incarnation)
-}
-
-/// Formats an error with all its causes, for a report.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(error) = cause {
-        text.push_str(&format!(": {error}"));
-        cause = error.source();
-    }
-    text
 }
 
 impl Instance {

@@ -3,10 +3,10 @@
 use crate::instance::connection::role_names::{GATEWAY_ROLE, MEMBER_NAME, OWN_SUPERUSER, REPLICATION_ROLE, SUPERUSER};
 use crate::instance::{Instance, InstanceError};
 use base64::Engine;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize};
 
 /// One reading of a running Postgres. The counters sum up all databases except the one that pgstead's own sessions use.
-#[derive(Clone, Debug, Default, PartialEq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Statistics {
     pub is_primary: bool,
     /// The start of the postmaster. Counters of different runs cannot be compared.
@@ -40,19 +40,19 @@ pub struct Statistics {
 }
 
 /// A client's session with an open transaction.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OldSession {
     pub pid: u32,
-    #[serde(deserialize_with = "from_base64")]
+    #[serde(deserialize_with = "from_base64", serialize_with = "to_base64")]
     pub role: String,
-    #[serde(deserialize_with = "from_base64")]
+    #[serde(deserialize_with = "from_base64", serialize_with = "to_base64")]
     pub database: String,
     pub application: String,
     pub state: String,
     pub wait: Option<String>,
     pub transaction_age_ms: u64,
     /// Its first 1000 bytes.
-    #[serde(deserialize_with = "from_base64")]
+    #[serde(deserialize_with = "from_base64", serialize_with = "to_base64")]
     pub query: String,
 }
 
@@ -60,6 +60,10 @@ fn from_base64<'de, D: Deserializer<'de>>(text: D) -> Result<String, D::Error> {
     let text = String::deserialize(text)?.replace('\n', "");
     let bytes = base64::engine::general_purpose::STANDARD.decode(text).map_err(serde::de::Error::custom)?;
     Ok(String::from_utf8_lossy(&bytes).into_owned())
+}
+
+fn to_base64<S: serde::Serializer>(text: &str, to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_str(&base64::engine::general_purpose::STANDARD.encode(text))
 }
 
 /// A client's text is in the encoding of its own database. As text, one byte that is not UTF-8 could fail the whole query.

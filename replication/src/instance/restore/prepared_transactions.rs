@@ -4,8 +4,9 @@
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::WallTime;
+use serde::{Deserialize, Serialize};
 
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PreparedTransaction {
     database: String,
     /// The transaction's identifier, in the encoding of its database, which may not be UTF-8.

@@ -18,6 +18,7 @@ use crate::run::{Output, RunError};
 use pgstead_nofollow as fs;
 use pgstead_types::Position;
 use pgstead_types::report::{ClientAccess, DataSeen};
+use serde::{Deserialize, Serialize};
 use std::sync::PoisonError;
 use std::time::Duration;
 
@@ -27,7 +28,7 @@ const SINGLE_USER_TIME_MAX: Duration = Duration::from_hours(7 * 24);
 
 const PREPARED: &str = "max_prepared_transactions";
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub enum Replayed {
     Whole,
     /// Replay stopped because the source raised `max_prepared_transactions` after the backup. The next replay uses the higher value.

@@ -120,7 +120,7 @@ impl Instance {
             files: files.files.iter().map(|(path, file)| (path.clone(), file.bytes)).collect(),
             linked,
         };
-        let (path, packed, synced) = (self.delta_path(), staged.data_dir.clone(), staged.data_dir.clone());
+        let (path, packed, synced) = (self.config().delta_path(), staged.data_dir.clone(), staged.data_dir.clone());
         let ((delta_sha256, delta_bytes), ()) = tokio::try_join!(
             on_disk("pack", &staged.data_dir, move || delta::write(&path, &manifest, &packed)),
             on_disk("sync", &staged.data_dir, move || files.sync(&synced)),

@@ -68,12 +68,14 @@ impl InstanceConfig {
     }
 }
 
-impl Instance {
+impl InstanceConfig {
     /// The file that the head writes its delta to. Another member may store its download there.
     pub fn delta_path(&self) -> PathBuf {
-        self.config().beside_data("delta")
+        self.beside_data("delta")
     }
+}
 
+impl Instance {
     /// The conversion that this incarnation's data has completed. The data then needs the programs of that major version.
     pub fn converted(&self) -> Option<Converted> {
         let config = self.config();
@@ -84,7 +86,7 @@ impl Instance {
     /// Removes the delta and all temporary files of an upgrade. The member's data stays.
     pub async fn remove_upgrade_files(&self) -> Result<(), UpgradeError> {
         clear_workspace(&self.config()).await?;
-        let delta = self.delta_path();
+        let delta = self.config().delta_path();
         Ok(on_disk("remove", &delta.clone(), move || atomic_files::remove(&delta).map(drop)).await?)
     }
 

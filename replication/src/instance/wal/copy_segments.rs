@@ -9,6 +9,7 @@ use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::processes::postgres_processes;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::{Bytes, Lsn, Position};
+use serde::{Deserialize, Serialize};
 use std::io::{self, Read};
 use std::path::Path;
 
@@ -16,7 +17,7 @@ use std::path::Path;
 const ROOM_LEFT: u64 = 64 << 20;
 
 /// A WAL segment, with a file name such as `000000030000000100000002`.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct Segment {
     pub name: String,
     begin: Lsn,

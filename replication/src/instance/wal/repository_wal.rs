@@ -8,9 +8,11 @@ use crate::instance::{Instance, InstanceError};
 use pgstead_nofollow as fs;
 use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::{Bytes, Lsn, RepositoryId, Timeline};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+#[derive(Serialize, Deserialize)]
 pub struct WalOnDisk {
     pub directory: PathBuf,
     pub segment_size: Bytes,

@@ -47,6 +47,7 @@ pub struct TimelineStart {
 }
 
 /// A leader's answer to a standby that asks for the start of its timeline.
+#[derive(Serialize, Deserialize)]
 pub enum StartOffer {
     /// The member has not been promoted in that epoch, or not yet.
     NotPromoted,

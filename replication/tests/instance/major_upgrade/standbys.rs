@@ -66,7 +66,7 @@ async fn upgrade_with_standbys(old: &str, new: &str) {
     println!("converted in {:?}, with a delta of {} bytes", Tick::now().since(begun), converted.delta_bytes);
     assert_eq!(head.reopened().await.instance.convert(&new, Some(seal), &[]).await.unwrap(), converted);
 
-    let (delta, sha256) = (head.instance.delta_path(), &converted.delta_sha256);
+    let (delta, sha256) = (head.instance.config().delta_path(), &converted.delta_sha256);
     let refused = behind.instance.apply_delta(&new, &delta, sha256).await;
     assert!(matches!(refused, Err(UpgradeError::NotAtSeal { .. })), "{refused:?}");
     assert!(

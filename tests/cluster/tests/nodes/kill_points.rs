@@ -279,7 +279,7 @@ async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() 
 
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Creation, &three).await?;
     let client = daemons.bed.client()?;
-    let spec = daemons.bed.with_test_runtime(&ClusterSpec::named("app"));
+    let spec = daemons.bed.with_test_runtime(&ClusterSpec::named("app")).await?;
     daemons.ask("the creation is accepted", &[Code::Exists], async || client.create_cluster(&spec).await).await?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let writers = bed.writers().await?;

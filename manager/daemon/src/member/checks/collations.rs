@@ -2,7 +2,7 @@
 
 use crate::member::is_steady;
 use pgstead_replication::instance::CollationScan;
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::MemberReport;
 use pgstead_types::{Finding, Tick};
 use std::sync::Arc;
@@ -26,7 +26,7 @@ pub struct CollationWatch {
 
 impl CollationWatch {
     /// Starts a collation check in the background if one is due.
-    pub async fn look(&mut self, instance: &Arc<Instance>, report: &MemberReport) {
+    pub async fn look(&mut self, instance: &Arc<AnyInstance>, report: &MemberReport) {
         if let Some(check) = self.check.take_if(|check| check.is_finished()) {
             match check.await {
                 Ok(Ok(changed)) => self.changed = changed,

@@ -1,6 +1,6 @@
 //! Reports a leader whose clients have used up all connection slots, except those that are reserved for pgstead and members.
 
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::ClientConnections;
 use pgstead_types::Finding;
 use pgstead_types::record::ClusterRecord;
@@ -14,7 +14,7 @@ pub struct ConnectionSlotWatch {
 
 impl ConnectionSlotWatch {
     /// On a primary, counts the client connections and maintains the roles that other members log in as.
-    pub async fn look(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport) {
+    pub async fn look(&mut self, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) {
         self.seen = None;
         if seen.as_primary().is_none() {
             return;

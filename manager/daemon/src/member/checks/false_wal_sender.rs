@@ -2,13 +2,13 @@
 //! exist only on the leader.
 
 use crate::member_state::durable_notes::{FalseSender, Notes};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Epoch, Finding};
 
 /// Saves the first false WAL sender of each epoch in the member's notes. The sender has already been terminated.
-pub fn note(instance: &Instance, notes: &mut Notes, epoch: Epoch) {
-    let Some(name) = instance.take_false_sender() else { return };
+pub async fn note(instance: &AnyInstance, notes: &mut Notes, epoch: Epoch) {
+    let Some(name) = instance.take_false_sender().await else { return };
     if notes.get().false_sender.as_ref().is_some_and(|noted| noted.epoch == epoch) {
         return;
     }

@@ -3,7 +3,7 @@
 
 use crate::member_state::durable_notes::Notes;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::{Bytes, Incarnation, Position, Tick, Trouble};
 use std::collections::VecDeque;
@@ -93,7 +93,7 @@ impl HealthWatch {
     /// Runs all health checks of the member. `source` gives the address and credentials for connecting to an upstream.
     pub async fn look(
         &mut self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         seen: &MemberReport,
         notes: &mut Notes,
         source: impl Fn(Upstream) -> Option<UpstreamSource>,
@@ -131,7 +131,7 @@ impl HealthWatch {
 
     async fn stream(
         &mut self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         seen: &MemberReport,
         now: Tick,
         source: impl Fn(Upstream) -> Option<UpstreamSource>,
@@ -160,7 +160,7 @@ impl HealthWatch {
         self.upstream_wal.why.clone().map(|why| Trouble::StreamRefused { why })
     }
 
-    async fn recovery(&mut self, instance: &Instance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
+    async fn recovery(&mut self, instance: &AnyInstance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
         if !matches!(seen.postgres, PostgresSeen::Starting) {
             self.recovery = None;
             let down = matches!(seen.postgres, PostgresSeen::Down { .. });
@@ -189,7 +189,7 @@ impl HealthWatch {
     /// Reports checksum failures. Postgres resets its counter after a crash, so the count is saved in the notes with the incarnation.
     async fn checksums(
         &mut self,
-        instance: &Instance,
+        instance: &AnyInstance,
         seen: &MemberReport,
         notes: &mut Notes,
         now: Tick,
@@ -219,7 +219,7 @@ impl UpstreamWalCheck {
     /// unresponsive upstream cannot block the member's task.
     async fn ask(
         &mut self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         position: Position,
         now: Tick,
         source: impl FnOnce() -> Option<UpstreamSource>,
@@ -246,7 +246,7 @@ impl UpstreamWalCheck {
 }
 
 impl Storage {
-    async fn look(&mut self, instance: &Arc<Instance>, now: Tick) -> Option<Trouble> {
+    async fn look(&mut self, instance: &Arc<AnyInstance>, now: Tick) -> Option<Trouble> {
         if let Some((check, begun)) = self.check.take_if(|(check, _)| check.is_finished()) {
             self.last = Some(begun);
             match check.await {

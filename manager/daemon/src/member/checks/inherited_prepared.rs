@@ -1,6 +1,6 @@
 //! Reports the prepared transactions that a fork or a restored cluster got with its data, until an operator has ended them.
 
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::PreparedTransaction;
 use pgstead_types::Finding;
 use pgstead_types::record::ClusterRecord;
@@ -15,7 +15,7 @@ pub struct InheritedPrepared {
 }
 
 impl InheritedPrepared {
-    pub async fn look(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport) {
+    pub async fn look(&mut self, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) {
         if !cluster.has_source() || seen.as_primary().is_none() {
             self.found = None;
         } else if self.found.as_ref().is_none_or(|found| !found.is_empty()) {

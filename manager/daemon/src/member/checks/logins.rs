@@ -1,7 +1,7 @@
 //! Checks on the leader that an application can log in. pgstead's own sessions use another database and ignore the settings
 //! that can break a login, so the probe would not notice.
 
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{ClientAccess, MemberReport};
@@ -34,7 +34,7 @@ impl LoginWatch {
     /// Returns a finding if the last test login failed. The login runs in the background, so the member's task never waits for it.
     pub async fn look(
         &mut self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         host: &str,
         cluster: &ClusterRecord,
         seen: &MemberReport,
@@ -56,7 +56,7 @@ impl LoginWatch {
             }
         }
         let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
-        let generation = instance.generation();
+        let generation = instance.generation().await;
         if self.attempt.is_none() && self.last.is_none_or(|(at, of)| of != generation || now.since(at) >= every) {
             self.last = Some((now, generation));
             self.attempt = Some(self.begin(instance, host.to_string(), cluster, now));
@@ -73,7 +73,7 @@ impl LoginWatch {
     /// roles.
     fn begin(
         &self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         host: String,
         cluster: &ClusterRecord,
         now: Tick,

@@ -1,6 +1,6 @@
 //! Keeps the running and the installed version of a member's Postgres, and reads each again only when it may have changed.
 
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::Tick;
 use pgstead_types::settings::PostgresVersions;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub struct VersionWatch {
 }
 
 impl VersionWatch {
-    pub async fn look(&mut self, instance: &Instance) -> Option<PostgresVersions> {
+    pub async fn look(&mut self, instance: &AnyInstance) -> Option<PostgresVersions> {
         let now = Tick::now();
         if self.failed_at.is_some_and(|at| now.since(at) < ASK_AGAIN) {
             return None;
@@ -29,8 +29,8 @@ impl VersionWatch {
         read.inspect_err(|error| tracing::debug!(%error, "cannot read the version of Postgres")).ok()
     }
 
-    async fn read(&mut self, instance: &Instance) -> Result<PostgresVersions, InstanceError> {
-        let generation = instance.generation();
+    async fn read(&mut self, instance: &AnyInstance) -> Result<PostgresVersions, InstanceError> {
+        let generation = instance.generation().await;
         let running = match &self.running {
             Some((of, version)) if *of == generation => version.clone(),
             _ => instance.running_version().await?,

@@ -1,12 +1,12 @@
 //! Reports symbolic links in a member's directories that the daemon has refused to follow.
 
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::Finding;
 
 /// The finding about symbolic links in a member's directories names at most this many, so that it fits on one line.
 const NAMED_MAX: usize = 3;
 
-pub fn finding(instance: &Instance, member: &str) -> Option<Finding> {
+pub fn finding(instance: &AnyInstance, member: &str) -> Option<Finding> {
     let links = instance.refused_links();
     // Quote the names of the symbolic links, because the user that Postgres runs as has chosen them.
     let named: Vec<String> = links.iter().take(NAMED_MAX).map(|link| format!("{link:?}")).collect();

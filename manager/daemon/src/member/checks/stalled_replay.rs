@@ -1,7 +1,7 @@
 //! Detects a standby that has WAL on disk and does not replay it. If the standby's `max_connections` or a similar setting is lower than its
 //! leader's, Postgres has stopped replaying for good, and the standby is restarted. Any other cause gets a finding.
 
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 use pgstead_types::{Finding, Lsn, Tick};
@@ -25,7 +25,7 @@ pub struct ReplayWatch {
 
 impl ReplayWatch {
     /// Whether the standby has stopped replaying in a way that only a restart of Postgres repairs.
-    pub async fn needs_start(&mut self, instance: &Instance, seen: &MemberReport) -> bool {
+    pub async fn needs_start(&mut self, instance: &AnyInstance, seen: &MemberReport) -> bool {
         let now = Tick::now();
         let behind = seen.as_standby().filter(|standby| standby.position.is_some_and(|has| has.lsn > standby.replayed));
         let Some(standby) = behind else {

@@ -4,7 +4,7 @@
 use crate::member::context::NodeContext;
 use crate::member::instance_config;
 use pgstead_replication::guard::StopMode;
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{MemberId, Step};
 use std::time::Duration;
@@ -14,9 +14,9 @@ const STOP_TIME: Duration = Duration::from_secs(8);
 
 /// Stops a Postgres that listens on this node's previous address. The agent then starts it again. If it was the leader, a failover follows,
 /// because it was not reachable at the new address.
-pub async fn end_at_old_address(instance: &Instance, host: &str) -> Result<(), InstanceError> {
+pub async fn end_at_old_address(instance: &AnyInstance, host: &str) -> Result<(), InstanceError> {
     let Some(old) = instance.listen_address().filter(|old| old != host) else { return Ok(()) };
-    if instance.guard_status().await?.is_none_or(|status| status.postmaster.is_none()) {
+    if !instance.runs().await? {
         // Postgres is not running, so there is nothing to stop. The outdated listen address was read from a file that a killed postmaster
         // left behind.
         return Ok(());
@@ -26,7 +26,7 @@ pub async fn end_at_old_address(instance: &Instance, host: &str) -> Result<(), I
 }
 
 /// Stops Postgres with a fast shutdown, and kills its processes if that fails or takes too long.
-pub async fn end(instance: &Instance) -> Result<(), InstanceError> {
+pub async fn end(instance: &AnyInstance) -> Result<(), InstanceError> {
     match instance.stop(StopMode::Fast, STOP_TIME).await {
         Ok(()) => Ok(()),
         Err(_) => instance.fence().await,
@@ -36,11 +36,11 @@ pub async fn end(instance: &Instance) -> Result<(), InstanceError> {
 /// Points a standby at the new address of its current upstream. Only the agent can order it to follow a different member.
 pub async fn follow_to_new_address(
     context: &NodeContext,
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     member: MemberId,
 ) -> Result<(), instance_config::SetupError> {
-    let Some((of, host, port)) = instance.upstream_address().filter(|(of, ..)| of.epoch == cluster.epoch) else {
+    let Some((of, host, port)) = instance.upstream_address().await.filter(|(of, ..)| of.epoch == cluster.epoch) else {
         return Ok(());
     };
     let record = context.consensus.record();
@@ -51,7 +51,7 @@ pub async fn follow_to_new_address(
     let Some(held) = cluster.members.get(&member) else { return Ok(()) };
     let upstream = instance_config::upstream(context, cluster, held, of)?;
     match cluster.head() {
-        Some(_) => instance.follow_head(&upstream).await?,
+        Some(_) => instance.on_host()?.follow_head(&upstream).await?,
         None => instance.follow(&upstream).await?,
     }
     tracing::info!(cluster = %cluster.spec.name, %member, action = %Step::Follow, "its upstream has a new address");

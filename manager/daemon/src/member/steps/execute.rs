@@ -12,7 +12,7 @@ use crate::network::peers::PeerAddress;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, SafetyCopy, Seeded, StartAs};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
 use pgstead_types::report::{DataSeen, PostgresSeen, PromiseAnswer, Upstream};
 use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Step, VolumeId};
@@ -21,7 +21,6 @@ use pgstead_volumes::{
     VolumeTags,
 };
 use std::io;
-use std::path::PathBuf;
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -68,10 +67,6 @@ pub enum ExecuteError {
     ForkUnderWay(String),
     #[error("the node cannot save the member's state; is the disk of data_dir full?")]
     Notes(#[source] io::Error),
-    #[error("the data kept in {path} cannot be read, so it is not removed")]
-    Unreadable { path: PathBuf, source: io::Error },
-    #[error("cannot set the old data directory {path} aside")]
-    SetAside { path: PathBuf, source: io::Error },
     #[error(
         "no other standby has all of the leader's data, so this member needs a safety copy before its rewind, but \
          there is no room: the copy needs {needed}, and at most {free} may be used. Free space in the pool \
@@ -101,7 +96,7 @@ impl ExecuteError {
 
 pub struct Executor<'a> {
     pub context: &'a NodeContext,
-    pub instance: &'a Instance,
+    pub instance: &'a AnyInstance,
     pub notes: &'a mut Notes,
     pub reports: &'a Reports,
     pub cluster: &'a ClusterRecord,
@@ -209,7 +204,7 @@ impl Executor<'_> {
                 if let [_, .., new] = self.cluster.configs.as_slice()
                     && new.sync_set.members.contains(&incarnation)
                 {
-                    self.instance.allow_sparse_segments();
+                    self.instance.allow_sparse_segments().await;
                 }
                 let start = self.fetch_timeline_start(*of).await;
                 Ok(self.instance.follow_with(&source, start.as_ref()).await?)
@@ -280,7 +275,7 @@ impl Executor<'_> {
     /// fails, the standby starts without the slots.
     async fn copy_slots(&self) {
         let cluster = self.cluster;
-        let asked = self.instance.config().logical_replication || self.instance.is_logical();
+        let asked = self.instance.config().logical_replication || self.instance.is_logical().await;
         let is_cascaded = cluster.relay_of(self.member).is_some();
         let leader = cluster.leadership.leader().filter(|leader| *leader != self.member && cluster.is_confirmed());
         let Some(leader) = leader.filter(|_| asked && !is_cascaded && cluster.postgres_major < 17) else { return };
@@ -433,13 +428,13 @@ impl Executor<'_> {
     async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
         let data_dir = self.instance.config().data_dir.clone();
-        let kept = keep_abandoned_data::incarnations(&data_dir)
-            .map_err(|source| ExecuteError::Unreadable { path: volume.path.clone(), source })?;
         let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
             DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
             DataSeen::Foreign { .. } => true,
             DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
         };
+        let kept = self.instance.abandoned_incarnations()?;
+        self.instance.release_guard().await?;
         match keep_abandoned_data::is_on_volume(&volume.path, &data_dir) && kept.is_empty() && !own {
             true => Ok(()),
             false => Err(ExecuteError::AnotherVolume),
@@ -448,7 +443,7 @@ impl Executor<'_> {
 
     async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
-        self.set_old_data_aside()?;
+        self.set_old_data_aside().await?;
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
@@ -456,19 +451,13 @@ impl Executor<'_> {
         self.copy_from_nearest(&source, &progress).await
     }
 
-    pub(super) fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
-        let data_dir = self.instance.config().data_dir.clone();
-        let previous = self.instance.kept_data();
-        let set_aside = |source| ExecuteError::SetAside { path: data_dir.clone(), source };
-        // Before a rebuild, set the member's old data directory aside if it is complete. It is kept at least until the new copy is
-        // complete.
+    /// Before a rebuild, sets the member's old data directory aside if it is complete. It is kept at least until the new copy is complete.
+    pub(super) async fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
         let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
-        if let Some(old) = old.filter(|old| self.cluster.is_abandoned(*old) && pgstead_nofollow::exists(&data_dir)) {
+        let Some(old) = old else { return Ok(()) };
+        let is_abandoned = self.cluster.is_abandoned(old);
+        if self.instance.set_data_aside(is_abandoned.then_some(old)).await? && is_abandoned {
             tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
-            keep_abandoned_data::keep(&data_dir, old).map_err(set_aside)?;
-        } else if old.is_some() && pgstead_nofollow::exists(&data_dir) {
-            let _ = pgstead_nofollow::remove_dir_all(&previous);
-            pgstead_nofollow::rename(&data_dir, &previous).map_err(set_aside)?;
         }
         Ok(())
     }

@@ -25,7 +25,7 @@ pub struct DeltaRequest {
 }
 
 pub async fn read_part(instances: &Instances, request: DeltaRequest) -> io::Result<Vec<u8>> {
-    let path = instances.get(request.head).map_err(io::Error::other)?.delta_path();
+    let path = instances.get(request.head).map_err(io::Error::other)?.config().delta_path();
     let read = move || {
         let (mut file, mut part) = (pgstead_nofollow::open(path)?, Vec::new());
         file.seek(SeekFrom::Start(request.offset_bytes))?;
@@ -41,7 +41,7 @@ impl Executor<'_> {
         let node = self.cluster.members.get(&head).and_then(|member| record.nodes.get(&member.node));
         let from = PeerAddress::from(node.context("the head has left the cluster")?);
         let limit = self.context.peers.with_round_trips(PART_TIME_MAX, 60, from.node);
-        let path = self.instance.delta_path();
+        let path = self.instance.config().delta_path();
         if pgstead_nofollow::exists(&path) {
             pgstead_nofollow::remove_file(&path)?;
         }

@@ -10,10 +10,10 @@ use pgstead_types::report::following::SourceProblem;
 impl Executor<'_> {
     pub(super) async fn follow_without_leader(&self, of: Upstream) -> Result<(), ExecuteError> {
         if of.leader != self.member {
-            return Ok(self.instance.follow_head(&self.source(of)?).await?);
+            return Ok(self.instance.on_host()?.follow_head(&self.source(of)?).await?);
         }
         let login = source_login(self.context, self.cluster, self.record()?)?;
-        Ok(self.instance.follow_source(of, login.as_ref()).await?)
+        Ok(self.instance.on_host()?.follow_source(of, login.as_ref()).await?)
     }
 
     pub(super) async fn copy_source(&self) -> Result<(), ExecuteError> {
@@ -25,12 +25,15 @@ impl Executor<'_> {
         let login = login.ok_or_else(|| refusal("the source has no server to copy from now".to_string()))?;
         // The old data stays in place until the right source has answered.
         let expected = &self.cluster.system_identifier;
-        let system_identifier = self.instance.ask_source(&login, expected.clone()).await?.system_identifier;
+        let system_identifier = self.instance.on_host()?.ask_source(&login, expected.clone()).await?.system_identifier;
         if expected.as_ref().is_some_and(|expected| *expected != system_identifier) {
             return Err(refusal(SourceProblem::OtherSystem { system_identifier }.to_string()));
         }
-        self.set_old_data_aside()?;
-        self.instance.copy_from_source(&login, &|percent| self.reports.progress(self.member, percent)).await?;
+        self.set_old_data_aside().await?;
+        self.instance
+            .on_host()?
+            .copy_from_source(&login, &|percent| self.reports.progress(self.member, percent))
+            .await?;
         Ok(())
     }
 }

@@ -29,7 +29,7 @@ impl Executor<'_> {
         .await?;
         if begun != Some(backup) {
             self.instance.discard_partial().await?;
-            self.set_old_data_aside()?;
+            self.set_old_data_aside().await?;
             self.instance.begin_restore().await?;
         }
         self.with_progress(move |progress| {

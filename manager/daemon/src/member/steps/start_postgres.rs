@@ -6,7 +6,7 @@ use crate::member::checks::postgres_versions::VersionWatch;
 use crate::member::is_steady;
 use crate::member_state::durable_notes::{Notes, RefusedSettings};
 use pgstead_replication::instance::{InstanceConfig, StartAs, extract_error_text};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::Tick;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
@@ -83,7 +83,7 @@ impl SettingsWatch {
     /// unless the member is a primary or a streaming standby, and the epoch is confirmed.
     pub async fn look(
         &mut self,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         notes: &Notes,
         seen: &MemberReport,
@@ -100,8 +100,8 @@ impl SettingsWatch {
         if refused.is_some() {
             return Some(SettingsSeen { refused, versions, waiting: environment, ..SettingsSeen::default() });
         }
-        let loaded = instance.has_loaded_config();
-        let generation = instance.generation();
+        let loaded = instance.has_loaded_config().await;
+        let generation = instance.generation().await;
         let is_known = self.waiting.as_ref().is_some_and(|(known, ..)| *known == generation);
         let now = Tick::now();
         if !is_known && self.asked.is_none_or(|asked| now.since(asked) >= ASK_AGAIN) {

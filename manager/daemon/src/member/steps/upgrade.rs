@@ -45,7 +45,7 @@ impl<'a> Executor<'a> {
     pub(super) async fn prepare_upgrade(&mut self) -> Result<(), ExecuteError> {
         let (conversion, new) = self.conversion()?;
         let collations = if conversion.reindex { ChangedCollations::Reindex } else { ChangedCollations::Refuse };
-        match self.instance.prepare_upgrade(&new, collations).await {
+        match self.instance.on_host()?.prepare_upgrade(&new, collations).await {
             Ok(postgres::UpgradeSurvey { tables, unlogged, to_do, reindex }) => {
                 self.note_conversion(|seen| seen.survey = Some(Survey { tables, unlogged, reindexed: reindex, to_do }))
             }
@@ -62,10 +62,10 @@ impl<'a> Executor<'a> {
             let old_wal_end = match conversion.is_online {
                 // The position of an earlier conversion was lost with its daemon.
                 true if self.instance.config().major == new.major => return Err(UpgradeError::Interrupted),
-                true => Some(self.instance.stop_following().await?),
+                true => Some(self.instance.on_host()?.stop_following().await?),
                 false => None,
             };
-            Ok(done(self.instance.convert(&new, seal, &conversion.slots).await?, old_wal_end))
+            Ok(done(self.instance.on_host()?.convert(&new, seal, &conversion.slots).await?, old_wal_end))
         };
         let result = converting.await;
         self.note_conversion(|seen| match result {
@@ -84,7 +84,11 @@ impl<'a> Executor<'a> {
                 return Err(UpgradeError::BadDelta { why }.into());
             }
             self.fetch_delta(conversion.head, converted.delta_bytes).await.map_err(ExecuteError::Delta)?;
-            Ok(self.instance.apply_delta(&new, &self.instance.delta_path(), &converted.delta_sha256).await?)
+            Ok(self
+                .instance
+                .on_host()?
+                .apply_delta(&new, &self.instance.config().delta_path(), &converted.delta_sha256)
+                .await?)
         };
         let why = match applied.await {
             Ok(converted) => return self.note_conversion(|seen| seen.data = done(converted, None)),
@@ -95,15 +99,16 @@ impl<'a> Executor<'a> {
         tracing::warn!(cluster = %self.cluster.spec.name, member = %self.member, %why, "cannot take the delta, and will be rebuilt");
         self.note_conversion(|seen| seen.data = ConvertedData::Unusable { why })?;
         self.instance.fence().await?;
-        self.instance.remove_upgrade_files().await?;
-        Ok(self.instance.discard_older_than(new.major).await?)
+        self.instance.on_host()?.remove_upgrade_files().await?;
+        Ok(self.instance.on_host()?.discard_older_than(new.major).await?)
     }
 
     /// Lets the consumers of logical slots confirm the last commit. If they do not, the stopped leader reports that as an obstacle.
     pub(super) async fn drain_slots_for_upgrade(&self) {
         if self.cluster.is_sealed_for_upgrade()
             && self.cluster.switchover.as_ref().is_some_and(|stop| stop.draining && stop.from == self.member)
-            && let Err(error) = self.instance.drain_slots(CONSUMERS_WAIT).await
+            && let Ok(instance) = self.instance.on_host()
+            && let Err(error) = instance.drain_slots(CONSUMERS_WAIT).await
         {
             tracing::warn!(cluster = %self.cluster.spec.name, error = %chain(&error), "logical slots cannot be handed over");
         }
@@ -112,14 +117,14 @@ impl<'a> Executor<'a> {
     /// Creates the slots, rebuilds indexes and enables subscriptions. It does nothing once any leader of the cluster has done that.
     pub(super) async fn finish_upgrade(&mut self) -> Result<(), ExecuteError> {
         let Some(conversion) = self.cluster.conversion.as_deref() else { return Ok(()) };
-        let finished = self.instance.finish_upgrade(&conversion.slots).await;
+        let finished = self.instance.on_host()?.finish_upgrade(&conversion.slots).await;
         if let (Err(UpgradeError::Obstacles(obstacles)), true) =
             (&finished, conversion.is_rehearsal || conversion.is_online)
         {
             self.note_conversion(|seen| seen.obstacles.clone_from(obstacles))?;
         }
         finished?;
-        Ok(self.instance.enable_subscriptions().await?)
+        Ok(self.instance.on_host()?.enable_subscriptions().await?)
     }
 }
 

@@ -8,7 +8,7 @@ use crate::member::instance_config::SetupError;
 use crate::member::is_steady;
 use crate::pki::PkiError;
 use crate::pki::cluster::{CA_NAME, Leaf, LeafWanted, ReplicaSigner, issuers_of};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::{EarlierLogins, ServerTls, TrustedIssuers};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
@@ -112,7 +112,7 @@ impl Certificates {
     pub async fn look(
         &mut self,
         context: &NodeContext,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) -> u64 {
@@ -125,7 +125,7 @@ impl Certificates {
     async fn settle(
         &mut self,
         context: &NodeContext,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) -> Result<(), SetupError> {
@@ -139,7 +139,7 @@ impl Certificates {
                 return Ok(());
             }
             // A removed node's WAL senders must not wait for the sessions that the rules for clients refuse.
-            PostgresSeen::Primary(_) | PostgresSeen::Standby(_) if instance.has_loaded_certificates() => {}
+            PostgresSeen::Primary(_) | PostgresSeen::Standby(_) if instance.has_loaded_certificates().await => {}
             _ => return Ok(()),
         }
         if let (Some(issuers), Some(earlier)) = (&wanted.issuers, &mut self.untrusted) {
@@ -155,7 +155,7 @@ impl Certificates {
         let lacks_role = cluster.secrets.trust.stage == TrustStage::BothTrusted && !has_role;
         if self.serial != wanted.serial
             && !lacks_role
-            && instance.has_loaded_config()
+            && instance.has_loaded_config().await
             && ensure_upstream_issuer(context, instance, cluster, seen).await?
         {
             self.serial = wanted.serial;
@@ -172,12 +172,12 @@ impl Certificates {
 /// Replaces the replication certificate on disk if its signer is outdated. Returns true if the next reconnect will use the right one.
 async fn ensure_upstream_issuer(
     context: &NodeContext,
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     seen: &MemberReport,
 ) -> Result<bool, SetupError> {
     let signer = ReplicaSigner::of(&cluster.secrets, &context.signer);
-    let Some(held) = instance.upstream_certificate()?.filter(|held| !signer.is_issuer_of(&held.cert_pem)) else {
+    let Some(held) = instance.upstream_certificate().await?.filter(|held| !signer.is_issuer_of(&held.cert_pem)) else {
         return Ok(true);
     };
     // Never sign for an epoch that the member has promised to leave. Its next step removes the certificate.

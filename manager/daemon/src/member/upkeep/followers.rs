@@ -2,7 +2,7 @@
 
 use crate::member::context::NodeContext;
 use crate::network::peers::{Lane, PeerAddress, Peers};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::followers::{FollowersSeen, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, MemberReport};
@@ -50,7 +50,7 @@ impl FollowerWatch {
     pub async fn look(
         &mut self,
         context: &Arc<NodeContext>,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) -> Vec<Finding> {
@@ -109,7 +109,7 @@ impl FollowerWatch {
 /// The slot of a disconnected follower gives up the WAL before `released`.
 async fn tend(
     context: Arc<NodeContext>,
-    instance: Arc<Instance>,
+    instance: Arc<AnyInstance>,
     cluster: ClusterRecord,
     released: Lsn,
 ) -> Result<BTreeSet<String>, InstanceError> {

@@ -1,8 +1,8 @@
 //! Ends the sessions that newly loaded rules for clients refuse. It works between a member's steps, so that it delays no change of leader.
 
-use crate::member::instance_config::{SetupError, postgres_runs};
+use crate::member::instance_config::SetupError;
 use pgstead_replication::instance::EarlierLogins;
-use pgstead_replication::{Instance, InstanceConfig};
+use pgstead_replication::{AnyInstance, InstanceConfig};
 use pgstead_types::Tick;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,13 +19,13 @@ pub struct RefusedSessions {
 
 impl RefusedSessions {
     /// Call it right after a reload. Returns `None` if no work is left.
-    pub fn after_reload(instance: &Instance) -> Option<Self> {
+    pub async fn after_reload(instance: &AnyInstance) -> Option<Self> {
         let work = || Self { loaded: instance.config(), loaded_at: Tick::now(), logins: EarlierLogins::default() };
-        (!instance.has_loaded_config()).then(work)
+        (!instance.has_loaded_config().await).then(work)
     }
 
     /// False if the configuration has changed since the reload.
-    pub fn is_current(&self, instance: &Instance) -> bool {
+    pub fn is_current(&self, instance: &AnyInstance) -> bool {
         Arc::ptr_eq(&self.loaded, &instance.config())
     }
 
@@ -34,7 +34,7 @@ impl RefusedSessions {
     }
 
     /// Returns true when no work is left. It never waits.
-    pub async fn try_end(&mut self, instance: &Instance) -> Result<bool, SetupError> {
-        Ok(!postgres_runs(instance).await? || instance.end_refused_sessions(&mut self.logins).await?)
+    pub async fn try_end(&mut self, instance: &AnyInstance) -> Result<bool, SetupError> {
+        Ok(!instance.runs().await? || instance.end_refused_sessions(&mut self.logins).await?)
     }
 }

@@ -8,7 +8,7 @@ use crate::member::is_steady;
 use crate::member_state::durable_notes::Notes;
 use crate::pki::sha256_hex;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Consumer;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
@@ -107,7 +107,7 @@ impl SlotWatch {
     pub async fn look(
         &mut self,
         context: &NodeContext,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
         free: Option<Bytes>,
@@ -166,7 +166,7 @@ impl SlotWatch {
     }
 
     /// On a standby, keeps a physical slot for every other member, so that a failover does not have to create any.
-    async fn keep(&mut self, instance: &Instance, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) {
+    async fn keep(&mut self, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) {
         let Some(standby) = seen.as_standby().filter(|standby| standby.upstream.is_some()) else { return };
         let others = cluster.members.values().filter(|other| other.id != seen.member);
         let others: BTreeSet<Incarnation> = others.map(MemberRecord::current).collect();
@@ -186,11 +186,11 @@ impl SlotWatch {
     async fn maintain_logical(
         &mut self,
         context: &NodeContext,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) {
-        if !instance.is_logical() {
+        if !instance.is_logical().await {
             return;
         }
         let maintain_logical = async {
@@ -214,7 +214,7 @@ impl SlotWatch {
     fn advance_copies(
         &mut self,
         context: &NodeContext,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         member: MemberId,
     ) -> Result<(), SetupError> {
@@ -267,7 +267,7 @@ fn consumer(cluster: &ClusterRecord) -> Option<Consumer> {
 /// Drops a former leader's own logical slots, so that Postgres can synchronize the current leader's slots under the same names.
 async fn make_room_for_copies(
     context: &NodeContext,
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     member: MemberId,
 ) -> Result<(), SetupError> {

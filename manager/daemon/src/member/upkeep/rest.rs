@@ -3,7 +3,7 @@
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use pgstead_replication::instance::OwnLogins;
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, Leadership, NodeService};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::sleep::{AwakeReason, RestSeen, SleepStage};
@@ -40,7 +40,7 @@ impl RestWatch {
     pub async fn look(
         &mut self,
         context: &Arc<NodeContext>,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
         changed: Arc<Notify>,
@@ -77,7 +77,7 @@ impl RestWatch {
 
 /// Ends the guard of a member that has stopped for sleep. The next start makes a new one.
 async fn ensure_no_process(
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     seen: &MemberReport,
 ) -> Result<(), InstanceError> {
@@ -86,8 +86,9 @@ async fn ensure_no_process(
         && seen.identity().is_some()
         && instance.guard_if_any().await.is_some()
     {
-        instance.release_guard().await?;
-        instance.remove_old_histories(checkpoint.timeline).await?;
+        // In this order, because a microVM boots for the removal.
+        let removed = instance.remove_old_histories(checkpoint.timeline).await;
+        instance.release_guard().await.and(removed)?;
     }
     Ok(())
 }
@@ -103,7 +104,7 @@ fn recorded_reason(context: &NodeContext, cluster: ClusterId) -> Option<AwakeRea
     all.into_iter().find_map(|(holds, reason)| holds.then_some(reason))
 }
 
-/// Tells from samples of [`Instance::client_logins`] whether a client has logged in.
+/// Tells from samples of [`AnyInstance::client_logins`] whether a client has logged in.
 #[derive(Default)]
 struct Logins {
     known: Option<i64>,
@@ -125,7 +126,7 @@ impl Logins {
 
 struct Sampler {
     context: Arc<NodeContext>,
-    instance: Arc<Instance>,
+    instance: Arc<AnyInstance>,
     cluster: ClusterId,
     leads: bool,
     found: watch::Sender<RestSeen>,

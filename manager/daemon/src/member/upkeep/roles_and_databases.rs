@@ -4,7 +4,7 @@
 use super::recreated_objects::Recreated;
 use crate::member::is_steady;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{ClientAccess, MemberReport};
@@ -45,7 +45,7 @@ impl ObjectsWatch {
     /// On the leader, starts a check of roles and databases if one is due. `done` is notified when the check ends.
     pub async fn look(
         &mut self,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         report: &MemberReport,
         done: &Arc<Notify>,
@@ -76,7 +76,12 @@ impl ObjectsWatch {
         Some(ObjectsSeen { recreated: self.recreated.unrecorded(), ..seen.clone() })
     }
 
-    fn begin(&mut self, instance: &Arc<Instance>, cluster: &ClusterRecord, done: &Arc<Notify>) -> JoinHandle<Ensured> {
+    fn begin(
+        &mut self,
+        instance: &Arc<AnyInstance>,
+        cluster: &ClusterRecord,
+        done: &Arc<Notify>,
+    ) -> JoinHandle<Ensured> {
         let wanted = ObjectsWanted {
             roles: cluster.spec.roles.clone(),
             databases: cluster.spec.databases.clone(),
@@ -116,7 +121,7 @@ impl ObjectsWatch {
 
 /// Whether a fork or a restored cluster has its own passwords yet. Until just before it first admits clients, it has its source cluster's
 /// passwords, which must not be reported as changed with SQL.
-async fn has_own_passwords(instance: &Instance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
+async fn has_own_passwords(instance: &AnyInstance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
     let is_open = report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open);
     !cluster.has_source() || is_open || instance.is_isolated(cluster.id).await.unwrap_or(false)
 }

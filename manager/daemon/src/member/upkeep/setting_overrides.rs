@@ -3,7 +3,7 @@
 
 use crate::error_chain::chain;
 use crate::member_state::durable_notes::Notes;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Server;
 use pgstead_types::MemberId;
 use pgstead_types::record::ClusterRecord;
@@ -13,26 +13,30 @@ use pgstead_types::settings::{Overrides, OverridesSeen};
 /// Removes settings that were made outside the spec, and returns those that the record has not noted yet. Also runs while Postgres is down:
 /// a leader may crash just after `ALTER SYSTEM`.
 pub async fn observe(
-    instance: &Instance,
+    instance: &AnyInstance,
     cluster: &ClusterRecord,
     member: MemberId,
     data: &DataSeen,
     notes: &mut Notes,
 ) -> Option<OverridesSeen> {
     if matches!(data, DataSeen::Present(_)) {
-        let runs = instance.guard_status().await.ok().flatten().is_some_and(|status| status.postmaster.is_some());
+        let runs = instance.runs().await.unwrap_or(false);
         if let Err(error) = instance.remove_overrides(if runs { Server::Running } else { Server::Stopped }).await {
             tracing::warn!(cluster = %cluster.spec.name, %member, error = %chain(&error), "cannot undo ALTER SYSTEM");
         }
     }
     let recorded = cluster.overrides.number_of(member);
-    let Some(found) = instance.overrides() else {
+    let Some(found) = instance.overrides().await else {
         return notes.get().overrides.clone().filter(|noted| noted.number > recorded);
     };
     tracing::warn!(cluster = %cluster.spec.name, %member, settings = %found.listed(), "removed settings that are not in the spec");
     let next = numbered(notes.get().overrides.as_ref(), recorded, found);
     let saved = notes.change(|noted| noted.overrides = Some(next.clone())).map_err(|error| error.to_string());
-    if let Err(error) = saved.and_then(|()| instance.forget_overrides().map_err(|error| chain(&error))) {
+    let forgotten = match saved {
+        Ok(()) => instance.forget_overrides().await.map_err(|error| chain(&error)),
+        failed => failed,
+    };
+    if let Err(error) = forgotten {
         tracing::error!(cluster = %cluster.spec.name, %member, %error, "cannot save which settings were removed");
     }
     (next.number > recorded).then_some(next)

@@ -5,7 +5,7 @@ use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{SetupError, source_login};
 use pgstead_replication::instance::SourceAnswer;
-use pgstead_replication::{Instance, InstanceError};
+use pgstead_replication::{AnyInstance, Instance, InstanceError};
 use pgstead_types::record::{ClusterRecord, RepositorySource, Source};
 use pgstead_types::report::following::{FollowingSeen, SourceProblem, WalHistory};
 use pgstead_types::report::{MemberReport, StandbySeen, Upstream};
@@ -41,7 +41,7 @@ impl SourceWatch {
     pub async fn look(
         &mut self,
         context: &NodeContext,
-        instance: &Instance,
+        instance: &AnyInstance,
         cluster: &ClusterRecord,
         seen: &MemberReport,
     ) -> Option<FollowingSeen> {
@@ -49,6 +49,7 @@ impl SourceWatch {
             *self = Self::default();
             return None;
         };
+        let instance = instance.on_host().ok()?;
         let end = standby.position.or(self.described.as_ref().map(|described| described.wal.end))?;
         if self.described.as_ref().is_none_or(|described| described.wal.end != end) {
             let described = instance.describe_wal(end).await;

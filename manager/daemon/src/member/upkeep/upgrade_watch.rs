@@ -4,7 +4,7 @@ use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use crate::member::surroundings;
 use crate::member_state::durable_notes::Notes;
-use pgstead_replication::Instance;
+use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::UpgradeError;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen};
@@ -35,7 +35,7 @@ impl UpgradeWatch {
     pub async fn look(
         &mut self,
         context: &NodeContext,
-        instance: &Arc<Instance>,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         notes: &Notes,
         seen: &MemberReport,
@@ -44,6 +44,7 @@ impl UpgradeWatch {
             if cluster.conversion.is_some()
                 && seen.identity().is_some()
                 && !std::mem::replace(&mut self.has_tidied, true)
+                && let Ok(instance) = instance.on_host()
                 && let Err(error) = instance.remove_old_catalogs().await
             {
                 tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot remove the old version's files");
@@ -64,11 +65,11 @@ impl UpgradeWatch {
     async fn hand_over(
         &mut self,
         context: &NodeContext,
-        instance: &Instance,
+        instance: &AnyInstance,
         upgrade: &Upgrade,
         seen: &MemberReport,
     ) -> Option<Handover> {
-        let (copy, stage) = (upgrade.copy?, upgrade.stage);
+        let (instance, copy, stage) = (instance.on_host().ok()?, upgrade.copy?, upgrade.stage);
         if self.handover.as_ref().is_none_or(|known| (known.copy, known.stage) != (copy, stage)) {
             let read = match (stage, &seen.postgres) {
                 (_, PostgresSeen::Primary(_)) if upgrade.asked.online => {
@@ -102,7 +103,7 @@ impl UpgradeWatch {
         self.handover.clone()
     }
 
-    fn analyze(&mut self, instance: &Arc<Instance>) {
+    fn analyze(&mut self, instance: &Arc<AnyInstance>) {
         match self.analyzing.try_join_next() {
             Some(Ok(Ok(obstacles))) => self.analyzed = Some(obstacles),
             Some(Ok(Err(error))) if self.attempts >= ANALYZE_ATTEMPTS_MAX => {
@@ -114,7 +115,7 @@ impl UpgradeWatch {
         if self.analyzed.is_none() && self.analyzing.is_empty() {
             self.attempts += 1;
             let instance = instance.clone();
-            self.analyzing.spawn(async move { instance.analyze_upgraded().await });
+            self.analyzing.spawn(async move { instance.on_host()?.analyze_upgraded().await });
         }
     }
 }

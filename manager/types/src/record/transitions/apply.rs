@@ -249,6 +249,7 @@ impl Record {
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();
         cluster.change(change, &mut outcome)?;
+        cluster.check_vm_change(&before.spec)?;
         cluster.fit_size_to_spec(&before.spec);
         self.check_repositories(&cluster.spec)?;
         self.check_change_in_project(&before, change)?;

@@ -132,6 +132,7 @@ impl Record {
             overrides: Default::default(),
             sessions: None,
         };
+        self.check_vm_fork(&record)?;
         self.admit_runtime(&mut record)?;
         if self.knows_sessions() {
             record.keep_sessions();

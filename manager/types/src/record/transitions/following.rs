@@ -37,6 +37,7 @@ impl Record {
         source: &Source,
         restored: Option<&Restored>,
     ) -> Result<(), Refusal> {
+        new.spec.check_not_in_vm("following a source")?;
         self.check_knows_moving()?;
         self.create_cluster(at, new, restored.map(Origin::Backup))?;
         if let Some(cluster) = self.clusters.get_mut(&new.id) {

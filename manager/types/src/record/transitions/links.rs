@@ -63,6 +63,7 @@ impl Record {
 
     pub(super) fn import_by_link(&mut self, at: WallTime, cluster: &NewCluster, link: &Link) -> Result<(), Refusal> {
         self.check_new_link(link)?;
+        cluster.spec.check_not_in_vm("an import")?;
         self.create_cluster(at, cluster, None)?;
         self.add_link(at, link);
         Ok(())
@@ -123,6 +124,7 @@ impl Record {
         for id in link.clusters() {
             let cluster = self.clusters.get(&id).ok_or_else(|| not_found("cluster", id))?;
             cluster.check_active()?;
+            cluster.spec.check_not_in_vm("a link")?;
             if link.purpose.copies() {
                 self.check_can_be_replaced(cluster)?;
             }

@@ -25,6 +25,7 @@ mod links;
 mod local_source;
 mod lock_out;
 pub(super) mod members;
+mod micro_vms;
 mod minor_upgrade;
 mod moves;
 mod network;

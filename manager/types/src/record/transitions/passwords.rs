@@ -7,13 +7,14 @@ use crate::record::state::cluster::ClusterRecord;
 use crate::secret::Secret;
 use crate::spec::CONSUMER_ROLE;
 use crate::spec::objects::{Kind, check_object};
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The most roles per cluster whose passwords are recorded.
 const KNOWN_MAX: usize = 1000;
 
 /// The recorded password of one role.
-#[derive(Clone, PartialEq, Eq, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct PasswordHeld {
     pub password: Secret,
     /// The leader must still set this password in Postgres. If false, the role has it already, or a user has changed it by SQL.

@@ -159,7 +159,7 @@ impl ClusterRecord {
         let previous = previous.ok_or_else(|| conflict("every member runs with the current runtime and image"))?;
         let (name, failed, back) = (self.member_name(member), self.spec.environment(), previous.environment);
         self.go_back(format!("{name} does not run with {failed}, so {back} is back: {why}"), outcome)?;
-        self.spec.runtime = Some(back.runtime).filter(|runtime| *runtime != Runtime::Process && back.image.is_none());
+        self.spec.runtime = Some(back.runtime).filter(|runtime| *runtime != Runtime::implied_by(back.image.as_ref()));
         self.spec.image = back.image;
         // Between two containers the list stays, because an admin may have changed it since.
         if !self.spec.is_isolated() {

@@ -17,11 +17,12 @@ use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, Databases, ObjectsSeen, RoleSpec, Roles};
 use pgstead_types::record::PasswordHeld;
 use roles::{RoleFound, change_role, create_role, grant, roles_found, with_host_access};
+use serde::{Deserialize, Serialize};
 use statements::{ask, list, run, session};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The roles, databases and passwords that the record declares for a cluster.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ObjectsWanted {
     pub roles: Roles,
     pub databases: Databases,
@@ -53,7 +54,7 @@ fn extension_label(extension: &str, database: &str) -> String {
 }
 
 /// Caches whether each role's password matches its stored verifier. A comparison costs milliseconds, and the result seldom changes.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub struct PasswordsSeen(BTreeMap<String, (Secret, String, bool)>);
 
 impl PasswordsSeen {
@@ -87,11 +88,12 @@ fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), Instance
 impl InstanceError {
     /// Postgres' message, detail and hint if it refused a statement. `None` for errors that may be temporary.
     pub fn refusal(&self) -> Option<String> {
-        if let Self::ObjectRefused { why } = self {
-            return Some(why.clone());
-        }
-        let Self::Sql { error, .. } = self else { return None };
-        let said = error.as_db_error()?;
+        let said = match self {
+            Self::ObjectRefused { why } => return Some(why.clone()),
+            Self::InGuest { refusal, .. } => return refusal.clone(),
+            Self::Sql { error, .. } => error.as_db_error()?,
+            _ => return None,
+        };
         // These SQLSTATE classes may succeed on retry: shutdown or cancel, lack of resources, lost connection, and rollback.
         if ["57", "53", "08", "40"].iter().any(|class| said.code().code().starts_with(class)) {
             return None;

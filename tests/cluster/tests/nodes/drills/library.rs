@@ -4,7 +4,8 @@ use super::{ANY_SPEED, commits_take_at_least, has_root, measured};
 use crate::support::Bed;
 use anyhow::{Error, ensure};
 use pgstead_cluster_tests::fixtures::Pinned;
-use pgstead_cluster_tests::tests_run_in_containers;
+use pgstead_cluster_tests::{test_image, test_runtime, vm_kernel_and_modules};
+use pgstead_types::spec::Runtime;
 use serde_json::Value;
 
 async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Result<()> {
@@ -16,7 +17,12 @@ async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Resu
     }
     // A limit on this gap also makes the fault last until each client has written, so only drills that have one get a longer one.
     let per_client = if name == "line-cut" { " --expect=client_gap=1m" } else { "" };
-    let mut options = Vec::from_iter(tests_run_in_containers().then(|| "--runtime=container".to_string()));
+    let mut options = Vec::from_iter(test_runtime().map(|runtime| format!("--runtime={runtime}")));
+    if test_runtime() == Some(Runtime::Vm) {
+        let ([kernel, modules], image) = (vm_kernel_and_modules(), test_image("official"));
+        let files = [("vm-kernel", kernel), ("vm-modules", modules), ("image-file", image)];
+        options.extend(files.map(|(option, path)| format!("--{option}={}", path.display())));
+    }
     if name == "major-upgrade" {
         for version in [Pinned::V15, Pinned::V17] {
             options.push(format!("--postgres-bin={}", version.bin()?.display()));

@@ -1,7 +1,8 @@
-//! Tests members in containers and from images. They need root, and say so if they did not run.
+//! Tests members in containers, in microVMs and from images. They need root, and say so if they did not run.
 
 mod changes;
 mod isolation;
+mod micro_vms;
 mod upgrades;
 
 use crate::support::{Bed, LATER};

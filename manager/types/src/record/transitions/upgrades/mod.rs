@@ -109,6 +109,7 @@ impl Record {
         image: Option<String>,
     ) -> Result<(), Refusal> {
         let old = self.clusters.get(&of).ok_or_else(|| not_found("cluster", of))?;
+        old.spec.check_not_in_vm("a major upgrade")?;
         self.check_upgrade_image(old, &asked, image.as_deref())?;
         self.check_upgrade(old, &asked)?;
         let (name, to) = (old.spec.name.clone(), asked.to_major);

@@ -1,0 +1,78 @@
+//! A guest's data disk: one sparse file on the member's volume, with an ext4 that only the guest mounts. So a pool encrypts, snapshots,
+//! forks and grows it like any other volume, and the host's kernel never parses what a guest has written.
+
+use crate::atomic_files;
+use crate::instance::{InstanceConfig, InstanceError};
+use crate::vm::wire::volume_of;
+use pgstead_nofollow as fs;
+use pgstead_types::Bytes;
+use rustix::fs::{OFlags, fcntl_setfl};
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The file is far longer than its file system, so that a running guest can grow that without the monitor's help.
+const FILE_BYTES_MAX: u64 = 64 << 40;
+/// The rest of the volume is for the host's own bookkeeping. Postgres then meets a full file system, and not a failing disk.
+const PERCENT_OF_VOLUME: u64 = 95;
+const TOOL_TIME_MAX: Duration = Duration::from_secs(600);
+/// The offset of the superblock's `s_state`, and its bit for errors.
+const STATE: (u64, u8) = (1024 + 58, 2);
+
+pub fn path_of(config: &InstanceConfig) -> PathBuf {
+    volume_of(config).join("vm.disk")
+}
+
+/// The size that the guest's file system should have now.
+pub fn calc_size(config: &InstanceConfig) -> io::Result<Bytes> {
+    let space = fs::statvfs(volume_of(config))?;
+    let usable = space.f_blocks.saturating_sub(space.f_bfree.saturating_sub(space.f_bavail)) * space.f_frsize;
+    Ok(Bytes((usable / 100 * PERCENT_OF_VOLUME) >> 20 << 20))
+}
+
+/// Creates the disk if it is missing, and repairs it if its guest has met errors. No monitor may have it. Returns whether the host's file
+/// system has direct I/O.
+pub async fn ensure(config: &InstanceConfig) -> Result<bool, InstanceError> {
+    let path = path_of(config);
+    let disk = match fs::open(&path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            create(config, &path).await?;
+            fs::open(&path)
+        }
+        opened => opened,
+    };
+    let (disk, mut state) = (disk.map_err(InstanceError::file("open", &path))?, [0]);
+    disk.read_exact_at(&mut state, STATE.0).map_err(InstanceError::file("read", &path))?;
+    if state[0] & STATE.1 != 0 {
+        // `e2fsck` also fails after a repair. If errors are left, the guest finds them again.
+        let check = config.programs().tool("e2fsck", ["-p".to_string(), path.display().to_string()]);
+        let said = check.deadline(TOOL_TIME_MAX).output().await.err().map(|error| error.to_string());
+        tracing::warn!(disk = %path.display(), said, "checked a microVM's file system after errors");
+    }
+    Ok(fcntl_setfl(&disk, OFlags::DIRECT).is_ok())
+}
+
+async fn create(config: &InstanceConfig, path: &Path) -> Result<(), InstanceError> {
+    let unfinished = path.with_added_extension("new");
+    let begin = || {
+        atomic_files::remove(&unfinished)?;
+        let file = fs::create_new(&unfinished)?;
+        atomic_files::give_to(&file, config.owner())?;
+        // Each file system has its own limit for a file's length.
+        let mut lengths = (0..16).map(|halvings| FILE_BYTES_MAX >> halvings);
+        let length = lengths.find(|length| file.set_len(*length).is_ok()).ok_or(io::ErrorKind::FileTooLarge)?;
+        Ok((calc_size(config)?.0.min(length), file))
+    };
+    let (size_bytes, file) = begin().map_err(InstanceError::file("create", &unfinished))?;
+    // A new sparse file reads as zeros, so neither the journal nor the inode tables need to be written.
+    let options = format!(
+        "-q -t ext4 -T default -b 4096 -m 1 -J size={} -E nodiscard,lazy_itable_init=1,lazy_journal_init=1",
+        (size_bytes >> 25).clamp(4, 128)
+    );
+    let target = [unfinished.display().to_string(), format!("{}k", size_bytes >> 10)];
+    let format = config.programs().tool("mke2fs", options.split(' ').map(str::to_string).chain(target));
+    format.deadline(TOOL_TIME_MAX).output().await?;
+    let finished = file.sync_all().and_then(|()| fs::rename(&unfinished, path));
+    finished.and_then(|()| atomic_files::sync_parent(path)).map_err(InstanceError::file("create", path))
+}

@@ -1,0 +1,11 @@
+//! The host's side of a microVM. Each module uses only those before it: `monitor`, `boot_files`, `data_disk`, `link`, `superuser_socket`,
+//! `files`, `machine`, `observe`.
+
+pub mod boot_files;
+mod data_disk;
+pub mod files;
+pub mod link;
+pub mod machine;
+mod monitor;
+mod observe;
+mod superuser_socket;

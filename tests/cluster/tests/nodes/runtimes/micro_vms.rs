@@ -1,0 +1,217 @@
+//! Tests members in microVMs. Without KVM a guest is many times slower than its host, so these are long tests.
+
+use super::can_run;
+use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use anyhow::{Context, ensure};
+use pgstead_cluster_tests::{Process, Setup, vm_table, wait_until_gone};
+use rustix::process::Signal;
+use std::os::unix::fs::MetadataExt;
+use std::path::PathBuf;
+
+const IN_VM: &str = "--runtime vm --image official";
+
+impl Bed {
+    async fn for_vms(nodes: usize, timing: &str) -> anyhow::Result<Self> {
+        let bed =
+            Self::start_with(Setup { nodes, config: format!("{timing}\n{}", vm_table()), ..Setup::default() }).await?;
+        bed.add_image("official").await.map(|()| bed)
+    }
+
+    async fn has_no_monitor(&self) -> anyhow::Result<()> {
+        let none_runs = async || {
+            let all = self.nodes().iter().flat_map(|node| self.processes(node.number));
+            all.into_iter()
+                .find(|process| process.role() == "postmaster")
+                .map_or(Ok(()), |left| Err(format!("{left} runs")))
+        };
+        self.wait_for("no microVM runs", SOON, none_runs).await
+    }
+}
+
+fn disk_of(monitor: &Process) -> anyhow::Result<PathBuf> {
+    let options = monitor.words.iter().flat_map(|word| word.split(','));
+    let mut files = options.filter_map(|option| option.strip_prefix("file="));
+    Ok(files.find(|file| file.ends_with("vm.disk")).context("the monitor has no data disk")?.into())
+}
+
+/// The number of flushes that the guest's disks have completed.
+async fn flushes(bed: &Bed) -> anyhow::Result<u64> {
+    let disks = bed.shell_in("app", 1, "cat /proc/diskstats").await?;
+    let counts = disks.lines().filter_map(|line| line.split_whitespace().nth(18)?.parse::<u64>().ok());
+    Ok(counts.sum())
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn one_member_is_isolated_and_keeps_its_commits_through_every_kill() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        bed.expect_refusal("cluster create app --runtime vm", "image").await?;
+        bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
+        bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
+        bed.expect_refusal("cluster update app --runtime container", "microVM").await?;
+
+        let monitor = bed.postmaster("app", 1).await?;
+        let status = std::fs::read_to_string(format!("/proc/{}/status", monitor.pid))?;
+        ensure!(!status.contains("Uid:\t0") && status.contains("Seccomp:\t2"), "{status}");
+        let boot_id = "/proc/sys/kernel/random/boot_id";
+        ensure!(bed.shell_in("app", 1, &format!("cat {boot_id}")).await? != std::fs::read_to_string(boot_id)?.trim());
+        ensure!(bed.shell_in("app", 1, "id -u").await? == "999");
+        let secrets = bed.node(1).data_dir().join("secrets");
+        ensure!(bed.shell_in("app", 1, &format!("ls {}", secrets.display())).await?.contains("No such file"));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
+        let port = listener.local_addr()?.port();
+        let dials = async |host: &str| {
+            bed.shell_in("app", 1, &format!("bash -c 'echo >/dev/tcp/{host}/{port}' && echo sent")).await
+        };
+        ensure!(dials("127.0.0.1").await? != "sent" && dials("169.254.77.2").await? != "sent");
+        bed.run_command(&format!("cluster update app --egress 127.0.0.1:{port}")).await?;
+        let admitted =
+            async || dials("127.0.0.1").await.ok().filter(|said| said == "sent").ok_or("it is refused".into());
+        bed.wait_for("the named destination is admitted", SOON, admitted).await?;
+
+        let before = flushes(&bed).await?;
+        for id in 1..=5 {
+            bed.insert(id).await?;
+        }
+        ensure!(flushes(&bed).await? >= before + 5, "a commit has not flushed the disk");
+        let disk = disk_of(&monitor)?;
+        let used_bytes = || std::fs::metadata(&disk).map_or(0, |file| file.blocks() * 512);
+        bed.shell_in("app", 1, "head -c 64M /dev/urandom >../large && sync").await?;
+        let full_bytes = used_bytes();
+        bed.shell_in("app", 1, "rm ../large && sync").await?;
+        let shrinks =
+            async || (used_bytes() + (48 << 20) < full_bytes).then_some(()).ok_or(format!("{} bytes", used_bytes()));
+        bed.wait_for("the host gets the space of a removed file back", SOON, shrinks).await?;
+        bed.superuser("app", "app").await?.batch_execute("DO $$ BEGIN RAISE LOG 'said in the guest'; END $$").await?;
+        let is_logged =
+            async || bed.expect_output("cluster logs app", &["said in the guest"]).await.map_err(|it| it.to_string());
+        bed.wait_for("the guest's log reaches the host", SOON, is_logged).await?;
+
+        bed.kill_daemon(1)?;
+        bed.start_daemon(1)?;
+        bed.wait_healthy("app", LATER).await?;
+        bed.insert(6).await?;
+        ensure!(monitor.is_alive(), "the restart of the daemon has ended the guest");
+
+        // Postgres dies in the guest, the monitor dies, and the guard of a frozen monitor dies.
+        for id in 7..=9 {
+            let (monitor, epoch) = (bed.postmaster("app", 1).await?, bed.client()?.cluster("app").await?.epoch);
+            bed.insert(id).await?;
+            match id {
+                7 => drop(bed.shell_in("app", 1, "kill -9 $(head -n 1 postmaster.pid)").await),
+                8 => ensure!(monitor.signal(Signal::KILL)),
+                _ => ensure!(
+                    monitor.signal(Signal::STOP)
+                        && Process::read(monitor.parent).is_some_and(|it| it.signal(Signal::KILL))
+                ),
+            }
+            ensure!(wait_until_gone(&[monitor], SOON).is_empty(), "the monitor has survived fault {id}");
+            bed.leader_after("app", epoch).await?;
+            bed.wait_healthy("app", LATER).await?;
+        }
+        bed.has_rows("app", "1 2 3 4 5 6 7 8 9").await?;
+
+        bed.run_command("cluster delete app --yes").await?;
+        bed.has_no_monitor().await?;
+        bed.run_command("cluster undelete app").await?;
+        bed.has_rows("app", "1 2 3 4 5 6 7 8 9").await?;
+        bed.run_command("cluster delete app --now --yes").await?;
+        bed.has_no_monitor().await?;
+        let is_gone = async || if disk.exists() { Err("it is there".to_string()) } else { Ok(()) };
+        bed.wait_for("the disk is removed", SOON, is_gone).await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn a_killed_or_frozen_leader_is_replaced_and_nothing_is_lost() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let bed = Bed::for_vms(3, LONG_LEASE).await?;
+        bed.run_command(&format!("cluster create app --members 3 {IN_VM}")).await?;
+        bed.wait_healthy("app", LATER).await?;
+        let writers = bed.writers().await?;
+        bed.crash_leader("app").await?;
+        bed.wait_healthy("app", LATER).await?;
+
+        let leader = bed.leader_node("app").await?;
+        let monitor = bed.postmaster("app", leader).await?;
+        ensure!(monitor.signal(Signal::STOP));
+        bed.leader_leaves("app", leader).await?;
+        ensure!(wait_until_gone(&[monitor], LATER).is_empty(), "the frozen guest is not fenced");
+        bed.wait_healthy("app", LATER).await?;
+        bed.lead_from(leader).await?;
+        bed.nothing_is_lost(writers).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn the_guard_ends_a_frozen_guest_when_its_lease_expires() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let bed = Bed::for_vms(3, "[timing]\nlease_ms = 20000").await?;
+        bed.run_command(&format!("cluster create app --members 2 --durability asynchronous {IN_VM}")).await?;
+        bed.wait_healthy("app", LATER).await?;
+        let leader = bed.leader_node("app").await?;
+        let monitor = bed.postmaster("app", leader).await?;
+        let daemon =
+            bed.processes(leader).into_iter().find(|process| process.role() == "daemon").context("no daemon")?;
+        ensure!(daemon.signal(Signal::STOP) && monitor.signal(Signal::STOP));
+        bed.leader_leaves("app", leader).await?;
+        ensure!(!monitor.is_alive(), "another member leads while the old guest could wake up");
+        bed.sql("app", "CREATE TABLE later ()").await?;
+        ensure!(daemon.signal(Signal::CONT));
+        bed.wait_healthy("app", LATER).await.map(drop)
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn backups_and_forks_cross_between_the_runtimes() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let bed = Bed::for_vms(1, LONG_LEASE).await?;
+        std::fs::write(bed.folder().join("key"), bed.run_command("repository new-key").await?)?;
+        bed.run_command("repository add near --url @/near --recovery-key-file @/key").await?;
+        bed.run_command(&format!("cluster create app --members 1 --repository near {IN_VM}")).await?;
+        bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
+        bed.wait_protected("app").await?;
+        let moment = bed.insert(1).await?;
+        bed.insert(2).await?;
+        bed.wait_protected("app").await?;
+        bed.restores(&format!("--time {moment}"), "1").await?;
+
+        bed.run_command("cluster fork app branch").await?;
+        bed.has_rows("branch", "1 2").await?;
+        ensure!(disk_of(&bed.postmaster("branch", 1).await?).is_ok());
+        bed.run_command("cluster delete branch --now --yes").await?;
+
+        bed.run_command("cluster restore app outside --runtime container").await?;
+        bed.has_rows("outside", "1 2").await?;
+        ensure!(bed.postmaster("outside", 1).await?.program == "postgres");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn an_image_whose_postgres_exits_is_taken_back() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let bed = Bed::for_vms(1, LONG_LEASE).await?;
+        bed.add_image("broken").await?;
+        bed.add_image("cron").await?;
+        bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
+        bed.expect_refusal("cluster update app --image broken --restart now", "broken on purpose").await?;
+        bed.wait_healthy("app", LATER).await?;
+        bed.run_command("cluster update app --image cron --restart now").await?;
+        bed.all_members_print("ls /usr/share/postgresql/15/extension | grep -c pg_cron.control", "1").await
+    }
+}
