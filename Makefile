@@ -227,10 +227,10 @@ bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup 
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
 
 .PHONY: bench-runtimes
-bench-runtimes: ## Measure pgbench and failovers in a container beside a plain process, as root
-	@scripts/setup.sh build postgres
+bench-runtimes: ## Measure pgbench and failovers in a container beside a plain process, as root (PARTS=boot: a microVM beside bare QEMU)
+	@scripts/setup.sh build postgres $(if $(PARTS),test vm)
 	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-runtimes)
-	ROUNDS=$(ROUNDS) target/$(BUILD)/bench-runtimes
+	ROUNDS=$(ROUNDS) PARTS=$(PARTS) target/$(BUILD)/bench-runtimes
 
 .PHONY: bench-scale
 bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm standby (PARTS=fleet,idle for some; NODES=100)

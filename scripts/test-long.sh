@@ -4,7 +4,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-all="test-wide alerts ignored isolated drivers switchovers upgrade try-package docker try-ci faults vm"
+all="test-wide alerts ignored isolated microvm drivers switchovers upgrade try-package docker try-ci faults vm"
 read -ra parts <<<"${PARTS:-$all}"
 for part in "${parts[@]}"; do
     if [[ " $all " != *" $part "* ]]; then
@@ -16,8 +16,9 @@ done
 run() {
     case "$1" in
     alerts) scripts/test-alerts.sh ;;
-    ignored) scripts/setup.sh build postgres test seaweedfs pinned pinned-18 images && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
+    ignored) scripts/setup.sh build postgres test seaweedfs pinned pinned-18 images vm && PATH=$PATH:$PWD/target/seaweedfs/bin scripts/test.sh long ;;
     isolated) scripts/setup.sh build postgres test pinned && scripts/test.sh isolated ;;
+    microvm) scripts/setup.sh build postgres test faults vm && scripts/test.sh microvm ;;
     vm) make --no-print-directory vm BODIES=all ;;
     *) make --no-print-directory "$1" ;;
     esac

@@ -1,12 +1,13 @@
 #!/usr/bin/env bash
 # Runs one tier of the workspace's tests. Nothing is printed after the runner's own closing line.
 #
-# Usage: scripts/test.sh quick|slow|wide|long|isolated [options for cargo]
+# Usage: scripts/test.sh quick|slow|wide|long|isolated|microvm [options for cargo]
 #   quick  every test that the other tiers do not take
 #   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt
 #   wide   tests whose path contains a line of tests/wide.txt
 #   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
 #   isolated  the tests of guards, leases, kill points and the drill library again, with every member in a container; as root
+#   microvm   those of leases, kill points and the drill library, with every member in a microVM; as root
 #
 # cargo-nextest is used where it is installed: it runs the tests of all crates side by side. It is never installed for
 # this, since building it takes longer than it saves once. It knows no documentation tests, so those come first.
@@ -17,6 +18,7 @@ slow_names=(slow:: drills::library:: newer_postgres)
 mapfile -t wide_names < <(grep -v -e '^#' -e '^$' tests/wide.txt)
 tier=${1-}
 chosen=()
+threads=$((2 * $(nproc)))
 case "$tier" in
 quick) for name in "${slow_names[@]}" "${wide_names[@]}"; do chosen+=(--skip "$name"); done ;;
 slow)
@@ -29,8 +31,14 @@ isolated)
     chosen=(guard:: lease:: leases:: kill_points:: drills::library:: --skip data_of_releases::)
     export PGSTEAD_TEST_RUNTIME=container
     ;;
+microvm)
+    # A microVM can neither import nor upgrade.
+    chosen=(leases:: kill_points:: drills::library:: --skip data_of_releases:: --skip library::import --skip library::major_upgrade)
+    export PGSTEAD_TEST_RUNTIME=vm
+    threads=1
+    ;;
 *)
-    echo "test: there is no tier \"$tier\"; expected quick, slow, wide, long or isolated" >&2
+    echo "test: there is no tier \"$tier\"; expected quick, slow, wide, long, isolated or microvm" >&2
     exit 2
     ;;
 esac
@@ -69,6 +77,6 @@ has_examples() {
 shown=fail
 [ ! -t 1 ] || shown=pass
 # Tests with real nodes wait more than they compute.
-cargo nextest run --workspace --no-fail-fast --test-threads $((2 * $(nproc))) --status-level "$shown" "$@" -- "${chosen[@]}" 2>&1 |
+cargo nextest run --workspace --no-fail-fast --test-threads "$threads" --status-level "$shown" "$@" -- "${chosen[@]}" 2>&1 |
     table $((SECONDS - build)) "documentation tests" || exit
 exit "$docs"

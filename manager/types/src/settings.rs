@@ -107,10 +107,11 @@ pub struct Overrides {
 impl Overrides {
     /// Limits the names of overridden settings, to keep reports and events small.
     const NAMES_MAX: usize = 20;
+    const NAME_CHARS_MAX: usize = 128;
 
     pub fn merge(&mut self, other: Overrides) {
         self.commits_at_risk |= other.commits_at_risk;
-        self.names.extend(other.names);
+        self.names.extend(other.names.iter().map(|name| name.chars().take(Self::NAME_CHARS_MAX).collect()));
         while self.names.len() > Self::NAMES_MAX {
             self.names.pop_last();
         }

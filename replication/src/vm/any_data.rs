@@ -177,8 +177,7 @@ impl AnyInstance {
             Self::OnHost(instance) => return instance.read_segment(name).await,
             Self::InVm(machine) => machine,
         };
-        Box::pin(machine.ensure_booted()).await?;
-        let mut answer = machine.call(Call::new(Lane::Asks, Ask::ReadSegment { name: name.to_string() })).await?;
+        let mut answer = machine.call(Call::new(Lane::Boots, Ask::ReadSegment { name: name.to_string() })).await?;
         answer.read::<Done>()?.map(|()| answer.blob)
     }
 

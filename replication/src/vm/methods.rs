@@ -127,7 +127,7 @@ methods! {
     Steers update_sync_set_within(
         epoch: val Epoch, sync_set: ref SyncSet, admitted: ref BTreeSet<Incarnation>, patience: val Duration
     ) -> Done;
-    Asks check_admission(source: ref UpstreamSource) -> Done;
+    Boots check_admission(source: ref UpstreamSource) -> Done;
     Asks stream_refusal(source: ref UpstreamSource, position: val Position) -> Done<Option<String>>;
     Asks offer_timeline_start(epoch: val Epoch, standby: val Incarnation, from: val Position) -> Done<StartOffer>;
     Asks standby_minimums() -> Done<BTreeMap<String, u64>>;
@@ -152,7 +152,7 @@ methods! {
 
     // Restores.
     Works take_over_restore() -> Done<bool>;
-    Asks awaits_replay() now -> bool;
+    Boots awaits_replay() now -> bool;
     Works restored_databases() -> Done<Vec<String>>;
     Works outdated_collations(database: ref str) -> Done<Vec<String>>;
     Works rebuild_text_indexes(database: ref str) -> Done;
@@ -183,12 +183,12 @@ methods! {
     // WAL.
     Lasts checkpoint() -> Done;
     Lasts checkpoint_for(switchover: val OperationId, patience: val Duration) -> Done;
-    Works segments_between(own: val Lsn, upto: val Position) -> Done<Vec<Segment>>;
-    Works has_room_for(segments: ref [Segment]) -> Done;
+    Boots segments_between(own: val Lsn, upto: val Position) -> Done<Vec<Segment>>;
+    Boots has_room_for(segments: ref [Segment]) -> Done;
     Works forget_timelines_after(own: val Timeline) -> Done;
     Works remove_old_histories(current: val Timeline) -> Done;
     Asks position() -> Done<Option<Position>>;
-    Asks wal_on_disk() -> Done<WalOnDisk>;
+    Boots wal_on_disk() -> Done<WalOnDisk>;
     Asks oldest_wal() -> Option<Lsn>;
     Asks tablespace() -> Done<Option<PathBuf>>;
     Asks flushed_as_primary(timeline: val Timeline) -> Done<Lsn>;

@@ -78,6 +78,8 @@ pub async fn expect_key(stream: &mut (impl AsyncRead + Unpin), expected: &[u8; 3
 pub struct Boot {
     pub keys: Keys,
     pub config: InstanceConfig,
+    /// The size to which the data disk's file system grows.
+    pub size: Bytes,
     /// The host's `/etc/hosts`, and its `/etc/resolv.conf` without the servers.
     pub hosts: String,
     pub resolver: String,
@@ -126,10 +128,11 @@ pub enum Ask {
         mode: StopMode,
         deadline: Duration,
     },
-    /// Grows the file system to this size first.
-    CheckStorage {
+    /// Grows the file system.
+    Grow {
         size: Bytes,
     },
+    CheckStorage,
     RemoveOverrides(Server),
     CheckSelfContained,
     BeginRestore,

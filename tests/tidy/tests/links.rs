@@ -22,6 +22,12 @@ const EXEMPT: &[&str] = &[
     "replication/src/guard/tree.rs",
     // This writes to a tmpfs of its own, and opens a member's directories through `pgstead_nofollow`.
     "replication/src/container/root_directory.rs",
+    // A guest prepares its own system before Postgres runs, and the host boots it from files of root's.
+    "replication/src/vm/guest/console.rs",
+    "replication/src/vm/guest/devices.rs",
+    "replication/src/vm/guest/network.rs",
+    "replication/src/vm/host/boot_files.rs",
+    "replication/src/vm/host/monitor.rs",
     // These use only the kernel's files, Postgres' programs, or the daemon's own directory.
     "replication/src/cgroup.rs",
     "manager/daemon/src/member/killpoint.rs",

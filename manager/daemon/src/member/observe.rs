@@ -55,7 +55,7 @@ impl Observer {
             _ => None,
         };
         let noted = notes.get();
-        let report = MemberReport {
+        let mut report = MemberReport {
             cluster: cluster.id,
             member: self.member,
             revision: cluster.revision,
@@ -91,6 +91,9 @@ impl Observer {
             following: None,
             trust_serial: 0,
         };
+        if cluster.spec.is_in_vm() {
+            super::checks::oversized_report::bound(&mut report);
+        }
         let stays_down = (cluster.deleted().is_some() || cluster.is_asleep())
             && matches!(report.postgres, PostgresSeen::Down { .. });
         self.unsettled = !stays_down && !is_steady(&report);

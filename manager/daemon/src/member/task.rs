@@ -362,6 +362,9 @@ impl MemberTask {
         seen.rest =
             self.rest.look(&self.context, &self.instance, cluster, &seen, self.reports.look_of(self.member)).await;
         seen.refusing = self.refusing();
+        if cluster.spec.is_in_vm() {
+            super::checks::oversized_report::bound(&mut seen);
+        }
         let copiers = self.context.instances.served_copies().copiers(self.member, cluster.epoch, Tick::now());
         let Next { action, findings } = decide_while_serving(cluster, self.member, &seen, &copiers);
         seen.findings.extend(findings);

@@ -94,9 +94,27 @@ pub fn shares_blocks(file: &Path, to: &Path) -> io::Result<bool> {
     Ok(shared)
 }
 
-/// Copies a file's content into a new file, without following a symlink at either path.
+/// Copies a file's content into a new file, without following a symlink at either path. Holes stay holes: a microVM's disk claims
+/// terabytes.
 pub fn plain_copy(from: &Path, to: &Path) -> io::Result<()> {
-    io::copy(&mut fs::open(from)?, &mut new_file(to)?).map(drop)
+    use rustix::fs::{SeekFrom, seek};
+    let (from, mut to, mut end) = (fs::open(from)?, new_file(to)?, 0);
+    let found = from.metadata()?;
+    if found.blocks() * 512 >= found.len() {
+        return io::copy(&mut &from, &mut to).map(drop);
+    }
+    loop {
+        // Past the last data, or in a file that Postgres has truncated meanwhile, the kernel finds none.
+        let extent =
+            seek(&from, SeekFrom::Data(end)).and_then(|start| Ok((start, seek(&from, SeekFrom::Hole(start))?)));
+        let start;
+        (start, end) = match extent {
+            Err(rustix::io::Errno::NXIO) => return to.set_len(from.metadata()?.len()),
+            extent => extent?,
+        };
+        seek(&from, SeekFrom::Start(start)).and(seek(&to, SeekFrom::Start(start)))?;
+        io::copy(&mut io::Read::take(&from, end - start), &mut to)?;
+    }
 }
 
 fn new_file(path: &Path) -> io::Result<File> {
@@ -304,6 +322,21 @@ mod tests {
         assert_eq!(fs::metadata(to.join("secret")).unwrap().mode() & 0o777, 0o600);
         assert_eq!(fs::metadata(to.join("base")).unwrap().mode() & 0o777, 0o700);
         assert_eq!(fs::read_link(to.join("pg_wal")).unwrap(), Path::new("/elsewhere"));
+    }
+
+    #[test]
+    fn the_copy_of_a_sparse_file_is_sparse() {
+        use std::os::unix::fs::FileExt;
+        let temp = tempfile::tempdir().unwrap();
+        let (from, to) = (temp.path().join("disk"), temp.path().join("copy"));
+        let disk = fs::File::create(&from).unwrap();
+        disk.set_len(32 << 20).unwrap();
+        for offset in [0, 5_000_001, 20 << 20] {
+            disk.write_all_at(b"data", offset).unwrap();
+        }
+        plain_copy(&from, &to).unwrap();
+        assert!(fs::read(&from).unwrap() == fs::read(&to).unwrap());
+        assert!(fs::metadata(&to).unwrap().blocks() * 512 < 8 << 20);
     }
 
     #[test]

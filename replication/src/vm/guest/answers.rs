@@ -54,10 +54,10 @@ impl Guest {
             Ask::Start(start) => to_value(&instance.start_standby(start).await),
             Ask::Stop { mode, deadline } => to_value(&instance.stop(mode, deadline).await),
             Ask::RemoveOverrides(server) => to_value(&instance.remove_overrides(server).await),
-            Ask::CheckStorage { size } => match blocking(move || devices::grow_to(size)).await? {
-                Ok(()) => to_value(&instance.check_storage().await),
-                Err(error) => to_value(&Err::<(), _>(InstanceError::file("grow", &config.data_dir)(error))),
-            },
+            Ask::Grow { size } => to_value(
+                &blocking(move || devices::grow_to(size)).await?.map_err(InstanceError::file("grow", &config.data_dir)),
+            ),
+            Ask::CheckStorage => to_value(&instance.check_storage().await),
             Ask::CheckSelfContained => to_value(&instance.check_self_contained().await),
             Ask::BeginRestore => to_value(&instance.begin_restore().await),
             Ask::DiscardPartial => to_value(&instance.discard_partial().await),

@@ -79,13 +79,6 @@ pub fn mount_disks(config: &InstanceConfig) -> io::Result<()> {
 
 /// Grows the data disk's file system. It never shrinks.
 pub fn grow_to(size: Bytes) -> io::Result<()> {
-    /// On a pool of directories the size follows other files of the host, and small changes are not worth a resize.
-    const STEP_BYTES: u64 = 32 << 20;
-    static GROWN_BYTES: std::sync::Mutex<u64> = std::sync::Mutex::new(0);
-    let mut grown_bytes = GROWN_BYTES.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-    if size.0 < *grown_bytes + STEP_BYTES {
-        return Ok(());
-    }
     let disk = File::open(find_disk(DATA_DISK)?.0)?;
     let (mut blocks, disk_bytes) = ([0; 4], io::Seek::seek(&mut &disk, io::SeekFrom::End(0))?);
     // The superblock's `s_blocks_count`, in two halves.
@@ -94,9 +87,9 @@ pub fn grow_to(size: Bytes) -> io::Result<()> {
     };
     let present = u64::from(read(1024 + 0x4)?) | u64::from(read(1024 + 0x150)?) << 32;
     let wanted = size.0.min(disk_bytes) / 4096;
-    if wanted > present {
+    // The file system drops a last group of blocks that is too small, so it may stay a little below the size.
+    if wanted > present + 1024 {
         crate::sys::resize_ext4(&File::open(DATA_MOUNT)?, wanted)?;
     }
-    *grown_bytes = size.0;
     Ok(())
 }

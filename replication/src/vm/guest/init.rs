@@ -37,6 +37,9 @@ fn prepare() -> Result<Boot, String> {
     devices::load_modules().map_err(cannot("load a module"))?;
     let boot = devices::read_boot().map_err(cannot("read its boot disk"))?;
     devices::mount_disks(&boot.config).map_err(cannot("mount its disks"))?;
+    if let Err(error) = devices::grow_to(boot.size) {
+        eprintln!("pgstead guest: cannot grow its file system: {error}");
+    }
     // Each client of Postgres needs descriptors, and the kernel's own limit for the first process is low.
     let plenty = rustix::process::Rlimit { current: Some(1 << 16), maximum: Some(1 << 16) };
     rustix::process::setrlimit(rustix::process::Resource::Nofile, plenty)

@@ -61,6 +61,10 @@ pub fn remove_unused_roots(directory: &Path, is_used: impl Fn(&str) -> bool) -> 
     Ok(())
 }
 
+pub fn read_hosts_and_resolver() -> [String; 2] {
+    ["/etc/hosts", "/etc/resolv.conf"].map(|file| fs::read_to_string(file).unwrap_or_default())
+}
+
 pub async fn ensure_initramfs(host: &VmHost) -> Result<PathBuf, InstanceError> {
     let (path, mut written) = (host.directory.join("initramfs"), WRITTEN.lock().await);
     if !written.contains(&path) {

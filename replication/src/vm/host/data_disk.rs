@@ -1,15 +1,17 @@
 //! A guest's data disk: one sparse file on the member's volume, with an ext4 that only the guest mounts. So a pool encrypts, snapshots,
 //! forks and grows it like any other volume, and the host's kernel never parses what a guest has written.
 
+use super::link::{Call, Lane, Link};
 use crate::atomic_files;
 use crate::instance::{InstanceConfig, InstanceError};
-use crate::vm::wire::volume_of;
+use crate::vm::wire::{Ask, volume_of};
 use pgstead_nofollow as fs;
 use pgstead_types::Bytes;
 use rustix::fs::{OFlags, fcntl_setfl};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The file is far longer than its file system, so that a running guest can grow that without the monitor's help.
@@ -29,6 +31,20 @@ pub fn calc_size(config: &InstanceConfig) -> io::Result<Bytes> {
     let space = fs::statvfs(volume_of(config))?;
     let usable = space.f_blocks.saturating_sub(space.f_bfree.saturating_sub(space.f_bavail)) * space.f_frsize;
     Ok(Bytes((usable / 100 * PERCENT_OF_VOLUME) >> 20 << 20))
+}
+
+/// Lets the guest grow its file system if the volume has grown since it was `told` the size.
+pub async fn follow_volume(config: &Arc<InstanceConfig>, link: &Link, told: &mut Bytes) {
+    let config = Arc::clone(config);
+    let Ok(Ok(size)) = tokio::task::spawn_blocking(move || calc_size(&config)).await else { return };
+    if size <= *told {
+        return;
+    }
+    let Ok(mut answer) = link.call(Call::new(Lane::Lasts, Ask::Grow { size })).await else { return };
+    *told = size;
+    if let Err(error) = answer.read::<Result<(), InstanceError>>().flatten() {
+        tracing::warn!(%error, "a microVM keeps the size of its file system until its next boot");
+    }
 }
 
 /// Creates the disk if it is missing, and repairs it if its guest has met errors. No monitor may have it. Returns whether the host's file

@@ -19,6 +19,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 pub const SILENT_AFTER: Duration = Duration::from_secs(4);
 /// The monitor accepts connections before its guest has a network, and repeats a lost attempt only after seconds.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(100);
+const UNUSED_AFTER: Duration = Duration::from_secs(60);
 const IDLE_MAX: usize = 8;
 
 /// How a request is treated.
@@ -28,6 +29,8 @@ pub enum Lane {
     Asks,
     /// Like `Asks`, and takes as long as the data makes it.
     Lasts,
+    /// Like `Asks`, and boots the guest if necessary.
+    Boots,
     /// It changes a running Postgres. Once the guest has begun it, no later request overtakes it.
     Steers,
     /// It works on the data directory, and so boots the guest if necessary. A short silence does not end it.
@@ -37,7 +40,7 @@ pub enum Lane {
 impl Lane {
     fn time_max(self) -> Duration {
         match self {
-            Self::Asks => Duration::from_secs(60),
+            Self::Asks | Self::Boots => Duration::from_secs(60),
             Self::Steers => Duration::from_secs(900),
             Self::Lasts | Self::Works => Duration::from_hours(7 * 24),
         }
@@ -60,6 +63,18 @@ pub struct Link {
     /// See [`Order`]. Numbers are readings of the host's clock, so they also grow from one daemon to the next.
     floor: AtomicU64,
     contact: watch::Sender<Contact>,
+    /// The requests that need the guest and do not only observe it: how many run, and when the last ended.
+    work: Mutex<(usize, Tick)>,
+}
+
+/// Counts as work for as long as it exists.
+pub struct Work<'a>(&'a Link);
+
+impl Drop for Work<'_> {
+    fn drop(&mut self) {
+        let mut work = self.0.work.lock().unwrap_or_else(PoisonError::into_inner);
+        *work = (work.0 - 1, Tick::now());
+    }
 }
 
 /// One request with its extras.
@@ -98,8 +113,19 @@ impl Drop for Outstanding<'_> {
 
 impl Link {
     pub fn new(address: SocketAddr, keys: Keys) -> Self {
-        let floor = AtomicU64::new(Tick::now().as_nanos());
-        Self { address, keys, idle: Mutex::default(), floor, contact: watch::Sender::new(Contact::Awaited) }
+        let (floor, work) = (AtomicU64::new(Tick::now().as_nanos()), Mutex::new((0, Tick::now())));
+        Self { address, keys, idle: Mutex::default(), floor, contact: watch::Sender::new(Contact::Awaited), work }
+    }
+
+    pub fn begin_work(&self) -> Work<'_> {
+        self.work.lock().unwrap_or_else(PoisonError::into_inner).0 += 1;
+        Work(self)
+    }
+
+    /// A guest without Postgres is ended when this is true.
+    pub fn is_unused(&self) -> bool {
+        let (running, ended_at) = *self.work.lock().unwrap_or_else(PoisonError::into_inner);
+        running == 0 && Tick::now().since(ended_at) >= UNUSED_AFTER
     }
 
     pub fn contact(&self) -> Contact {
@@ -131,6 +157,8 @@ impl Link {
     /// Uses the connection in `stream`, or puts one there. After an error it has none.
     pub async fn call_on(&self, stream: &mut Option<TcpStream>, call: Call<'_>) -> Result<Answer, InstanceError> {
         let Call { lane, ask, blob, progress } = call;
+        let _work =
+            (!matches!(lane, Lane::Asks | Lane::Lasts) || matches!(ask, Ask::File(_))).then(|| self.begin_work());
         let number = matches!(lane, Lane::Steers | Lane::Works).then(|| Tick::now().as_nanos());
         let order = Order { number, floor: self.floor.load(Ordering::SeqCst), finishes: lane == Lane::Steers };
         let mut outstanding = Outstanding(&self.floor, number);

@@ -13,8 +13,8 @@ use crate::proc::{self, ProcessId};
 use crate::vm::wire::{self, Ask, Boot, GUEST, GUEST_BINARY, GUEST_IMAGE, GUEST_USER, Inspected, Keys, failed};
 use crate::vm_config::{Accel, VmConfig};
 use pgstead_nofollow as fs;
-use pgstead_types::Tick;
 use pgstead_types::report::CleanStop;
+use pgstead_types::{Bytes, Tick};
 use rustix::process::Signal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -29,6 +29,7 @@ use tokio::task::JoinSet;
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// How long the error of a failed boot is repeated instead of another attempt.
 const BOOT_PAUSE: Duration = Duration::from_secs(5);
+const TEND_EVERY: Duration = Duration::from_secs(1);
 const KILL_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// `vm.json` in the run directory. With it a restarted daemon finds the guest, and knows its data without a boot.
@@ -48,6 +49,8 @@ pub struct Saved {
 pub struct Booted {
     pub monitor: ProcessId,
     pub listen_host: String,
+    /// The CPUs and the memory.
+    pub size: (u32, Bytes),
     requests: SocketAddr,
     keys: Keys,
 }
@@ -185,11 +188,11 @@ impl Machine {
 
     /// Returns the link to a guest that has the current configuration.
     pub async fn prepare(&self, lane: Lane) -> Result<Arc<Link>, InstanceError> {
-        if lane == Lane::Works {
+        if matches!(lane, Lane::Boots | Lane::Works) {
             self.ensure_booted().await?;
-            if self.saved().inspected.is_some() {
-                self.save(|saved| saved.inspected = None)?;
-            }
+        }
+        if lane == Lane::Works && self.saved().inspected.is_some() {
+            self.save(|saved| saved.inspected = None)?;
         }
         let held = lock(&self.attached).as_ref().map(|held| (Arc::clone(&held.link), Arc::clone(&held.configured)));
         let (link, configured) = held.ok_or(InstanceError::NotRunning)?;
@@ -216,6 +219,7 @@ impl Machine {
         let why = match link {
             Ok(link) => {
                 drop(failure);
+                let _work = link.begin_work();
                 if link.await_contact(|now| matches!(now, Contact::Answers | Contact::Ended)).await == Contact::Answers
                 {
                     return Ok(());
@@ -250,7 +254,13 @@ impl Machine {
         let guard = self.outer.ensure_fresh_guard().await?;
         self.outer.enter_cgroup(&guard);
         let monitor = guard.start(monitor::PROGRAM.into(), launch.arguments()).await?;
-        let booted = Booted { monitor, listen_host: config.listen_host.clone(), requests: requests.into(), keys };
+        let booted = Booted {
+            monitor,
+            size: (vm.cpus, vm.memory),
+            listen_host: config.listen_host.clone(),
+            requests: requests.into(),
+            keys,
+        };
         self.save(|saved| (saved.booted, saved.started) = (Some(booted.clone()), false))?;
         Ok(self.attach(&booted, Some(config)))
     }
@@ -272,6 +282,19 @@ impl Machine {
             }
             if let Err(error) = superuser_socket::serve(&config, serving).await {
                 tracing::warn!(%error, "the superuser's socket of a microVM is not offered");
+            }
+        });
+        let (tended, config, events) = (Arc::clone(&link), self.config(), self.outer.event_sender());
+        tasks.spawn(async move {
+            let (mut told, mut was_unused) = (Bytes(0), false);
+            while tended.await_contact(|now| matches!(now, Contact::Answers | Contact::Ended)).await == Contact::Answers
+            {
+                data_disk::follow_volume(&config, &tended, &mut told).await;
+                // The next probe ends a guest that is unused.
+                if !std::mem::replace(&mut was_unused, tended.is_unused()) && was_unused {
+                    drop(events.send(GuardEvent::Emptied));
+                }
+                tokio::time::sleep(TEND_EVERY).await;
             }
         });
         let configured = Arc::new(tokio::sync::Mutex::new(configured));
@@ -311,11 +334,11 @@ fn write_boot_disk(config: &InstanceConfig, path: &std::path::Path) -> io::Resul
         generated.map(ring::rand::Random::expose).map_err(|_| io::Error::other("the kernel gives no random bytes"))
     };
     let keys = Keys { of_host: random()?, of_guest: random()? };
-    let of_host = |file: &str| std::fs::read_to_string(file).unwrap_or_default();
-    let resolver = of_host("/etc/resolv.conf");
+    let [hosts, resolver] = boot_files::read_hosts_and_resolver();
     let resolver = resolver.lines().filter(|line| !line.starts_with("nameserver")).map(|line| format!("{line}\n"));
     let resolver = resolver.chain([format!("nameserver {}\n", wire::NAME_SERVER)]).collect();
-    let boot = Boot { keys: keys.clone(), config: guest_config(config), hosts: of_host("/etc/hosts"), resolver };
+    let boot =
+        Boot { keys: keys.clone(), config: guest_config(config), size: data_disk::calc_size(config)?, hosts, resolver };
     let mut bytes = serde_json::to_vec(&boot)?;
     bytes.resize(bytes.len().next_multiple_of(512), b' ');
     atomic_files::replace(path, &bytes, config.owner(), Survives::Processes).map(|()| keys)

@@ -1,4 +1,4 @@
-//! The host's side of a microVM. Each module uses only those before it: `monitor`, `boot_files`, `data_disk`, `link`, `superuser_socket`,
+//! The host's side of a microVM. Each module uses only those before it: `monitor`, `boot_files`, `link`, `data_disk`, `superuser_socket`,
 //! `files`, `machine`, `observe`.
 
 pub mod boot_files;

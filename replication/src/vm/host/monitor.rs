@@ -16,8 +16,7 @@ const BACKLOG: i32 = 1024;
 /// The guest's kernel makes the monitor exit when it panics, and it panics when pgstead exits.
 const KERNEL_OPTIONS: &str = "console=ttyS0 quiet loglevel=3 panic=-1 reboot=t pci=off noreplace-smp cryptomgr.notests";
 /// An emulator translates code again for each new address, and has no speculation that the kernel must guard against.
-const EMULATED_OPTIONS: &str =
-    "norandmaps mitigations=off init_on_alloc=0 nowatchdog no_timer_check tsc=reliable";
+const EMULATED_OPTIONS: &str = "norandmaps mitigations=off init_on_alloc=0 nowatchdog no_timer_check tsc=reliable";
 
 pub struct Launch<'a> {
     pub vm: &'a VmConfig,

@@ -76,6 +76,9 @@ impl Machine {
             }
         } else if is_guarded && let Ok(PostgresSeen::Down { clean }) = self.look(Ask::Probe).await {
             self.saved().clean = clean;
+            if self.link().is_some_and(|link| link.is_unused()) {
+                self.end_idle_guest().await?;
+            }
         }
         Ok(PostgresSeen::Down { clean: self.saved().clean })
     }
@@ -141,6 +144,13 @@ impl Machine {
     }
 
     pub async fn start_standby(&self, start: StartAs) -> Result<Started, InstanceError> {
+        let config = self.config();
+        let wanted = (Some(&config.listen_host), config.vm.as_ref().map(|vm| (vm.cpus, vm.memory)));
+        let is_outdated =
+            self.saved().booted.as_ref().is_some_and(|it| (Some(&it.listen_host), Some(it.size)) != wanted);
+        if is_outdated && !self.may_run_postgres() {
+            self.end_idle_guest().await?;
+        }
         self.ensure_booted().await?;
         self.save(|saved| (saved.started, saved.clean) = (true, None))?;
         self.ask(Lane::Steers, Ask::Start(start)).await?
@@ -165,13 +175,18 @@ impl Machine {
     /// Ends an idle guest and its guard. Fails if Postgres runs.
     pub async fn release(&self) -> Result<(), InstanceError> {
         self.must_be_down().await?;
+        self.end_idle_guest().await?;
+        self.outer.release_guard().await
+    }
+
+    /// The guest's last word on its data spares the next boot.
+    async fn end_idle_guest(&self) -> Result<(), InstanceError> {
         if self.link().is_some() {
             let expected = self.saved().expected.clone();
             let _boots_again = self.inspect(expected).await;
             self.save_if_possible();
         }
-        self.fence().await?;
-        self.outer.release_guard().await
+        self.fence().await
     }
 
     /// Returns the free space in the guest or on its volume, whichever is less. A guest that does not answer is the probe's to report.
@@ -180,9 +195,8 @@ impl Machine {
         if !self.answers() {
             return Ok(on_host);
         }
-        let config = self.config();
-        let size = data_disk::calc_size(&config).map_err(InstanceError::file("measure", &config.data_dir))?;
-        match self.ask::<Result<Bytes, InstanceError>>(Lane::Lasts, Ask::CheckStorage { size }).await {
+
+        match self.ask::<Result<Bytes, InstanceError>>(Lane::Lasts, Ask::CheckStorage).await {
             Ok(checked) => checked.map(|free| free.min(on_host)),
             Err(_) => Ok(on_host),
         }

@@ -8,6 +8,7 @@ pub mod false_wal_sender;
 pub mod health_watch;
 pub mod inherited_prepared;
 pub mod logins;
+pub mod oversized_report;
 pub mod postgres_versions;
 pub mod process_exit;
 pub mod refused_symlinks;

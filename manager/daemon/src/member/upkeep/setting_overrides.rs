@@ -29,6 +29,9 @@ pub async fn observe(
     let Some(found) = instance.overrides().await else {
         return notes.get().overrides.clone().filter(|noted| noted.number > recorded);
     };
+    // A microVM may have sent any number of names.
+    let (sent, mut found) = (found, Overrides::default());
+    found.merge(sent);
     tracing::warn!(cluster = %cluster.spec.name, %member, settings = %found.listed(), "removed settings that are not in the spec");
     let next = numbered(notes.get().overrides.as_ref(), recorded, found);
     let saved = notes.change(|noted| noted.overrides = Some(next.clone())).map_err(|error| error.to_string());

@@ -1,5 +1,7 @@
 //! `make bench-runtimes` measures pgbench and failovers in a container, beside a plain process. Both clusters are on the same three
-//! nodes and take turns, so a change in the machine's speed affects both alike.
+//! nodes and take turns, so a change in the machine's speed affects both alike. `PARTS=boot` measures a microVM instead.
+
+mod boot;
 
 use anyhow::{Context, bail};
 use pgstead_cluster_tests::figures::{ratio, rounds_or, summary};
@@ -16,8 +18,15 @@ const PATIENCE: Duration = Duration::from_secs(120);
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> anyhow::Result<()> {
+    let run = async {
+        match std::env::var("PARTS").unwrap_or_default().as_str() {
+            "" => bench(rounds_or(10)?).await,
+            "boot" => boot::bench(rounds_or(5)?).await,
+            other => bail!("there is no part {other:?}; expected boot, or none"),
+        }
+    };
     tokio::select! {
-        result = bench(rounds_or(10)?) => result,
+        result = run => result,
         // Cancelling the benchmark drops the testbed, which kills every process of the nodes.
         _ = tokio::signal::ctrl_c() => bail!("interrupted"),
     }

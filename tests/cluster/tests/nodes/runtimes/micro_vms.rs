@@ -66,14 +66,20 @@ mod long {
         ensure!(bed.shell_in("app", 1, &format!("ls {}", secrets.display())).await?.contains("No such file"));
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
         let port = listener.local_addr()?.port();
-        let dials = async |host: &str| {
-            bed.shell_in("app", 1, &format!("bash -c 'echo >/dev/tcp/{host}/{port}' && echo sent")).await
+        let superuser = bed.superuser("app", "app").await?;
+        superuser.batch_execute("CREATE EXTENSION dblink").await?;
+        // The listener never answers, so a connection that is admitted times out.
+        let dials = async |host: &str, expected: &str| {
+            let dial = format!("SELECT dblink_connect('host={host} port={port} connect_timeout=2')");
+            let said = format!("{:?}", superuser.batch_execute(&dial).await);
+            if said.contains(expected) { Ok(()) } else { Err(said) }
         };
-        ensure!(dials("127.0.0.1").await? != "sent" && dials("169.254.77.2").await? != "sent");
+        for host in ["127.0.0.1", "169.254.77.2"] {
+            dials(host, "Connection refused").await.map_err(anyhow::Error::msg)?;
+        }
         bed.run_command(&format!("cluster update app --egress 127.0.0.1:{port}")).await?;
-        let admitted =
-            async || dials("127.0.0.1").await.ok().filter(|said| said == "sent").ok_or("it is refused".into());
-        bed.wait_for("the named destination is admitted", SOON, admitted).await?;
+        bed.wait_for("the named destination is admitted", SOON, async || dials("127.0.0.1", "timeout expired").await)
+            .await?;
 
         let before = flushes(&bed).await?;
         for id in 1..=5 {
@@ -82,13 +88,15 @@ mod long {
         ensure!(flushes(&bed).await? >= before + 5, "a commit has not flushed the disk");
         let disk = disk_of(&monitor)?;
         let used_bytes = || std::fs::metadata(&disk).map_or(0, |file| file.blocks() * 512);
-        bed.shell_in("app", 1, "head -c 64M /dev/urandom >../large && sync").await?;
+        let large = "CREATE TABLE large AS SELECT repeat('x', 1000) FROM generate_series(1, 32000)";
+        superuser.batch_execute(&format!("{large}; CHECKPOINT")).await?;
         let full_bytes = used_bytes();
-        bed.shell_in("app", 1, "rm ../large && sync").await?;
+        superuser.batch_execute("DROP TABLE large").await?;
+        superuser.batch_execute("CHECKPOINT").await?;
         let shrinks =
-            async || (used_bytes() + (48 << 20) < full_bytes).then_some(()).ok_or(format!("{} bytes", used_bytes()));
-        bed.wait_for("the host gets the space of a removed file back", SOON, shrinks).await?;
-        bed.superuser("app", "app").await?.batch_execute("DO $$ BEGIN RAISE LOG 'said in the guest'; END $$").await?;
+            async || (used_bytes() + (24 << 20) < full_bytes).then_some(()).ok_or(format!("{} bytes", used_bytes()));
+        bed.wait_for("the host gets the space of a dropped table back", SOON, shrinks).await?;
+        superuser.batch_execute("DO $$ BEGIN RAISE LOG 'said in the guest'; END $$").await?;
         let is_logged =
             async || bed.expect_output("cluster logs app", &["said in the guest"]).await.map_err(|it| it.to_string());
         bed.wait_for("the guest's log reaches the host", SOON, is_logged).await?;
@@ -104,7 +112,7 @@ mod long {
             let (monitor, epoch) = (bed.postmaster("app", 1).await?, bed.client()?.cluster("app").await?.epoch);
             bed.insert(id).await?;
             match id {
-                7 => drop(bed.shell_in("app", 1, "kill -9 $(head -n 1 postmaster.pid)").await),
+                7 => drop(bed.shell_in("app", 1, "read pid <postmaster.pid; kill -9 $pid").await),
                 8 => ensure!(monitor.signal(Signal::KILL)),
                 _ => ensure!(
                     monitor.signal(Signal::STOP)
@@ -186,7 +194,7 @@ mod long {
         let moment = bed.insert(1).await?;
         bed.insert(2).await?;
         bed.wait_protected("app").await?;
-        bed.restores(&format!("--time {moment}"), "1").await?;
+        bed.restores(&format!("--at {moment}"), "1").await?;
 
         bed.run_command("cluster fork app branch").await?;
         bed.has_rows("branch", "1 2").await?;
@@ -212,6 +220,6 @@ mod long {
         bed.expect_refusal("cluster update app --image broken --restart now", "broken on purpose").await?;
         bed.wait_healthy("app", LATER).await?;
         bed.run_command("cluster update app --image cron --restart now").await?;
-        bed.all_members_print("ls /usr/share/postgresql/15/extension | grep -c pg_cron.control", "1").await
+        bed.all_members_print("test -e /usr/share/postgresql/15/extension/pg_cron.control && echo cron", "cron").await
     }
 }
