@@ -13,6 +13,7 @@ mod postgres_programs;
 pub use pgstead_proc as proc;
 pub mod remote;
 mod run;
+mod slowness;
 mod sys;
 mod user;
 mod vm;

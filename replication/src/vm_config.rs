@@ -14,6 +14,13 @@ pub enum Accel {
     Tcg,
 }
 
+impl Accel {
+    /// The factor for the time limits of a guest's answers.
+    pub(crate) fn slowness(self) -> u32 {
+        if self == Self::Tcg { 4 } else { 1 }
+    }
+}
+
 /// What all microVMs of a node share.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct VmHost {

@@ -39,7 +39,7 @@ pub struct Unfinished {
 
 impl Unfinished {
     pub fn find(folder: &Path) -> Option<Self> {
-        serde_json::from_reader(std::io::BufReader::new(pgstead_nofollow::open(&folder.join(FILE)).ok()?)).ok()
+        serde_json::from_reader(std::io::BufReader::new(pgstead_nofollow::open(folder.join(FILE)).ok()?)).ok()
     }
 
     pub(super) fn save(&self, folder: &Folder<'_>) -> Result<()> {

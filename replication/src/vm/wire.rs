@@ -80,6 +80,8 @@ pub struct Boot {
     pub config: InstanceConfig,
     /// The size to which the data disk's file system grows.
     pub size: Bytes,
+    /// See [`crate::slowness`].
+    pub slowness: u32,
     /// The host's `/etc/hosts`, and its `/etc/resolv.conf` without the servers.
     pub hosts: String,
     pub resolver: String,

@@ -46,6 +46,10 @@ impl NodeBackend {
         if spec.environment() == cluster.spec.environment() {
             return Ok(());
         }
+        // The record refuses this change, and gives the reason that matters.
+        if spec.is_in_vm() != cluster.spec.is_in_vm() {
+            return Ok(());
+        }
         let record = self.consensus.record();
         record.check_not_upgrading(cluster.id)?;
         record.check_image(spec, Some(cluster.postgres_major))?;

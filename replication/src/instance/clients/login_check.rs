@@ -6,6 +6,7 @@ use crate::instance::connection::own_logins::counted;
 use crate::instance::connection::role_names;
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::{Instance, InstanceError};
+use crate::slowness::stretch;
 use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
 use rustls::pki_types::CertificateDer;
@@ -43,11 +44,11 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     T: AsyncRead + AsyncWrite + Unpin,
 {
-    let error = match tokio::time::timeout(STATEMENT_TIME_MAX, connect).await {
+    let error = match tokio::time::timeout(stretch(STATEMENT_TIME_MAX), connect).await {
         Ok(Ok((client, connection))) => {
             // Once the client handle is dropped, the connection sends Terminate and ends, so Postgres logs no broken connection.
             drop(client);
-            let _ = tokio::time::timeout(STATEMENT_TIME_MAX, connection).await;
+            let _ = tokio::time::timeout(stretch(STATEMENT_TIME_MAX), connection).await;
             return LoginResult::Works;
         }
         Ok(Err(error)) => error,

@@ -12,6 +12,7 @@ use crate::instance::disk::slot_copies_file::may_have_copies;
 use crate::instance::handle::applied_config::{Applied, DynamicConfig, SettingsAndTls};
 use crate::instance::handle::client_rules_state::ClientRulesState;
 use crate::instance::{Instance, InstanceError};
+use crate::slowness::stretch;
 use pgstead_types::Tick;
 use rustix::process::Signal;
 use std::collections::BTreeSet;
@@ -159,7 +160,7 @@ impl Instance {
                     Some(what) => Err(failed(what)),
                 };
             }
-            if Tick::now().since(begun) > EFFECT_TIME_MAX {
+            if Tick::now().since(begun) > stretch(EFFECT_TIME_MAX) {
                 return Err(failed(format!("backends still start with generation {answer:?} instead of {generation}")));
             }
             tokio::time::sleep(Duration::from_millis(2)).await;

@@ -3,6 +3,7 @@
 use super::session_options::LoginRole;
 use super::{process_titles, role_names, session_options};
 use crate::instance::{InstanceConfig, InstanceError};
+use crate::slowness::stretch;
 use pgstead_types::Tick;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -101,7 +102,7 @@ impl Sql {
     async fn log_in(config: &InstanceConfig, database: &str, role: &str) -> Result<Self, NoConnection> {
         let too_slow = NoConnection::Other(InstanceError::SqlTooSlow { doing: "connect", waited: CONNECT_TIME_MAX });
         let login = Self::log_in_without_deadline(config, database, role, &[]);
-        tokio::time::timeout(CONNECT_TIME_MAX, login).await.map_err(|_| too_slow)?
+        tokio::time::timeout(stretch(CONNECT_TIME_MAX), login).await.map_err(|_| too_slow)?
     }
 
     /// `settings` override those of every session of pgstead. The caller must limit its own wait.
@@ -158,7 +159,7 @@ impl Sql {
         text: &str,
         deadline: Duration,
     ) -> Result<Vec<Option<String>>, InstanceError> {
-        let answer = tokio::time::timeout(deadline, self.client.simple_query(text)).await;
+        let answer = tokio::time::timeout(stretch(deadline), self.client.simple_query(text)).await;
         let messages = answer
             .map_err(|_| InstanceError::SqlTooSlow { doing, waited: deadline })?
             .map_err(InstanceError::sql(doing))?;

@@ -13,6 +13,7 @@ use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use crate::run::RunError;
+use crate::slowness::stretch;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{Lsn, Timeline};
 use std::time::Duration;
@@ -65,7 +66,7 @@ impl Instance {
              WHERE slot_name = '{}' AND restart_lsn <= checkpoint_lsn",
             config.incarnation
         );
-        let rows = tokio::time::timeout(STATEMENT_TIME_MAX, client.simple_query(&text))
+        let rows = tokio::time::timeout(stretch(STATEMENT_TIME_MAX), client.simple_query(&text))
             .await
             .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
             .map_err(InstanceError::sql(doing))?;

@@ -2,6 +2,7 @@
 
 use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, Sql};
 use crate::instance::{Instance, InstanceError};
+use crate::slowness::stretch;
 
 impl Instance {
     /// Runs `text` on the kept connection, which is the probe's or the newest that a step has opened. A new connection would cost a backend
@@ -46,7 +47,7 @@ impl Instance {
         doing: &'static str,
         text: &str,
     ) -> Result<Vec<Option<String>>, InstanceError> {
-        let asked = tokio::time::timeout(BRIEF_QUERY_TIME_MAX, self.query_kept(doing, text)).await;
+        let asked = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), self.query_kept(doing, text)).await;
         Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX })??)
     }
 }

@@ -6,6 +6,7 @@ use crate::atomic_files::{self, Survives};
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::connection::{local_sql, role_names};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
+use crate::slowness::stretch;
 use pgstead_nofollow as fs;
 use pgstead_types::lease::SILENCE_MS_DEFAULT;
 use pgstead_types::report::Upstream;
@@ -255,10 +256,10 @@ pub(crate) async fn try_connect_to_source(
     options.application_name("pgstead_rewind").ssl_mode(tokio_postgres::config::SslMode::Require);
     options
         .options(session_options::options(config.major, LoginRole::Member))
-        .connect_timeout(local_sql::STATEMENT_TIME_MAX);
+        .connect_timeout(stretch(local_sql::STATEMENT_TIME_MAX));
     let doing = "connect to the leader";
     let connecting = options.connect(tokio_postgres_rustls::MakeRustlsConnect::new(tls));
-    let (client, connection) = tokio::time::timeout(local_sql::STATEMENT_TIME_MAX, connecting)
+    let (client, connection) = tokio::time::timeout(stretch(local_sql::STATEMENT_TIME_MAX), connecting)
         .await
         .map_err(|_| InstanceError::SqlTooSlow { doing, waited: local_sql::STATEMENT_TIME_MAX })?
         .map_err(InstanceError::sql(doing))?;

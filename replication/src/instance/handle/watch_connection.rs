@@ -6,6 +6,7 @@
 use crate::instance::connection::local_sql::{NoConnection, Sql};
 use crate::instance::connection::role_names::{OWN_SUPERUSER, SUPERUSER};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
+use crate::slowness::stretch;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,7 +53,7 @@ impl Instance {
             session.await.map_err(|error| InstanceError::SqlAnswer { doing, answer: error.to_string() })?
         };
         let too_slow = InstanceError::SqlTooSlow { doing, waited: WATCH_TIME_MAX };
-        tokio::time::timeout(WATCH_TIME_MAX, call).await.map_err(|_| too_slow)?
+        tokio::time::timeout(stretch(WATCH_TIME_MAX), call).await.map_err(|_| too_slow)?
     }
 }
 

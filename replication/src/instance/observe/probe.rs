@@ -12,6 +12,7 @@ use crate::instance::wal::end_of_wal::{self, WalSeen};
 use crate::instance::wal::timelines::{self, timeline_of_file};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
+use crate::slowness::stretch;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
 use pgstead_types::{Incarnation, Lsn, Timeline};
 use serde::Deserialize;
@@ -95,7 +96,7 @@ impl Instance {
                 unresponsive("the postmaster has exited and some of its processes are left".to_string())
             };
         };
-        match tokio::time::timeout(PROBE_TIME_MAX, self.observe_postgres(postmaster)).await {
+        match tokio::time::timeout(stretch(PROBE_TIME_MAX), self.observe_postgres(postmaster)).await {
             Ok(Ok(seen)) => seen,
             Ok(Err(error)) => unresponsive(error.with_causes()),
             Err(_) => unresponsive(format!("no answer within {PROBE_TIME_MAX:?}")),

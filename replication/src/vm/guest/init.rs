@@ -36,6 +36,7 @@ fn prepare() -> Result<Boot, String> {
     devices::mount_system().map_err(cannot("mount its system"))?;
     devices::load_modules().map_err(cannot("load a module"))?;
     let boot = devices::read_boot().map_err(cannot("read its boot disk"))?;
+    crate::slowness::set(boot.slowness);
     devices::mount_disks(&boot.config).map_err(cannot("mount its disks"))?;
     if let Err(error) = devices::grow_to(boot.size) {
         eprintln!("pgstead guest: cannot grow its file system: {error}");

@@ -15,8 +15,6 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// A guest counts as silent when a heartbeat is this late.
-pub const SILENT_AFTER: Duration = Duration::from_secs(4);
 /// The monitor accepts connections before its guest has a network, and repeats a lost attempt only after seconds.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(100);
 const UNUSED_AFTER: Duration = Duration::from_secs(60);
@@ -59,6 +57,8 @@ pub enum Contact {
 pub struct Link {
     address: SocketAddr,
     keys: Keys,
+    /// A guest counts as silent when a heartbeat is this late.
+    silent_after: Duration,
     idle: Mutex<Vec<TcpStream>>,
     /// See [`Order`]. Numbers are readings of the host's clock, so they also grow from one daemon to the next.
     floor: AtomicU64,
@@ -112,9 +112,17 @@ impl Drop for Outstanding<'_> {
 }
 
 impl Link {
-    pub fn new(address: SocketAddr, keys: Keys) -> Self {
+    pub fn new(address: SocketAddr, keys: Keys, silent_after: Duration) -> Self {
         let (floor, work) = (AtomicU64::new(Tick::now().as_nanos()), Mutex::new((0, Tick::now())));
-        Self { address, keys, idle: Mutex::default(), floor, contact: watch::Sender::new(Contact::Awaited), work }
+        Self {
+            address,
+            keys,
+            silent_after,
+            idle: Mutex::default(),
+            floor,
+            contact: watch::Sender::new(Contact::Awaited),
+            work,
+        }
     }
 
     pub fn begin_work(&self) -> Work<'_> {
@@ -217,8 +225,8 @@ impl Link {
         while !has_ended() && failed_for < patience {
             let wait = if stream.is_some() { HEARTBEAT_EVERY } else { Duration::ZERO };
             let time_max = match self.contact() {
-                Contact::Awaited => (FIRST_ATTEMPT + failed_for / 32).min(SILENT_AFTER),
-                _ => wait + SILENT_AFTER,
+                Contact::Awaited => (FIRST_ATTEMPT + failed_for / 32).min(self.silent_after),
+                _ => wait + self.silent_after,
             };
             let now = rustix::time::clock_gettime(rustix::time::ClockId::Realtime);
             let ask = Ask::Heartbeat { wall_ns: now.tv_sec * 1_000_000_000 + now.tv_nsec, wait };
@@ -257,7 +265,7 @@ mod tests {
     /// A guest that sends `key`, and then `answer` to the first request of each connection.
     async fn guest(key: [u8; 32], answer: Vec<u8>) -> (Arc<Link>, tokio::task::JoinSet<io::Result<()>>) {
         let (listener, mut tasks) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), tokio::task::JoinSet::new());
-        let link = Arc::new(Link::new(listener.local_addr().unwrap(), KEYS));
+        let link = Arc::new(Link::new(listener.local_addr().unwrap(), KEYS, FIRST_ATTEMPT));
         link.contact.send_replace(Contact::Answers);
         tasks.spawn(async move {
             let mut open = Vec::new();
@@ -311,7 +319,7 @@ mod tests {
         let (link, _guest) = guest(KEYS.of_guest, Vec::new()).await;
         let (floor, beating) = (link.floor.load(Ordering::SeqCst), Arc::clone(&link));
         let steer = link.call(Call::new(Lane::Steers, Ask::Runs));
-        let (steered, ()) = tokio::join!(steer, beating.keep_in_touch(SILENT_AFTER, || false, || ()));
+        let (steered, ()) = tokio::join!(steer, beating.keep_in_touch(FIRST_ATTEMPT * 2, || false, || ()));
         assert!(steered.is_err());
         assert_eq!(link.contact(), Contact::Ended);
         assert!(link.floor.load(Ordering::SeqCst) > floor, "the guest could still run the request after a later one");

@@ -2,7 +2,7 @@
 //! reaps it. Postgres counts as down only while no monitor runs, or while this boot was never asked to start it.
 
 use super::files::GuestFiles;
-use super::link::{Answer, Call, Contact, Lane, Link, SILENT_AFTER};
+use super::link::{Answer, Call, Contact, Lane, Link};
 use super::monitor::{self, Launch};
 use super::{boot_files, data_disk, superuser_socket};
 use crate::atomic_files::{self, Survives};
@@ -29,6 +29,8 @@ use tokio::task::JoinSet;
 const SILENCE_MAX: Duration = Duration::from_secs(120);
 /// How long the error of a failed boot is repeated instead of another attempt.
 const BOOT_PAUSE: Duration = Duration::from_secs(5);
+/// How long a probe or a heartbeat may take. The guest's own probe takes at most three seconds.
+const ANSWER_TIME: Duration = Duration::from_secs(4);
 const TEND_EVERY: Duration = Duration::from_secs(1);
 const KILL_TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -73,6 +75,10 @@ pub struct Machine {
     switching: tokio::sync::Mutex<Option<(Tick, String)>>,
 }
 
+fn slowness_of(config: &InstanceConfig) -> u32 {
+    config.vm.as_ref().map_or(1, |vm| vm.host.accel.slowness())
+}
+
 fn lock<T>(held: &Mutex<T>) -> MutexGuard<'_, T> {
     held.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -112,13 +118,18 @@ impl Machine {
             Self { config, outer, saved: Mutex::new(saved), attached: Mutex::default(), switching: Default::default() };
         if let Some(booted) = booted {
             let link = machine.attach(&booted, None);
-            let _silent = tokio::time::timeout(SILENT_AFTER, link.await_contact(|now| now != Contact::Awaited)).await;
+            let _silent =
+                tokio::time::timeout(machine.answer_time(), link.await_contact(|now| now != Contact::Awaited)).await;
         }
         Ok(machine)
     }
 
     pub fn config(&self) -> Arc<InstanceConfig> {
         Arc::clone(&lock(&self.config))
+    }
+
+    pub fn answer_time(&self) -> Duration {
+        ANSWER_TIME * slowness_of(&self.config())
     }
 
     pub fn set_config(&self, config: InstanceConfig) {
@@ -266,7 +277,8 @@ impl Machine {
     }
 
     fn attach(&self, booted: &Booted, configured: Option<Arc<InstanceConfig>>) -> Arc<Link> {
-        let (link, monitor) = (Arc::new(Link::new(booted.requests, booted.keys.clone())), booted.monitor);
+        let (link, monitor) =
+            (Arc::new(Link::new(booted.requests, booted.keys.clone(), self.answer_time())), booted.monitor);
         let (mut tasks, beating, events) = (JoinSet::new(), Arc::clone(&link), self.outer.event_sender());
         tasks.spawn(async move {
             beating.keep_in_touch(SILENCE_MAX, || !monitor.is_alive(), || drop(events.send(GuardEvent::Emptied))).await;
@@ -337,8 +349,14 @@ fn write_boot_disk(config: &InstanceConfig, path: &std::path::Path) -> io::Resul
     let [hosts, resolver] = boot_files::read_hosts_and_resolver();
     let resolver = resolver.lines().filter(|line| !line.starts_with("nameserver")).map(|line| format!("{line}\n"));
     let resolver = resolver.chain([format!("nameserver {}\n", wire::NAME_SERVER)]).collect();
-    let boot =
-        Boot { keys: keys.clone(), config: guest_config(config), size: data_disk::calc_size(config)?, hosts, resolver };
+    let boot = Boot {
+        keys: keys.clone(),
+        config: guest_config(config),
+        size: data_disk::calc_size(config)?,
+        slowness: slowness_of(config),
+        hosts,
+        resolver,
+    };
     let mut bytes = serde_json::to_vec(&boot)?;
     bytes.resize(bytes.len().next_multiple_of(512), b' ');
     atomic_files::replace(path, &bytes, config.owner(), Survives::Processes).map(|()| keys)

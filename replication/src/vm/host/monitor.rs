@@ -11,6 +11,8 @@ use std::path::Path;
 pub const PROGRAM: &str = "qemu-system-x86_64";
 /// The part of a member's memory that is left to the monitor itself.
 const OWN_MEMORY_MIB: u64 = 160;
+/// An emulator also keeps the code that it has translated. It stalls the guest each time this is full.
+const TRANSLATED_MIB: u64 = 256;
 const BACKLOG: i32 = 1024;
 
 /// The guest's kernel makes the monitor exit when it panics, and it panics when pgstead exits.
@@ -34,12 +36,15 @@ impl Launch<'_> {
     pub fn arguments(&self) -> Vec<String> {
         let VmConfig { host, cpus, memory } = self.vm;
         let (accel, processor, options) = match host.accel {
-            Accel::Kvm => ("kvm", "host", String::new()),
+            Accel::Kvm => ("kvm".to_string(), "host", String::new()),
             // This model has the instructions for AES and CRC32C, which QEMU runs fast, and no wide vectors, which it runs slowly.
-            Accel::Tcg => {
-                ("tcg,tb-size=96", "Westmere-v1", format!("{EMULATED_OPTIONS} tsc_early_khz={}", measure_tsc_khz()))
-            }
+            Accel::Tcg => (
+                format!("tcg,tb-size={TRANSLATED_MIB}"),
+                "Westmere-v1",
+                format!("{EMULATED_OPTIONS} tsc_early_khz={}", measure_tsc_khz()),
+            ),
         };
+        let own_mib = OWN_MEMORY_MIB + if host.accel == Accel::Tcg { TRANSLATED_MIB } else { 0 };
         let (postgres, requests, (network, prefix)) = (self.postgres, self.requests, NETWORK);
         let netdev = format!(
             "user,id=net,ipv6=off,net={network}/{prefix},host={ROUTER},dns={NAME_SERVER},\
@@ -48,10 +53,10 @@ impl Launch<'_> {
         );
         let mut pairs = vec![
             ("-machine", "microvm,rtc=on,dump-guest-core=off".to_string()),
-            ("-accel", accel.to_string()),
+            ("-accel", accel),
             ("-cpu", processor.to_string()),
             ("-smp", cpus.to_string()),
-            ("-m", (memory.0 >> 20).saturating_sub(OWN_MEMORY_MIB).to_string()),
+            ("-m", (memory.0 >> 20).saturating_sub(own_mib).to_string()),
             ("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny".to_string()),
             ("-display", "none".to_string()),
             // The guard writes the monitor's output to the member's server log.

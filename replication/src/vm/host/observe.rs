@@ -12,13 +12,10 @@ use pgstead_types::report::{DataSeen, PostgresSeen};
 use serde::de::DeserializeOwned;
 use std::time::Duration;
 
-/// The guest's own probe takes at most three seconds.
-const LOOK_TIME_MAX: Duration = Duration::from_secs(4);
-
 impl Machine {
     async fn look<T: DeserializeOwned>(&self, ask: Ask) -> Result<T, InstanceError> {
-        let answer = tokio::time::timeout(LOOK_TIME_MAX, self.ask(Lane::Asks, ask)).await;
-        answer.map_err(|_| failed(format!("gave no answer within {LOOK_TIME_MAX:?}")))?
+        let answer = tokio::time::timeout(self.answer_time(), self.ask(Lane::Asks, ask)).await;
+        answer.map_err(|_| failed(format!("gave no answer within {:?}", self.answer_time())))?
     }
 
     /// True if a monitor runs whose guest may have a Postgres.
@@ -159,7 +156,7 @@ impl Machine {
     pub async fn stop(&self, mode: StopMode, deadline: Duration) -> Result<(), InstanceError> {
         if self.may_run_postgres() {
             let stop = self.ask::<Result<(), InstanceError>>(Lane::Steers, Ask::Stop { mode, deadline });
-            let stopped = tokio::time::timeout(deadline + LOOK_TIME_MAX, stop).await;
+            let stopped = tokio::time::timeout(deadline + self.answer_time(), stop).await;
             stopped.map_err(|_| InstanceError::DidNotStop { waited: deadline })???;
         }
         self.must_be_down().await

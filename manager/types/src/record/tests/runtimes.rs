@@ -106,3 +106,30 @@ fn the_way_back_from_an_image_does_not_reopen_a_removed_destination() {
     let spec = &record.clusters[&APP].spec;
     assert_eq!((spec.image.as_deref(), spec.egress.len()), (Some("old"), 0));
 }
+
+#[test]
+fn a_cluster_neither_enters_nor_leaves_micro_vms_and_keeps_them_on_the_way_back_from_an_image() {
+    let mut record = with_images();
+    let change_runtime = |record: &mut Record, runtime| {
+        let spec = Box::new(ClusterSpec { runtime: Some(runtime), ..record.clusters[&APP].spec.clone() });
+        let (added, consumer_password, passwords, restart) = Default::default();
+        let change =
+            ClusterChange::ChangeSettings { operation: OPERATION, spec, added, consumer_password, restart, passwords };
+        apply(record, change).unwrap_err().to_string()
+    };
+    change_to(&mut record, "old", None).unwrap();
+    settle(&mut record);
+    assert!(change_runtime(&mut record, Runtime::Vm).contains("microVM"));
+    record.clusters.get_mut(&APP).unwrap().spec.runtime = Some(Runtime::Vm);
+    assert!(change_runtime(&mut record, Runtime::Container).contains("microVM"));
+
+    change_to(&mut record, "new", None).unwrap();
+    let revert = ClusterChange::RevertEnvironment { member: member(3), why: "why".into(), switched: BTreeSet::new() };
+    apply(&mut record, revert).unwrap();
+    assert!(record.clusters[&APP].spec.is_in_vm());
+
+    let (mut new, forked) = fork_of(&record);
+    new.spec.runtime = Some(Runtime::Container);
+    let refusal = record.apply(&Command::ForkCluster { at: WallTime(9), cluster: Box::new(new), forked }).unwrap_err();
+    assert!(refusal.to_string().contains("a fork into another runtime"), "{refusal}");
+}

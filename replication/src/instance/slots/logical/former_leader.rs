@@ -4,6 +4,7 @@
 use crate::instance::connection::local_sql::BRIEF_QUERY_TIME_MAX;
 use crate::instance::handle::upstream_source::{UpstreamSource, try_connect_to_source};
 use crate::instance::{Instance, InstanceError};
+use crate::slowness::stretch;
 use std::collections::BTreeSet;
 use tokio_postgres::SimpleQueryMessage;
 
@@ -45,7 +46,7 @@ impl Instance {
             leader.simple_query(COPIED).await.map_err(InstanceError::sql(doing))
         };
         let too_slow = |_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX };
-        let rows = tokio::time::timeout(BRIEF_QUERY_TIME_MAX, asking).await.map_err(too_slow)??;
+        let rows = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), asking).await.map_err(too_slow)??;
         let name = |row: &SimpleQueryMessage| match row {
             SimpleQueryMessage::Row(row) => row.get(0).map(str::to_string),
             _ => None,

@@ -98,7 +98,7 @@ mod long {
         bed.wait_for("the host gets the space of a dropped table back", SOON, shrinks).await?;
         superuser.batch_execute("DO $$ BEGIN RAISE LOG 'said in the guest'; END $$").await?;
         let is_logged =
-            async || bed.expect_output("cluster logs app", &["said in the guest"]).await.map_err(|it| it.to_string());
+            async || bed.expect_output("logs app", &["said in the guest"]).await.map_err(|it| it.to_string());
         bed.wait_for("the guest's log reaches the host", SOON, is_logged).await?;
 
         bed.kill_daemon(1)?;
