@@ -13,3 +13,9 @@ pub fn set(factor: u32) {
 pub fn stretch(limit: Duration) -> Duration {
     FACTOR.get().map_or(limit, |factor| limit.saturating_mul(*factor))
 }
+
+/// The pause of a loop that waits for Postgres. In an emulated guest, such a loop would take the processor from Postgres.
+pub async fn pause(usual: Duration) {
+    const EMULATED: Duration = Duration::from_millis(100);
+    tokio::time::sleep(if FACTOR.get().is_some_and(|factor| *factor > 1) { usual.max(EMULATED) } else { usual }).await;
+}

@@ -172,7 +172,7 @@ impl GuardClient {
                 let _ = child.start_kill();
                 return Err(GuardError::NotUp { waited, log: run::tail_of(&paths.own_log) });
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            crate::slowness::pause(Duration::from_millis(5)).await;
         }
     }
 
@@ -231,7 +231,7 @@ impl GuardClient {
             if Tick::now().since(begun) > LAUNCH_TIME_MAX {
                 return Err(GuardError::NoAnswer { request: "quit", waited: LAUNCH_TIME_MAX });
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            crate::slowness::pause(Duration::from_millis(2)).await;
         }
         Ok(())
     }

@@ -37,6 +37,7 @@ const BUSY_PROBE: Duration = Duration::from_millis(20);
 const ASLEEP_PROBE: Duration = Duration::from_secs(5);
 /// How often a leader is probed just after its promotion.
 const PROMOTED_PROBE: Duration = Duration::from_millis(4);
+const GUEST_PAUSE_MAX: Duration = Duration::from_secs(2);
 
 pub struct MemberTask {
     pub(super) cluster: ClusterId,
@@ -112,6 +113,7 @@ impl MemberTask {
                 tracing::debug!(error = %chain(&error), "wal_init_zero stays off until the next reload");
             }
             self.ensure_limited(cluster).await;
+            let begun = Tick::now();
             let acted = tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => return,
                 acted = self.step(cluster) => acted,
@@ -123,7 +125,9 @@ impl MemberTask {
                 self.end_refused_sessions(cluster).await;
             }
             let refusing = self.refusing.map_or(Duration::MAX, |refusing| refusing.left(Tick::now()));
-            let wait = self.wait_time(cluster).min(refusing);
+            // A microVM answers with its own processor, and Postgres must get most of that.
+            let for_guest = (Tick::now().since(begun) * 3).min(GUEST_PAUSE_MAX) * u32::from(cluster.spec.is_in_vm());
+            let wait = self.wait_time(cluster).max(for_guest).min(refusing);
             let (revision, serial) = (cluster.revision, now.trust.serial);
             let (id, receiver) = (self.cluster, self.observer.receiver_pid());
             tokio::select! {

@@ -49,7 +49,7 @@ impl Instance {
                 Ok(values) if values.first().and_then(Option::as_deref) != Some("0") => {}
                 Ok(_) | Err(_) => return,
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            crate::slowness::pause(Duration::from_millis(2)).await;
         }
     }
 
@@ -75,7 +75,7 @@ impl Instance {
                 let what = format!("{} clients and {} logins are left", count.unwrap_or_default(), logging_in.len());
                 return Err(InstanceError::NotInEffect { what, waited });
             }
-            tokio::time::sleep(Duration::from_millis(3)).await;
+            crate::slowness::pause(Duration::from_millis(3)).await;
         }
     }
 
@@ -105,7 +105,7 @@ impl Instance {
                 let what = format!("{} logins are left", logging_in.len());
                 return Err(InstanceError::NotInEffect { what, waited });
             }
-            tokio::time::sleep(Duration::from_millis(3)).await;
+            crate::slowness::pause(Duration::from_millis(3)).await;
             logging_in.retain(|backend| self.must_await(*backend));
         }
         Ok(())
@@ -193,6 +193,6 @@ pub(crate) async fn end_senders(sql: &Sql, which: Senders<'_>) -> Result<(), Ins
             let what = format!("WAL senders {found:?} are left");
             return Err(InstanceError::NotInEffect { what, waited });
         }
-        tokio::time::sleep(Duration::from_millis(3)).await;
+        crate::slowness::pause(Duration::from_millis(3)).await;
     }
 }

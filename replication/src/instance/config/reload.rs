@@ -163,7 +163,7 @@ impl Instance {
             if Tick::now().since(begun) > stretch(EFFECT_TIME_MAX) {
                 return Err(failed(format!("backends still start with generation {answer:?} instead of {generation}")));
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            crate::slowness::pause(Duration::from_millis(2)).await;
         }
     }
 

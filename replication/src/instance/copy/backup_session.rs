@@ -53,7 +53,7 @@ impl Instance {
             if Tick::now().since(begun) > REPLAY_TIME_MAX {
                 return Err(InstanceError::SqlTooSlow { doing, waited: REPLAY_TIME_MAX });
             }
-            tokio::time::sleep(Duration::from_millis(20)).await;
+            crate::slowness::pause(Duration::from_millis(20)).await;
         }
         let (doing, text) = ("begin a backup", "SELECT pg_backup_start('pgstead', true)");
         let answer = sql.values_within(doing, text, BEGIN_TIME_MAX).await?.pop().flatten().unwrap_or_default();

@@ -156,7 +156,7 @@ impl Instance {
                 if Tick::now().since(begun) > time_max {
                     return Err(InstanceError::StillReplaying);
                 }
-                tokio::time::sleep(Duration::from_millis(20)).await;
+                crate::slowness::pause(Duration::from_millis(20)).await;
             }
             self.stop(StopMode::Fast, Duration::from_secs(60)).await
         }

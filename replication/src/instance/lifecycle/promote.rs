@@ -117,7 +117,7 @@ impl Instance {
             if waited > PROMOTE_TIME_MAX {
                 return self.fence_because(InstanceError::DidNotPromote { waited }).await;
             }
-            tokio::time::sleep(Duration::from_millis(2)).await;
+            crate::slowness::pause(Duration::from_millis(2)).await;
         }
         let doing = "ask for the timeline after a promotion";
         let text = "SELECT pg_walfile_name(pg_current_wal_insert_lsn()); SELECT pg_current_wal_flush_lsn()";

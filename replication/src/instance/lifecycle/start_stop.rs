@@ -128,7 +128,7 @@ impl Instance {
             if Tick::now().since(begun) > WATCHED {
                 return Ok(Started::Recovering);
             }
-            tokio::time::sleep(Duration::from_millis(5)).await;
+            crate::slowness::pause(Duration::from_millis(5)).await;
         }
     }
 

@@ -150,6 +150,6 @@ async fn wait_for_senders(sql: &Sql, sync_set: &SyncSet, left: &BTreeSet<Incarna
             let what = format!("{} WAL senders still use the old sync set", unaware.unwrap_or_default());
             return Err(InstanceError::NotInEffect { what, waited });
         }
-        tokio::time::sleep(Duration::from_millis(3)).await;
+        crate::slowness::pause(Duration::from_millis(3)).await;
     }
 }

@@ -132,7 +132,7 @@ pub(crate) async fn fetch_needed_wal(config: &InstanceConfig, source: &Client, f
         if waited > FLUSH_TIME_MAX {
             return Err(InstanceError::SqlTooSlow { doing: "flush the WAL on the leader", waited });
         }
-        tokio::time::sleep(Duration::from_millis(20)).await;
+        crate::slowness::pause(Duration::from_millis(20)).await;
     }
     for name in needed.segments(from) {
         let path = config.pg_wal().join(&name);

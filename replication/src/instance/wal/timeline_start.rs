@@ -212,7 +212,7 @@ impl Instance {
             if values.first().and_then(Option::as_deref) == Some("t") {
                 break;
             }
-            tokio::time::sleep(Duration::from_millis(3)).await;
+            crate::slowness::pause(Duration::from_millis(3)).await;
         }
         Ok(())
     }
