@@ -185,7 +185,7 @@ pub(super) async fn checkpoint_on(client: &tokio_postgres::Client, expected: Tim
         .map_err(InstanceError::sql(doing))?;
     let doing = "read the leader's control file";
     let rows = tokio::time::timeout(
-        STATEMENT_TIME_MAX,
+        crate::slowness::stretch(STATEMENT_TIME_MAX),
         client.query_one("SELECT timeline_id FROM pg_control_checkpoint()", &[]),
     )
     .await

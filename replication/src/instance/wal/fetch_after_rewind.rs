@@ -108,7 +108,7 @@ async fn ask(
     text: &str,
     with: &[&(dyn ToSql + Sync)],
 ) -> Result<tokio_postgres::Row, InstanceError> {
-    tokio::time::timeout(STATEMENT_TIME_MAX, client.query_one(text, with))
+    tokio::time::timeout(crate::slowness::stretch(STATEMENT_TIME_MAX), client.query_one(text, with))
         .await
         .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
         .map_err(InstanceError::sql(doing))

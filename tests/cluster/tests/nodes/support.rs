@@ -106,7 +106,9 @@ impl Bed {
         let target = self.read_write(cluster).await?;
         // A gateway that has just started may not listen yet, so wait for a first connection.
         session(&target).await?;
-        let writers = Writers::start(&target, LOAD).await?;
+        // The usual load would leave an emulated leader no time for anything else.
+        let is_in_vm = self.client()?.cluster(cluster).await?.spec.is_in_vm();
+        let writers = Writers::start(&target, if is_in_vm { Load { per_second: 1, ..LOAD } } else { LOAD }).await?;
         writers.all_write_again(Tick::now(), SOON).await?;
         Ok(writers)
     }
