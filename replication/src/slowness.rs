@@ -10,6 +10,10 @@ pub fn set(factor: u32) {
     FACTOR.get_or_init(|| factor);
 }
 
+pub fn is_in_guest() -> bool {
+    FACTOR.get().is_some()
+}
+
 pub fn stretch(limit: Duration) -> Duration {
     FACTOR.get().map_or(limit, |factor| limit.saturating_mul(*factor))
 }

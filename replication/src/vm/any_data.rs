@@ -160,7 +160,7 @@ impl AnyInstance {
             Self::InVm(machine) => machine,
         };
         let (name, target) =
-            (format!("{}-{}", std::process::id(), COPIES.fetch_add(1, Ordering::Relaxed)), into.to_path_buf());
+            (format!("{}/{}", std::process::id(), COPIES.fetch_add(1, Ordering::Relaxed)), into.to_path_buf());
         let (in_guest, half) = (super::wire::copies_of(&machine.config()).join(name), Bytes(pool_free.0 / 2));
         let ask = Ask::CopyRunning { into: in_guest.clone(), pool_free: half };
         machine.call(Call { progress: Some(progress), ..Call::new(Lane::Lasts, ask) }).await?.read::<Done>()??;

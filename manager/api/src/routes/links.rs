@@ -74,6 +74,7 @@ async fn create(
 
 fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Purpose) -> Result<(), Rejected> {
     let (name, is_two_way) = (&cluster.spec.name, purpose == Purpose::TwoWay);
+    cluster.spec.check_not_in_vm("a link")?;
     let why = if !cluster.is_confirmed() && !cluster.is_asleep() {
         format!("cluster {name} has no leader that takes writes; see `pgstead cluster show {name}`")
     } else if let Some(link) = record.links_of(cluster.id).find(|link| link.purpose.moves()) {

@@ -131,7 +131,11 @@ fn check_cgroup(groups: &Groups, member: MemberId, limit: Option<Bytes>) -> Resu
 
 /// Applies the memory limit for single sessions, and returns whether it is in effect.
 async fn limit_sessions(instance: Arc<AnyInstance>, status: MemoryStatus, limit: Option<Bytes>) -> bool {
-    let ensured = instance.ensure_session_memory(limit).await;
+    let ensured = match instance.ensure_session_memory(limit).await {
+        // A microVM that is off has no session.
+        Err(pgstead_replication::InstanceError::NotRunning) => Ok(true),
+        ensured => ensured,
+    };
     status.state().session_error = ensured.as_ref().err().map(|error| chain(error));
     ensured.unwrap_or(false)
 }

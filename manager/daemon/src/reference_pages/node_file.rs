@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
 /// The keys of `node.toml` that are TOML tables. Each has its own section in `node-file.md`.
-const TOML_TABLES: [&str; 9] = ["reserve", "hooks", "pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
+const TOML_TABLES: [&str; 10] = ["vm", "reserve", "hooks", "pool", "dns", "ports", "timing", "gateway", "api", "mesh"];
 
 fn type_name(expected: &str) -> &'static str {
     match expected {

@@ -5,7 +5,9 @@ use crate::instance::connection::process_titles;
 use crate::instance::handle::processes::takes_connections;
 use crate::instance::{Instance, InstanceError};
 use crate::proc;
+use crate::slowness::is_in_guest;
 use pgstead_types::Bytes;
+use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use std::collections::BTreeMap;
 use std::path::Path;
 
@@ -30,6 +32,8 @@ impl Instance {
         let (Some(inherited), Some(present)) = (data_limit(guard.process().pid), data_limit(postmaster.pid)) else {
             return Ok(false);
         };
+        // A guest has less than its member, because the monitor and the guest's own files take a part.
+        let memory = memory.map(|memory| if is_in_guest() { memory.min(calc_guest_memory()) } else { memory });
         let wanted = memory.map_or(inherited, |memory| calc_limit(memory, &self.config().settings).min(inherited));
         if present == wanted {
             return Ok(true);
@@ -61,11 +65,29 @@ impl Instance {
     /// Sets the soft limit, as Postgres' user. Root would need `CAP_SYS_RESOURCE`, which containers lack, and would act on a pid that
     /// Postgres' user has reported.
     async fn set_data_limit(&self, pid: i32, limit: u64) -> Result<(), InstanceError> {
+        // A microVM has no tools beside its image, and its init has every capability.
+        if let Some(pid) = Pid::from_raw(pid).filter(|_| is_in_guest()) {
+            let limits = Rlimit { current: Some(limit).filter(|limit| *limit != u64::MAX), maximum: None };
+            let set = prlimit(Some(pid), Resource::Data, limits);
+            return set
+                .map(drop)
+                .map_err(|error| InstanceError::file("limit a process in", Path::new("/proc"))(error.into()));
+        }
         let limit = if limit == u64::MAX { "unlimited".to_string() } else { limit.to_string() };
         let args = [format!("--pid={pid}"), format!("--data={limit}:")];
         self.config().programs().host_tool("prlimit", args).output().await?;
         Ok(())
     }
+}
+
+/// The guest's memory without its root file system, as it was at the first call. The limit must not follow every line of the log.
+fn calc_guest_memory() -> Bytes {
+    static MEMORY: std::sync::OnceLock<Bytes> = std::sync::OnceLock::new();
+    *MEMORY.get_or_init(|| {
+        let of_files = pgstead_nofollow::statvfs("/").map_or(0, |root| (root.f_blocks - root.f_bfree) * root.f_frsize);
+        let system = rustix::system::sysinfo();
+        Bytes((system.totalram * u64::from(system.mem_unit)).saturating_sub(of_files))
+    })
 }
 
 fn is_critical(title: &str) -> bool {

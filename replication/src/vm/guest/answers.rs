@@ -66,7 +66,12 @@ impl Guest {
             Ask::AdoptData { of, identifier } => to_value(&instance.adopt_data(of, identifier).await),
             Ask::AdoptSeed { of } => to_value(&instance.adopt_seed(of).await),
             Ask::CopyRunning { into, pool_free } => {
-                let made = [&copies_of(&config), &into].map(|it| atomic_files::ensure_directory(it, config.owner()));
+                // Each daemon has a directory of its own there, and an earlier one may have left a copy.
+                let (own, all) = (into.parent().unwrap_or(&into).to_path_buf(), copies_of(&config));
+                if !pgstead_nofollow::exists(&own) {
+                    atomic_files::remove_directory(&all).map_err(|error| error.to_string())?;
+                }
+                let made = [&all, &own, &into].map(|it| atomic_files::ensure_directory(it, config.owner()));
                 made.into_iter().collect::<Result<(), _>>().map_err(|error| error.to_string())?;
                 let copied = instance.copy_running(&into, pool_free, progress).await;
                 if copied.is_err() {

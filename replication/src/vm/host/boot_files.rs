@@ -29,13 +29,8 @@ pub async fn check_host(host: &VmHost, user: RunAs) -> Result<(), String> {
     if !cfg!(target_arch = "x86_64") {
         return Err("microVMs need an x86-64 host".to_string());
     }
-    let kernel = host.kernel.display();
-    let found = fs::metadata(&host.kernel).map_err(|error| format!("[vm] kernel {kernel} cannot be read: {error}"))?;
-    if !found.is_file() || found.permissions().mode() & 0o004 == 0 {
-        return Err(format!("[vm] kernel {kernel} must be a file that every user can read"));
-    }
-    find_modules(&host.modules).map_err(|error| {
-        format!("{}/modules.dep cannot be read: {error}; set modules in [vm]", host.modules.display())
+    check_kernel(&host.kernel).and_then(|()| check_modules(&host.modules)).map_err(|why| {
+        format!("{why}; name a kernel for the guests with `kernel` and `modules` under [vm] in node.toml")
     })?;
     if host.accel == Accel::Kvm {
         let opened = File::options().read(true).write(true).open("/dev/kvm");
@@ -47,6 +42,27 @@ pub async fn check_host(host: &VmHost, user: RunAs) -> Result<(), String> {
         ran.map_err(|error| format!("{tool} does not run ({error}); install the package {package}"))?;
     }
     Ok(())
+}
+
+fn check_kernel(path: &Path) -> Result<(), String> {
+    let (kernel, mut start) = (path.display(), [0; 0x206]);
+    let read = File::open(path).and_then(|file| file.read_exact_at(&mut start, 0).and(file.metadata()));
+    let found = read.map_err(|error| format!("the kernel {kernel} cannot be read: {error}"))?;
+    // A bzImage has the magic number of the x86 boot protocol.
+    match start.starts_with(b"\x7fELF") || start.ends_with(b"HdrS") {
+        false => Err(format!("{kernel} is no Linux kernel for x86-64")),
+        true if found.permissions().mode() & 0o004 == 0 => Err(format!("not every user can read the kernel {kernel}")),
+        true => Ok(()),
+    }
+}
+
+fn check_modules(directory: &Path) -> Result<(), String> {
+    let (read, shown) = (|name| fs::read_to_string(directory.join(name)), directory.display());
+    let listed = read("modules.dep").map_err(|error| format!("{shown}/modules.dep cannot be read: {error}"))?;
+    let listed = (listed + &read("modules.builtin").unwrap_or_default()).replace('-', "_");
+    let needed = ["virtio_mmio", "virtio_blk", "virtio_net", "ext4", "overlay"];
+    let missing = needed.into_iter().find(|name| !listed.contains(&format!("/{name}.ko")));
+    missing.map_or(Ok(()), |name| Err(format!("neither modules.dep nor modules.builtin in {shown} has {name}")))
 }
 
 /// Removes the disks of images for which `is_used` refuses the name of the root directory. A running guest keeps its disk open.
@@ -217,6 +233,18 @@ mod tests {
         let names: Vec<&str> = calc_load_order(listed).iter().filter_map(|file| file.rsplit('/').next()).collect();
         let expected = "virtio.ko virtio_ring.ko virtio_blk.ko virtio-rng.ko jbd2.ko.xz crc16.ko.xz ext4.ko.xz";
         assert_eq!(names.join(" "), expected);
+    }
+
+    #[test]
+    fn a_file_that_is_no_kernel_and_missing_drivers_are_named() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = |name: &str, content: &[u8]| fs::write(directory.path().join(name), content).unwrap();
+        file("kernel", &[7; 4096]);
+        assert!(check_kernel(&directory.path().join("kernel")).unwrap_err().contains("no Linux kernel"));
+        file("modules.dep", b"a/virtio_mmio.ko.xz:\na/virtio_blk.ko:\na/virtio_net.ko:\na/overlay.ko:\n");
+        assert!(check_modules(directory.path()).unwrap_err().ends_with("has ext4"));
+        file("modules.builtin", b"kernel/fs/ext4/ext4.ko\n");
+        assert_eq!(check_modules(directory.path()), Ok(()));
     }
 
     #[test]

@@ -237,8 +237,10 @@ impl Machine {
                 }
                 failure = self.switching.lock().await;
                 let log = crate::run::tail_of(&GuardPaths::under(&self.config().run_dir).server_log);
-                let first = log.rfind("pgstead guest:").or(log.rfind("qemu-system")).unwrap_or(0);
-                format!("has ended or hangs; its log says: {}", &log[first..])
+                let is_telling =
+                    |line: &&str| ["pgstead guest:", "qemu", "Kernel panic"].iter().any(|mark| line.contains(mark));
+                let last = log.lines().rfind(is_telling).or(log.lines().next_back()).unwrap_or_default();
+                format!("cannot boot, or hangs; its log says: {}", last.trim())
             }
             Err(error) => format!("cannot boot: {}", error.with_causes()),
         };

@@ -9,14 +9,16 @@ use std::net::SocketAddrV4;
 use std::path::Path;
 
 pub const PROGRAM: &str = "qemu-system-x86_64";
-/// The part of a member's memory that is left to the monitor itself.
+/// The part of a member's memory that is left to the monitor itself. The host's page tables take 1/128 more.
 const OWN_MEMORY_MIB: u64 = 160;
 /// An emulator also keeps the code that it has translated. It stalls the guest each time this is full.
 const TRANSLATED_MIB: u64 = 256;
+/// With less, the kernel cannot unpack the initramfs of a debug build.
+const GUEST_MIB_MIN: u64 = 608;
 const BACKLOG: i32 = 1024;
 
 /// The guest's kernel makes the monitor exit when it panics, and it panics when pgstead exits.
-const KERNEL_OPTIONS: &str = "console=ttyS0 quiet loglevel=3 panic=-1 reboot=t pci=off noreplace-smp cryptomgr.notests";
+const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=4 panic=-1 reboot=t pci=off noreplace-smp cryptomgr.notests";
 /// An emulator translates code again for each new address, and has no speculation that the kernel must guard against.
 const EMULATED_OPTIONS: &str = "norandmaps mitigations=off init_on_alloc=0 nowatchdog no_timer_check tsc=reliable";
 
@@ -44,7 +46,8 @@ impl Launch<'_> {
                 format!("{EMULATED_OPTIONS} tsc_early_khz={}", measure_tsc_khz()),
             ),
         };
-        let own_mib = OWN_MEMORY_MIB + if host.accel == Accel::Tcg { TRANSLATED_MIB } else { 0 };
+        let own_mib =
+            OWN_MEMORY_MIB + (memory.0 >> 20) / 128 + if host.accel == Accel::Tcg { TRANSLATED_MIB } else { 0 };
         let (postgres, requests, (network, prefix)) = (self.postgres, self.requests, NETWORK);
         let netdev = format!(
             "user,id=net,ipv6=off,net={network}/{prefix},host={ROUTER},dns={NAME_SERVER},\
@@ -56,7 +59,7 @@ impl Launch<'_> {
             ("-accel", accel),
             ("-cpu", processor.to_string()),
             ("-smp", cpus.to_string()),
-            ("-m", (memory.0 >> 20).saturating_sub(own_mib).to_string()),
+            ("-m", (memory.0 >> 20).saturating_sub(own_mib).max(GUEST_MIB_MIN).to_string()),
             ("-sandbox", "on,obsolete=deny,elevateprivileges=deny,spawn=deny".to_string()),
             ("-display", "none".to_string()),
             // The guard writes the monitor's output to the member's server log.

@@ -52,7 +52,7 @@ mod long {
         }
         let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
         bed.expect_refusal("cluster create app --runtime vm", "image").await?;
-        bed.run_command(&format!("cluster create app --members 1 {IN_VM}")).await?;
+        bed.run_command(&format!("cluster create app --members 1 --memory 768MB {IN_VM}")).await?;
         bed.sql("app", "CREATE TABLE t (id int PRIMARY KEY)").await?;
         bed.expect_refusal("cluster update app --runtime container", "microVM").await?;
 
@@ -80,6 +80,18 @@ mod long {
         bed.run_command(&format!("cluster update app --egress 127.0.0.1:{port}")).await?;
         bed.wait_for("the named destination is admitted", SOON, async || dials("127.0.0.1", "timeout expired").await)
             .await?;
+
+        let is_limited = async || {
+            let limits = bed.shell_in("app", 1, "cat /proc/self/limits").await.map_err(|error| error.to_string())?;
+            limits
+                .lines()
+                .find(|line| line.starts_with("Max data size") && line.matches("unlimited").count() == 1)
+                .map(drop)
+                .ok_or(limits.clone())
+        };
+        bed.wait_for("sessions have a limit of memory", SOON, is_limited).await?;
+        let said = format!("{:?}", superuser.batch_execute("SELECT length(repeat(repeat('x', 1000000), 450))").await);
+        ensure!(said.contains("out of memory"), "{said}");
 
         let before = flushes(&bed).await?;
         for id in 1..=5 {
