@@ -18,7 +18,7 @@ const GUEST_MIB_MIN: u64 = 608;
 const BACKLOG: i32 = 1024;
 
 /// The guest's kernel makes the monitor exit when it panics, and it panics when pgstead exits.
-const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=4 panic=-1 reboot=t pci=off noreplace-smp cryptomgr.notests";
+const KERNEL_OPTIONS: &str = "console=ttyS0 loglevel=4 panic=-1 reboot=t pci=off initcall_blacklist=pci_arch_init noreplace-smp cryptomgr.notests";
 /// An emulator translates code again for each new address, and has no speculation that the kernel must guard against.
 const EMULATED_OPTIONS: &str = "norandmaps mitigations=off init_on_alloc=0 nowatchdog no_timer_check tsc=reliable";
 

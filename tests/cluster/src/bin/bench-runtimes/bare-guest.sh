@@ -10,7 +10,7 @@ cd "$2/files"
 debugfs -R 'dump /usr/bin/busybox busybox' "$vm_root/root.img" 2>/dev/null
 chmod 755 busybox
 count=10
-for name in virtio virtio_ring virtio_mmio virtio_blk failover net_failover virtio_net virtio-rng crc32c_generic crc16 mbcache jbd2 ext4 overlay; do
+for name in virtio_ring virtio virtio_mmio virtio_blk failover net_failover virtio_net virtio-rng crc32c_generic crc16 mbcache jbd2 ext4 overlay; do
     find "$vm_root/modules" -name "$name.ko" -exec cp {} "modules/$((count += 1)).ko" \;
 done
 cat >init <<END

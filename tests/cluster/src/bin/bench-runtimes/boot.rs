@@ -11,8 +11,9 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(300);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// QEMU repeats a connection that its guest has missed only after seconds, so a client begins a new one this often.
-const CONNECT_EVERY: Duration = Duration::from_millis(250);
+/// QEMU repeats a connection that its guest has missed only after seconds, so a client begins a new one this often. More
+/// logins would slow an emulated guest down.
+const CONNECT_EVERY: Duration = Duration::from_secs(1);
 
 pub async fn bench(rounds: usize) -> anyhow::Result<()> {
     let bed = Testbed::start_with(Setup { nodes: 1, config: vm_table(), ..Setup::default() }).await?;
@@ -95,7 +96,7 @@ async fn measure_ms<T>(directory: &Path, query: impl AsyncFn() -> Option<T>) -> 
         let mut next = tokio::time::interval(CONNECT_EVERY);
         loop {
             tokio::select! {
-                _ = next.tick() => attempts.push(tokio::time::timeout(Duration::from_secs(3), query())),
+                _ = next.tick() => attempts.push(tokio::time::timeout(Duration::from_secs(5), query())),
                 Some(Ok(Some(_))) = futures::StreamExt::next(&mut attempts) => return Tick::now().since(begun).as_secs_f64() * 1000.0,
             }
         }
