@@ -3,6 +3,7 @@
 
 use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
 use std::io;
+use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
@@ -43,7 +44,7 @@ pub fn read_tsc() -> u64 {
 
 /// Grows the mounted ext4 that `directory` is on to this number of blocks.
 #[expect(unsafe_code, reason = "rustix has no safe form of this ioctl")]
-pub fn resize_ext4(directory: &std::fs::File, blocks: u64) -> io::Result<()> {
+pub fn resize_ext4(directory: impl AsFd, blocks: u64) -> io::Result<()> {
     use rustix::ioctl::{Opcode, Setter, ioctl, opcode};
     const EXT4_IOC_RESIZE_FS: Opcode = opcode::write::<u64>(b'f', 16);
     // SAFETY: this opcode only reads the `u64` that it is given.

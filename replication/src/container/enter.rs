@@ -6,6 +6,7 @@ use crate::{run, sys};
 use rustix::process::{Gid, Uid};
 use rustix::thread::{self, CapabilitySet, CapabilitySets};
 use std::ffi::OsString;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -22,10 +23,10 @@ pub fn enter(description: &str) -> Result<Confinement, EnterError> {
     let kvm = confinement
         .container
         .has_kvm
-        .then(|| rustix::fs::stat("/dev/kvm"))
+        .then(|| pgstead_nofollow::metadata("/dev/kvm"))
         .transpose()
         .map_err(cannot("use /dev/kvm"))?;
-    let groups = Vec::from_iter(kvm.map(|device| Gid::from_raw(device.st_gid)).filter(|group| !group.is_root()));
+    let groups = Vec::from_iter(kvm.map(|device| Gid::from_raw(device.gid())).filter(|group| !group.is_root()));
     thread::set_thread_groups(&groups)
         .and_then(|()| thread::set_thread_res_gid(gid, gid, gid))
         .and_then(|()| thread::set_thread_res_uid(uid, uid, uid))

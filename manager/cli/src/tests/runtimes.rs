@@ -103,7 +103,7 @@ async fn an_upgrade_takes_its_version_from_the_image() {
 fn wrong_runtimes_and_destinations_are_refused() {
     let parse = |line: &str| Line::try_parse_from(["pgstead", "cluster"].into_iter().chain(line.split(' ')));
     for (line, says) in [
-        ("create a --runtime vm", "expected process or container"),
+        ("create a --runtime docker", "expected process, container or vm"),
         ("update a --egress db,none", "none cannot go with"),
         ("restore a b --egress 10.0.0", "is no destination"),
         ("upgrade a --image gis --undo", "cannot be used with"),

@@ -89,7 +89,7 @@ pub fn grow_to(size: Bytes) -> io::Result<()> {
     let wanted = size.0.min(disk_bytes) / 4096;
     // The file system drops a last group of blocks that is too small, so it may stay a little below the size.
     if wanted > present + 1024 {
-        crate::sys::resize_ext4(&File::open(DATA_MOUNT)?, wanted)?;
+        crate::sys::resize_ext4(File::open(DATA_MOUNT)?, wanted)?;
     }
     Ok(())
 }
