@@ -18,6 +18,8 @@ use std::fmt::Display;
 
 /// The report must stay readable.
 const DRILLS_MAX: usize = 200;
+/// An emulated guest commits a few dozen times a second at most. At that load, it hardly serves a rewind.
+const EMULATED_PER_SECOND: u32 = 1;
 
 pub struct Admitted {
     pub drill: Drill,
@@ -65,6 +67,10 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
             containers::choose(&mut drill.spec, args.runtime, args.image_file.as_deref())
                 .map_err(|why| refusal(asked, why))?;
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
+            if containers::is_emulated(&drill.spec) {
+                drill.per_second = EMULATED_PER_SECOND;
+                say(&drill, "warning: this machine has no /dev/kvm, so each client sends only one statement a second");
+            }
         }
         all.push(drill);
     }

@@ -29,6 +29,11 @@ pub fn choose(spec: &mut ClusterSpec, runtime: Option<Runtime>, archive: Option<
     spec.check().map_err(|error| error.to_string())
 }
 
+/// True if QEMU will emulate the processors of a throwaway cluster's microVMs.
+pub fn is_emulated(spec: &ClusterSpec) -> bool {
+    spec.is_in_vm() && !Path::new("/dev/kvm").exists()
+}
+
 /// Why this machine cannot run the drill's containers.
 pub fn unsupported(drill: &Drill) -> Option<String> {
     let why = match () {

@@ -154,11 +154,12 @@ impl Throwaway {
             spec.repositories.insert(REPOSITORY.into());
         }
         let accepted = match &self.source {
-            Some(source) => source.import(deployment, spec).await?,
+            Some(source) => source.import(deployment, spec.clone()).await?,
             None => deployment.api.create_cluster(&spec).await?,
         };
-        deployment.finish(accepted, 2 * STEP_TIME).await?;
-        let scene = wait_for("it is healthy", STEP_TIME, async || deployment.healthy_scene().await).await?;
+        let step_time = if containers::is_emulated(&spec) { 4 * STEP_TIME } else { STEP_TIME };
+        deployment.finish(accepted, 2 * step_time).await?;
+        let scene = wait_for("it is healthy", step_time, async || deployment.healthy_scene().await).await?;
         // Zones differ in size, and each run is to lose the same one.
         let hits_area = drill
             .faults
@@ -171,7 +172,7 @@ impl Throwaway {
             deployment.switch_over(Some(first.name.clone())).await?;
         }
         if drill.has(Action::needs_repository) {
-            deployment.wait_restorable(WallTime(0), STEP_TIME).await?;
+            deployment.wait_restorable(WallTime(0), step_time).await?;
         }
         Ok(())
     }

@@ -349,10 +349,11 @@ impl Testbed {
             }
         };
         let what = format!("cluster {} is created", spec.name);
-        if let Err(why) = self.wait_for(&what, CREATE_TIME, ended).await? {
+        let deadline = if spec.is_in_vm() { 4 * CREATE_TIME } else { CREATE_TIME };
+        if let Err(why) = self.wait_for(&what, deadline, ended).await? {
             bail!("{what}: {why}");
         }
-        self.wait_healthy(&spec.name, CREATE_TIME).await
+        self.wait_healthy(&spec.name, deadline).await
     }
 
     /// Waits until the cluster is healthy, every expected standby is in the sync set, and no member has a step in progress.

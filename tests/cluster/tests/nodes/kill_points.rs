@@ -9,9 +9,9 @@ use anyhow::{Context, bail, ensure};
 use pgstead_api::client::ClientError;
 use pgstead_api::view::{ClusterView, Health, Phase};
 use pgstead_api::{Code, ForkCluster, RollBackBody, SpecChange};
-use pgstead_cluster_tests::{Process, Setup, Target, Testbed, until};
+use pgstead_cluster_tests::{Process, Setup, Target, Testbed, test_runtime, until};
 use pgstead_types::Step;
-use pgstead_types::spec::{Cascade, ClusterSpec};
+use pgstead_types::spec::{Cascade, ClusterSpec, Runtime};
 use rustix::process::Signal;
 use std::fs;
 use std::path::Path;
@@ -420,13 +420,13 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     let others = bed.others(leader);
     let session = crate::support::session(&bed.direct("app").await?).await?;
     session.batch_execute("create table ahead (text text); insert into ahead values ('x')").await?;
+    let watcher = crate::support::session(&bed.direct("app").await?).await?;
     bed.wait_healthy("app", LATER).await?;
     for other in &others {
         bed.kill_node(*other)?;
     }
-    // No other client deletes rows, so a process title with "DELETE waiting" identifies this statement.
     let delete = tokio::spawn(async move { session.execute("delete from ahead", &[]).await });
-    bed.wait_for("the leader's log has grown", SOON, async || waits_for_standbys(&bed, leader)).await?;
+    bed.wait_for("the leader's log has grown", SOON, async || delete_waits_for_standbys(&watcher).await).await?;
     bed.kill_node(leader)?;
     ensure!(delete.await?.is_err(), "a commit was acknowledged that no standby had");
     let mut daemons = CrashingDaemons::begin_with(&mut bed, Operation::Divergence, &others)?;
@@ -440,8 +440,12 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     let standby = bed.others(leader)[0];
     bed.kill_node(standby)?;
     let pool = bed.node(standby).data_dir().join("pools/default");
+    let is_in_vm = test_runtime() == Some(Runtime::Vm);
     for volume in fs::read_dir(&pool)?.flatten().map(|entry| entry.path()) {
-        fs::remove_dir_all(volume.join("data/pgdata"))?;
+        match is_in_vm {
+            true => fs::remove_file(volume.join("data/vm.disk"))?,
+            false => fs::remove_dir_all(volume.join("data/pgdata"))?,
+        }
     }
     // The standby that lost its data leaves the sync set before its base backup, and that restarts the leader. Get this restart over with
     // first, by making the standby's daemon abort just before the base backup.
@@ -451,17 +455,9 @@ async fn a_member_is_rewound_or_rebuilt_though_daemons_die_at_every_step() -> an
     if let Err((passed, seen)) = ended.await {
         bail!("after {passed:?} no copy was about to begin: {seen}\n{}", bed.describe().await);
     }
-    // `pg_basebackup` starts with a checkpoint on the leader. With the checkpointer stopped, the backup cannot finish before its node is
-    // killed.
-    let leader = bed.leader_node("app").await?;
-    let checkpointer = bed.processes(leader).into_iter().find(|process| process.role() == "checkpointer");
-    let checkpointer = checkpointer.with_context(|| format!("node {leader} leads without a checkpointer"))?;
-    ensure!(checkpointer.signal(Signal::STOP), "{checkpointer} had ended before");
-    bed.start_daemon(standby)?;
-    copy_begins(&bed, standby).await?;
-    bed.kill_node(standby)?;
-    if !checkpointer.signal(Signal::CONT) {
-        bail!("{checkpointer} ended while it was stopped\n{}", bed.describe().await);
+    match is_in_vm {
+        true => interrupt_copy_in_guest(&mut bed, standby).await?,
+        false => interrupt_copy(&mut bed, standby).await?,
     }
     let daemons = CrashingDaemons::begin_with(&mut bed, Operation::InterruptedCopy, &[standby])?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
@@ -555,14 +551,43 @@ async fn a_rollback_finishes_though_daemons_die_while_they_hold_clients() -> any
     Ok(())
 }
 
-/// Succeeds if a process title on the leader shows a DELETE that waits for a synchronous standby.
-fn waits_for_standbys(bed: &Testbed, leader: usize) -> Result<(), String> {
-    let titles: Vec<String> =
-        bed.processes(leader).into_iter().filter_map(|one| one.words.into_iter().next()).collect();
-    if titles.iter().any(|title| title.contains("DELETE waiting for")) {
-        return Ok(());
+async fn delete_waits_for_standbys(watcher: &tokio_postgres::Client) -> Result<(), String> {
+    let waiting = "select from pg_stat_activity where query = 'delete from ahead' and wait_event = 'SyncRep'";
+    let rows = watcher.query(waiting, &[]).await.map_err(|error| error.to_string())?;
+    if rows.is_empty() { Err("it does not wait yet".to_string()) } else { Ok(()) }
+}
+
+/// Starts a standby's daemon, and kills its node during the base backup.
+async fn interrupt_copy(bed: &mut Bed, standby: usize) -> anyhow::Result<()> {
+    // `pg_basebackup` starts with a checkpoint on the leader. With the checkpointer stopped, the backup cannot finish before its node is
+    // killed.
+    let leader = bed.leader_node("app").await?;
+    let checkpointer = bed.processes(leader).into_iter().find(|process| process.role() == "checkpointer");
+    let checkpointer = checkpointer.with_context(|| format!("node {leader} leads without a checkpointer"))?;
+    ensure!(checkpointer.signal(Signal::STOP), "{checkpointer} had ended before");
+    bed.start_daemon(standby)?;
+    copy_begins(bed, standby).await?;
+    bed.kill_node(standby)?;
+    if !checkpointer.signal(Signal::CONT) {
+        bail!("{checkpointer} ended while it was stopped\n{}", bed.describe().await);
     }
-    Err(format!("{titles:?}"))
+    Ok(())
+}
+
+/// The host sees no process of a guest, so this goes by the progress that the member reports.
+async fn interrupt_copy_in_guest(bed: &mut Bed, standby: usize) -> anyhow::Result<()> {
+    bed.start_daemon(standby)?;
+    let client = bed.client()?;
+    let is_midway = async || {
+        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
+        let mut steps = view.members.iter().filter_map(|member| member.observed.as_ref()?.working.as_ref());
+        steps
+            .any(|working| working.step == "clone" && working.percent >= Some(50))
+            .then_some(())
+            .ok_or(view.why.clone())
+    };
+    bed.wait_for("half of the copy is made", LATER, is_midway).await?;
+    bed.kill_node(standby).map(drop)
 }
 
 async fn copy_begins(bed: &Testbed, number: usize) -> anyhow::Result<()> {

@@ -22,6 +22,8 @@ async fn passes(name: &str, had_effect: impl Fn(&Value) -> bool) -> anyhow::Resu
         let ([kernel, modules], image) = (vm_kernel_and_modules(), test_image("official"));
         let files = [("vm-kernel", kernel), ("vm-modules", modules), ("image-file", image)];
         options.extend(files.map(|(option, path)| format!("--{option}={}", path.display())));
+        // An emulated guest needs minutes for a rewind or a restore.
+        options.extend(["write_gap=5m", "recovery=20m", "restore=20m"].map(|limit| format!("--expect={limit}")));
     }
     if name == "major-upgrade" {
         for version in [Pinned::V15, Pinned::V17] {
