@@ -35,7 +35,7 @@ test: ## Run the unit tests, the simulation, and real Postgres under real faults
 	@scripts/test.sh quick $(LOCKED)
 
 .PHONY: test-slow
-test-slow: ## Run the tests in the virtual machine, four drills, and the tests on a newer Postgres
+test-slow: ## Run the tests in the virtual machine, three drills, and the tests on a newer Postgres
 	@scripts/setup.sh build postgres test vm pinned
 	@scripts/test.sh slow $(LOCKED)
 
