@@ -265,13 +265,16 @@ fn keep_end(stderr_tail: &mut String, more: &str) {
 
 /// The last lines of a log file, for an error message.
 pub fn tail_of(log: &Path) -> String {
-    const TAIL_BYTES: u64 = 2000;
+    read_last(log, 2000)
+}
+
+pub(crate) fn read_last(log: &Path, bytes_max: u64) -> String {
     let read = || -> io::Result<String> {
         let mut file = fs::open(log)?;
-        let start = file.metadata()?.len().saturating_sub(TAIL_BYTES);
+        let start = file.metadata()?.len().saturating_sub(bytes_max);
         file.seek(SeekFrom::Start(start))?;
         let mut bytes = Vec::new();
-        file.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+        file.take(bytes_max).read_to_end(&mut bytes)?;
         Ok(String::from_utf8_lossy(&bytes).trim().to_string())
     };
     read().unwrap_or_else(|error| format!("(no log: {error})"))

@@ -4,7 +4,7 @@
 use super::files::GuestFiles;
 use super::link::{Answer, Call, Contact, Lane, Link};
 use super::monitor::{self, Launch};
-use super::{boot_files, data_disk, superuser_socket};
+use super::{boot_files, data_disk, last_words, superuser_socket};
 use crate::atomic_files::{self, Survives};
 use crate::container::{Container, ImageRoot};
 use crate::guard::{GuardEvent, GuardLaunch, GuardPaths};
@@ -230,17 +230,18 @@ impl Machine {
         let why = match link {
             Ok(link) => {
                 drop(failure);
-                let _work = link.begin_work();
+                let (_work, was_up) = (link.begin_work(), link.contact() != Contact::Awaited);
                 if link.await_contact(|now| matches!(now, Contact::Answers | Contact::Ended)).await == Contact::Answers
                 {
                     return Ok(());
                 }
+                let said = last_words::read(&GuardPaths::under(&self.config().run_dir).server_log);
+                // No boot has failed, so the next attempt boots at once.
+                if was_up {
+                    return Err(failed(format!("has ended; its log says: {said}")));
+                }
                 failure = self.switching.lock().await;
-                let log = crate::run::tail_of(&GuardPaths::under(&self.config().run_dir).server_log);
-                let is_telling =
-                    |line: &&str| ["pgstead guest:", "qemu", "Kernel panic"].iter().any(|mark| line.contains(mark));
-                let last = log.lines().rfind(is_telling).or(log.lines().next_back()).unwrap_or_default();
-                format!("cannot boot, or hangs; its log says: {}", last.trim())
+                format!("cannot boot, or hangs; its log says: {said}")
             }
             Err(error) => format!("cannot boot: {}", error.with_causes()),
         };
