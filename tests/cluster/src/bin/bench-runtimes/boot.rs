@@ -97,7 +97,10 @@ async fn measure_ms<T>(directory: &Path, query: impl AsyncFn() -> Option<T>) -> 
         loop {
             tokio::select! {
                 _ = next.tick() => attempts.push(tokio::time::timeout(Duration::from_secs(5), query())),
-                Some(Ok(Some(_))) = futures::StreamExt::next(&mut attempts) => return Tick::now().since(begun).as_secs_f64() * 1000.0,
+                // A pattern that refused a failed attempt would leave all others unpolled until the next tick.
+                Some(ended) = futures::StreamExt::next(&mut attempts) => if let Ok(Some(_)) = ended {
+                    return Tick::now().since(begun).as_secs_f64() * 1000.0;
+                },
             }
         }
     };
