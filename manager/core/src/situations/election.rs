@@ -17,6 +17,8 @@ use std::collections::BTreeSet;
 
 /// A leader that is to lead again after its restart gets this many times `preferred_patience` to promise.
 const RESTART_PATIENCE: u32 = 5;
+/// The same for a leader that restarts to change its sync set before its epoch is confirmed. No client is served either way.
+const UNCONFIRMED_PATIENCE: u32 = 60;
 
 fn promises(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Promises {
     let fetching = fetch_wal::under_way(cluster, observed, policy, memory);
@@ -213,10 +215,12 @@ fn worth_waiting(
         Presence::Doubtful { until } if named(&member.current()) => Some(until),
         _ => None,
     });
-    let leads_again = matches!(reason, EpochReason::Restart | EpochReason::Woken)
-        && preferred == suspect
-        && reachable.iter().any(is_preferred);
-    let until = if leads_again {
+    let is_restarting = preferred == suspect && reachable.iter().any(is_preferred);
+    let until = if is_restarting && reason == EpochReason::SyncSetChange && cluster.configs.len() > 1 {
+        // The diverged member that is to leave the set could be elected instead. The leader would then have diverged in its turn, and two
+        // members that restart slowly would replace each other forever.
+        since + policy.preferred_patience * UNCONFIRMED_PATIENCE
+    } else if is_restarting && matches!(reason, EpochReason::Restart | EpochReason::Woken) {
         // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE
     } else if reachable.iter().any(|incarnation| is_preferred(incarnation) || (same_again && awaited(incarnation))) {

@@ -69,6 +69,24 @@ fn a_standby_that_is_about_to_answer_is_preferred_to_the_failed_leader() {
 }
 
 #[test]
+fn an_unconfirmed_leader_that_restarts_slowly_is_not_replaced_by_the_member_that_is_to_leave_its_set() {
+    let electing = || {
+        let world = world().leader("a").standby("b", lag(0)).chosen("b", set(&["a"], 1)).down("b", None);
+        let world = world.electing(EpochReason::SyncSetChange, Some("b")).recorded(|record| record.epoch = Epoch(3));
+        let mut world = world.promised("a", 3, at(2, END + 50));
+        assert_eq!(world.findings(), ["promises_arriving"]);
+        world.later(Duration::from_secs(40))
+    };
+    let chosen = |mut world: World| match world.decide().change {
+        Some(ClusterChange::Choose { leader, .. }) => Some(leader.member),
+        _ => None,
+    };
+    assert_eq!(chosen(electing()), None);
+    assert_eq!(chosen(electing().promised("b", 3, at(3, END + 100))), Some(member("b")));
+    assert_eq!(chosen(electing().later(Duration::from_secs(90))), Some(member("a")), "the wait has an end");
+}
+
+#[test]
 fn a_switchover_that_left_its_leader_where_it_was_has_failed() {
     let world = three().switchover("a", "c", true).recorded(|record| {
         record.epoch = Epoch(2);
