@@ -574,7 +574,8 @@ async fn interrupt_copy(bed: &mut Bed, standby: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The host sees no process of a guest, so this goes by the progress that the member reports.
+/// Starts a standby's daemon, and kills its node when `pg_basebackup` reports half of the base backup as copied. The test cannot stop the
+/// leader's checkpointer here, because that runs inside a microVM.
 async fn interrupt_copy_in_guest(bed: &mut Bed, standby: usize) -> anyhow::Result<()> {
     bed.start_daemon(standby)?;
     let client = bed.client()?;
