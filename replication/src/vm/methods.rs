@@ -102,7 +102,7 @@ methods! {
 
     // The configuration.
     Asks overrides() now -> Option<Overrides>;
-    Asks forget_overrides() now -> Done;
+    Asks forget_overrides(saved: ref Overrides) now -> Done;
     Asks client_rule_errors() now -> BTreeSet<String>;
     Asks has_loaded_config() now -> bool;
     Asks has_loaded_certificates() now -> bool;

@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod alter_system;
 mod client_certificates;
 mod client_rules;
 mod copy_wal;

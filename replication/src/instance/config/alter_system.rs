@@ -7,14 +7,18 @@ use crate::instance::connection::local_sql::Sql;
 use crate::instance::disk::blocking_io::on_disk;
 use crate::instance::handle::applied_config::{Applied, SyncNames};
 use crate::instance::{Instance, InstanceError};
+use crate::user::RunAs;
 use pgstead_types::settings::Overrides;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
+use std::path::Path;
 use std::sync::PoisonError;
 
 /// The file that `ALTER SYSTEM` writes, in the data directory.
-pub(crate) const AUTO_CONF: &str = "postgresql.auto.conf";
+const AUTO_CONF: &str = "postgresql.auto.conf";
+/// Holds the file until its names are saved. Base backups leave out files with this prefix.
+const SET_ASIDE: &str = "pgsql_tmp.auto.conf";
 
 const SYNC_NAMES: &str = "synchronous_standby_names";
 
@@ -45,6 +49,37 @@ fn names_in(text: &str) -> BTreeSet<String> {
     text.lines().map(name).filter(|name| !name.is_empty()).collect()
 }
 
+/// The names of the settings in a file, or `None` if the file is empty or missing.
+fn names_in_file(path: &Path) -> Option<BTreeSet<String>> {
+    match atomic_files::read_plain(path) {
+        Ok(bytes) if bytes.is_empty() => None,
+        Ok(bytes) => Some(names_in(&String::from_utf8_lossy(&bytes))),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        // The file is unreadable, for example because it is a symlink. Postgres follows symlinks, so any setting may have been overridden.
+        Err(_) => Some(BTreeSet::new()),
+    }
+}
+
+/// Moves `postgresql.auto.conf` away unless it is empty, and returns its names. `ALTER SYSTEM` may replace the file at any moment, so only
+/// a file that has been moved is known to be the one that was read.
+fn set_aside(data_dir: &Path) -> io::Result<Option<BTreeSet<String>>> {
+    let (path, aside) = (data_dir.join(AUTO_CONF), data_dir.join(SET_ASIDE));
+    if names_in_file(&aside).is_none() && names_in_file(&path).is_some() {
+        pgstead_nofollow::rename(&path, &aside)?;
+    }
+    Ok(names_in_file(&aside))
+}
+
+/// Removes what was set aside. An empty `postgresql.auto.conf` takes its old place, unless `ALTER SYSTEM` has written a new one.
+fn discard(data_dir: &Path, owner: RunAs) -> io::Result<()> {
+    let aside = data_dir.join(SET_ASIDE);
+    atomic_files::replace(&aside, b"", owner, Survives::Processes)?;
+    match pgstead_nofollow::hard_link(&aside, data_dir.join(AUTO_CONF)) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+        _ => atomic_files::remove(&aside).map(drop),
+    }
+}
+
 /// True if overriding the named settings can change when a commit is acknowledged. An empty list means that any setting may have been set
 /// and reset. `synchronous_commit` counts because older pgstead builds did not fix its value on the postmaster's command line.
 fn affect_commits(names: &BTreeSet<String>) -> bool {
@@ -56,27 +91,21 @@ impl Instance {
     /// Empties `postgresql.auto.conf`, and keeps its names for [`Instance::overrides`]. Afterwards the configuration counts as
     /// not loaded, so the next steps reload it.
     pub async fn remove_overrides(&self, server: Server) -> Result<(), InstanceError> {
-        let config = self.config();
-        let (path, owner) = (config.data_dir.join(AUTO_CONF), config.owner());
-        let found = on_disk("empty", &path.clone(), move || {
-            let bytes = match atomic_files::read_plain(&path) {
-                Ok(bytes) if bytes.is_empty() => return Ok(None),
-                Ok(bytes) => bytes,
-                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-                // `postgresql.auto.conf` is unreadable, for example because it is a symlink. Postgres follows symlinks, so assume that any
-                // setting may have been overridden.
-                Err(_) => Vec::new(),
-            };
-            atomic_files::replace(&path, b"", owner, Survives::Processes)?;
-            Ok(Some(names_in(&String::from_utf8_lossy(&bytes))))
-        })
-        .await?;
-        match found {
+        let _removing = self.removing_overrides.lock().await;
+        let (data_dir, owner) = (self.config().data_dir.clone(), self.config().owner());
+        let path = data_dir.join(AUTO_CONF);
+        // The first round may only find what an interrupted call has set aside.
+        for _ in 0..2 {
+            let (taken_in, emptied_in) = (data_dir.clone(), data_dir.clone());
+            let Some(names) = on_disk("empty", &path, move || set_aside(&taken_in)).await? else { break };
             // While Postgres is stopped, a `postgresql.auto.conf` with only comments is no override, because `initdb` leaves such a file.
             // Every start of Postgres empties the file.
-            Some(names) if server == Server::Running || !names.is_empty() => self.note_overrides(names),
-            _ => Ok(()),
+            if server == Server::Running || !names.is_empty() {
+                self.note_overrides(names)?;
+            }
+            on_disk("empty", &path, move || discard(&emptied_in, owner)).await?;
         }
+        Ok(())
     }
 
     /// The `ALTER SYSTEM` settings that pgstead has removed since the last call of [`Instance::forget_overrides`].
@@ -84,9 +113,9 @@ impl Instance {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner).overrides.clone()
     }
 
-    /// Clears the list of removed `ALTER SYSTEM` settings, after the caller has saved that list.
-    pub fn forget_overrides(&self) -> Result<(), InstanceError> {
-        self.change_applied(|applied| applied.overrides = None)
+    /// Clears the list of removed `ALTER SYSTEM` settings, after the caller has saved that list. A list that has grown since then stays.
+    pub fn forget_overrides(&self, saved: &Overrides) -> Result<(), InstanceError> {
+        self.change_applied(|applied| drop(applied.overrides.take_if(|listed| listed == saved)))
     }
 
     fn note_overrides(&self, names: BTreeSet<String>) -> Result<(), InstanceError> {
@@ -140,6 +169,21 @@ mod tests {
         let names = names_in("# Do not edit\nwork_mem = '9MB'\n  Primary_Conninfo 'password=secret'\n\na.b=1\n");
         assert_eq!(Vec::from_iter(&names), ["a.b", "primary_conninfo", "work_mem"]);
         assert!(!affect_commits(&names));
+    }
+
+    #[test]
+    fn a_file_that_is_written_after_another_was_set_aside_is_found_too() {
+        let data = tempfile::tempdir().unwrap();
+        let (path, owner) = (data.path().join(AUTO_CONF), RunAs::myself());
+        pgstead_nofollow::write(&path, "work_mem = '9MB'\n").unwrap();
+        assert_eq!(set_aside(data.path()).unwrap(), Some(names_in("work_mem")));
+        pgstead_nofollow::write(&path, "jit = off\n").unwrap();
+        for name in ["work_mem", "jit"] {
+            assert_eq!(set_aside(data.path()).unwrap(), Some(names_in(name)));
+            discard(data.path(), owner).unwrap();
+        }
+        assert_eq!(set_aside(data.path()).unwrap(), None);
+        assert_eq!(pgstead_nofollow::read(&path).unwrap(), b"");
     }
 
     #[test]

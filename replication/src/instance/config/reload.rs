@@ -1,6 +1,6 @@
 //! Writes the configuration files, signals the postmaster, and verifies that new backends use the new configuration.
 
-use super::alter_system::{AUTO_CONF, Server};
+use super::alter_system::Server;
 use super::certificate_check::check_shown_certificate;
 use super::postgresql_conf::{conf_path, render_conf};
 use super::{ldap_client, pg_hba};
@@ -44,9 +44,7 @@ impl Instance {
             write("pg_hba.conf", pg_hba::render_hba(&pg_hba::Rules::of(&config, &applied)).as_bytes())?;
             write("pg_ident.conf", pg_hba::render_ident(&local_users, applied.wanted.admitted.as_ref()).as_bytes())?;
             // Write `postgresql.conf` last, so that a backend with its generation also has the new `pg_hba.conf` and `pg_ident.conf`.
-            write("postgresql.conf", render_conf(&config, &applied).as_bytes())?;
-            // Empty `postgresql.auto.conf`, because settings from `ALTER SYSTEM` would override `postgresql.conf`.
-            atomic_files::ensure(&config.data_dir.join(AUTO_CONF), b"", owner, Survives::Processes)
+            write("postgresql.conf", render_conf(&config, &applied).as_bytes())
         })
         .await
     }
@@ -59,8 +57,7 @@ impl Instance {
         forget_seen: bool,
     ) -> Result<Applied, InstanceError> {
         let config = self.config();
-        // Writing the configuration files empties `postgresql.auto.conf`, so first record its `ALTER SYSTEM` settings for the daemon's
-        // report.
+        // Settings from `ALTER SYSTEM` would override `postgresql.conf`.
         self.remove_overrides(if forget_seen { Server::Stopped } else { Server::Running }).await?;
         let (may_have_copies, leads) = (may_have_copies(&self.config()), was_promoted(&self.config()));
         let applied = {

@@ -21,6 +21,8 @@ pub struct Instance {
     pub(crate) applied: Mutex<Applied>,
     /// Held during a change of Postgres' configuration, so that only one runs at a time.
     pub(crate) changing: tokio::sync::Mutex<()>,
+    /// Held while `postgresql.auto.conf` is emptied, which the daemon's checks also do during a change.
+    pub(crate) removing_overrides: tokio::sync::Mutex<()>,
     /// The superuser connection that stays open between calls. See [`Instance::query_kept`].
     pub(crate) kept: tokio::sync::Mutex<Option<local_sql::Sql>>,
     /// Held while a session for watching exists. See [`Instance::watch`].
@@ -68,6 +70,7 @@ impl Instance {
             events: broadcast::Sender::new(64),
             applied: Mutex::new(applied),
             changing: tokio::sync::Mutex::new(()),
+            removing_overrides: tokio::sync::Mutex::new(()),
             kept: tokio::sync::Mutex::new(None),
             watching: Arc::default(),
             checkpointing: tokio::sync::Mutex::new(None),

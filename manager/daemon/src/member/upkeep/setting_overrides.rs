@@ -31,12 +31,12 @@ pub async fn observe(
     };
     // A microVM may have sent any number of names.
     let (sent, mut found) = (found, Overrides::default());
-    found.merge(sent);
+    found.merge(sent.clone());
     tracing::warn!(cluster = %cluster.spec.name, %member, settings = %found.listed(), "removed settings that are not in the spec");
     let next = numbered(notes.get().overrides.as_ref(), recorded, found);
     let saved = notes.change(|noted| noted.overrides = Some(next.clone())).map_err(|error| error.to_string());
     let forgotten = match saved {
-        Ok(()) => instance.forget_overrides().await.map_err(|error| chain(&error)),
+        Ok(()) => instance.forget_overrides(&sent).await.map_err(|error| chain(&error)),
         failed => failed,
     };
     if let Err(error) = forgotten {
