@@ -47,7 +47,7 @@ pub fn decide_while_serving(
         }
         return Next::refuse(context.finding(Finding::error(
             "foreign_data",
-            format!("the data directory of {} is not its own and is left untouched: {why}", context.member.name),
+            format!("the data directory of {} cannot be used and is left untouched: {why}", context.member.name),
         )));
     }
     if let Some(waits) = stale_order(&context) {
@@ -112,7 +112,7 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
             let name = &context.member.name;
             return Next::refuse(context.finding(Finding::error(
                 "foreign_data",
-                format!("{name} has left the cluster; its data directory is not its own and is left untouched: {why}"),
+                format!("{name} has left the cluster; its data directory cannot be used and is left untouched: {why}"),
             )));
         }
         // A departed member's volume may be the last copy of some commits. The remaining members are known to have them all only if the

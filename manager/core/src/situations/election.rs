@@ -109,7 +109,15 @@ pub(crate) fn plan(
     let late = far_standbys::late_followers(cluster, observed, policy, chosen);
     let awaited = Awaited { reason, preferred, chosen: chosen.incarnation, late: &late };
     if let Some(until) = worth_waiting(cluster, observed, policy, &promises, &awaited, since) {
-        let text = "enough members have promised; waiting a moment for the others that are here";
+        let restarting = cluster.configs.last().map(|config| config.leader).filter(|leader| {
+            reason == EpochReason::SyncSetChange && preferred == Some(leader.member) && !promises.contains_key(leader)
+        });
+        let text = match restarting.and_then(|leader| cluster.members.get(&leader.member)) {
+            Some(leader) => {
+                format!("enough members have promised; waiting for {} to restart and lead again", leader.name)
+            }
+            None => "enough members have promised; waiting a moment for the others that are here".to_string(),
+        };
         return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
     }
     if let Some(until) = lease::awaits_old_leader(cluster, observed, policy, &promises, since) {
