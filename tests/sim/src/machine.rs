@@ -31,6 +31,8 @@ pub struct Machine {
     pub slow: u32,
     /// The factor by which only syncs of the volume are slowed down. The node's own state is on another disk.
     pub slow_volume: u32,
+    /// How long each start waits before its Postgres runs, as for the boot of a microVM.
+    pub boot_time: Duration,
     /// The volume is full, so no more can be written to it.
     pub full: bool,
     /// The storage pool that holds the node's volumes.
@@ -354,6 +356,7 @@ impl Machine {
             deferred: Vec::new(),
             slow: 1,
             slow_volume: 1,
+            boot_time: Duration::ZERO,
             full: false,
             pool: Pool::new(format!("/n{}", n + 1)),
             orphans: 0,

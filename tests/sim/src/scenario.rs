@@ -312,6 +312,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         }
         ["show", "the", "newest", "record", "to", node] => fault(world, node, Fault::NewRecord),
         ["slow", "disk", "of", node] => fault(world, node, Fault::SlowDisk),
+        ["every", "start", "takes", span] => {
+            let span = time(span)?;
+            world.machines.iter_mut().for_each(|machine| machine.boot_time = span);
+            Ok(())
+        }
         ["switchover", "to", member] => fault(world, member, Fault::Switchover),
         ["ask", "for", "sync", needed, durability] => {
             let needed = needed.parse().map_err(|_| "expected a number of standbys")?;

@@ -37,6 +37,7 @@ impl World {
             Action::Clone { incarnation, from, epoch } => self.clone_data(n, work, incarnation, from, epoch),
             Action::Rewind { incarnation, from, epoch } => self.rewind(n, work, incarnation, from, epoch),
             Action::StartStandby { access, alone, restarts } => match work.step {
+                0 if self.now.since(work.began) < self.machines[n].boot_time => Part::Again(quick * 10),
                 0 if self.lowers_max_connections(n, work.lowers_max_connections) => {
                     work.lowers_max_connections = true;
                     Part::Again(quick * 10)
