@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use pgstead_api::client::ClientError;
 use pgstead_api::view::{ClusterView, Health, Phase};
 use pgstead_api::{Code, ForkCluster, RollBackBody, SpecChange};
-use pgstead_cluster_tests::{Process, Setup, Target, Testbed, test_runtime, until};
+use pgstead_cluster_tests::{Process, Said, Setup, Target, Testbed, test_runtime, until};
 use pgstead_types::Step;
 use pgstead_types::spec::{Cascade, ClusterSpec, Runtime};
 use rustix::process::Signal;
@@ -21,6 +21,10 @@ use std::time::Duration;
 const CRASHES_TIMEOUT: Duration = Duration::from_secs(900);
 /// How often dead daemons are restarted while an API request waits for its answer.
 const RESTART_INTERVAL: Duration = Duration::from_millis(100);
+
+/// Lets the owner read a member's roots for clients. Only Postgres can read them in a microVM.
+const DEFINE_ROOTS: &str = "CREATE OR REPLACE FUNCTION roots() RETURNS text SECURITY DEFINER \
+                            RETURN pg_read_file(current_setting('ssl_ca_file'))";
 
 /// An operation on a cluster during which a test makes the daemons crash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -283,6 +287,11 @@ async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() 
     daemons.ask("the creation is accepted", &[Code::Exists], async || client.create_cluster(&spec).await).await?;
     daemons.until_all_died_and(async |bed| healthy_view(bed).await.map(|_| ())).await?;
     let writers = bed.writers().await?;
+    let define = async || {
+        let said = bed.pgstead(&["psql", "app", "--superuser", "--", "-Xc", DEFINE_ROOTS]).await;
+        said.and_then(Said::output).map_err(|error| error.to_string())
+    };
+    bed.wait_for("the function roots exists", SOON, define).await?;
 
     let token = bed.client()?.create_token(None).await?.token;
     let mut daemons = CrashingDaemons::begin(&mut bed, Operation::Joining, &three).await?;
@@ -310,15 +319,21 @@ async fn creation_a_join_and_deletion_finish_though_daemons_die_at_every_step() 
 /// Checks that every member has the roots of all nodes, and that the gateway at `host` can log in with its node's key.
 async fn every_member_trusts(bed: &Testbed, host: &str) -> Result<(), String> {
     let view = healthy_view(bed).await?;
+    let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
     for member in &view.members {
         let node = bed.nodes().iter().find(|node| node.name == member.node.name).ok_or("a member of no node")?;
-        let roots = node.data_dir().join("run").join(member.id.short()).join("tls/roots.crt");
-        let count = fs::read_to_string(roots).map_err(|error| error.to_string())?.matches("BEGIN CERTIFICATE").count();
+        let roots = async {
+            let target = Target::under_name(&connection, &node.host, node.host.parse()?, connection.direct.port)?;
+            anyhow::Ok(
+                crate::support::session(&target).await?.query_one("SELECT roots()", &[]).await?.get::<_, String>(0),
+            )
+        };
+        let count =
+            roots.await.map_err(|error| format!("{}: {error:#}", member.name))?.matches("BEGIN CERTIFICATE").count();
         if count != bed.nodes().len() {
             return Err(format!("{} has {count} roots", member.name));
         }
     }
-    let connection = bed.connection("app").await.map_err(|error| error.to_string())?;
     let address = host.parse().map_err(|error| format!("{error}"))?;
     for port in [connection.read_write.port, connection.read_only.port] {
         let target = Target::under_name(&connection, host, address, port).map_err(|error| error.to_string())?;
