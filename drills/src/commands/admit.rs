@@ -15,11 +15,14 @@ use crate::stage::{containers, throwaway, versions};
 use pgstead_cli::{Exit, Failure, Screen};
 use std::collections::BTreeSet;
 use std::fmt::Display;
+use std::time::Duration;
 
 /// The report must stay readable.
 const DRILLS_MAX: usize = 200;
 /// An emulated guest commits a few dozen times a second at most. At that load, it hardly serves a rewind.
 const EMULATED_PER_SECOND: u32 = 1;
+/// A switchover between emulated guests takes about 20 s.
+const EMULATED_WAIT: Duration = Duration::from_secs(60);
 
 pub struct Admitted {
     pub drill: Drill,
@@ -69,6 +72,8 @@ pub fn drills(args: &RunArgs) -> Result<Vec<Drill>, Failure> {
             check_throwaway(&drill).map_err(|mistake| refusal(asked, mistake))?;
             if containers::is_emulated(&drill.spec) {
                 drill.per_second = EMULATED_PER_SECOND;
+                let is_planned = !drill.has(|action| !matches!(action, Action::Restart | Action::Switchover));
+                drill.emulated_wait = is_planned.then_some(EMULATED_WAIT);
                 say(&drill, "warning: this machine has no /dev/kvm, so each client sends only one statement a second");
             }
         }

@@ -117,6 +117,7 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
         floating_address: through.map(|key| source.of(&key)),
         clients: source.number(file.load.clients, 1..=32)?.map_or(4, usize::from),
         per_second: source.number(file.load.per_second, 10..=500)?.map_or(50, u32::from),
+        emulated_wait: None,
         warm_up: source.time(file.load.warm_up)?.unwrap_or(Duration::from_secs(2)),
         faults: file.fault.into_iter().map(|table| source.fault(table)).collect::<Result<_, _>>()?,
         limits,

@@ -61,6 +61,8 @@ pub struct Drill {
     pub floating_address: Option<Origin>,
     /// Statements of each client.
     pub per_second: u32,
+    /// How long clients and gateways wait for a leader, if emulated microVMs need longer for a planned change than the defaults allow.
+    pub emulated_wait: Option<Duration>,
     pub warm_up: Duration,
     pub faults: Vec<Fault>,
     pub limits: BTreeMap<Measure, (Amount, Origin)>,

@@ -22,8 +22,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const ERROR_KINDS_MAX: usize = 20;
 const WHO: &str = "host(inet_server_addr()), substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8), \
                    (current_setting('server_version_num')::int / 10000)::int2";
-/// A client gives up on a statement after this and connects anew.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
+/// By default, a client gives up on a statement after this and connects anew.
+pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
 /// After a failure.
 const RETRY: Duration = Duration::from_millis(30);
 /// Every so many operations one only reads.
@@ -90,17 +90,17 @@ impl Appends {
 
     /// One client for each.
     pub fn start(targets: impl IntoIterator<Item = Target>) -> Self {
-        Self::start_at(targets, PER_SECOND)
+        Self::start_at(targets, PER_SECOND, STATEMENT_TIMEOUT)
     }
 
-    /// Each sends so many statements a second.
-    pub fn start_at(targets: impl IntoIterator<Item = Target>, per_second: u32) -> Self {
+    /// Each sends so many statements a second, and gives up on one after `timeout`.
+    pub fn start_at(targets: impl IntoIterator<Item = Target>, per_second: u32, timeout: Duration) -> Self {
         let (notes, stop) = (Arc::<Mutex<Notes>>::default(), Arc::<AtomicBool>::default());
         let tasks = targets.into_iter().map(|target| {
             let number = NEXT_CLIENT.fetch_add(1, Ordering::Relaxed);
             notes.lock().expect("nobody else has it yet").last.insert(number, Tick::default());
             let client = One { target, number, notes: notes.clone(), stop: stop.clone() };
-            tokio::spawn(client.run(Duration::from_secs(1) / per_second))
+            tokio::spawn(client.run(Duration::from_secs(1) / per_second, timeout))
         });
         Self { tasks: tasks.collect(), notes, stop }
     }
@@ -177,7 +177,7 @@ struct One {
 }
 
 impl One {
-    async fn run(mut self, every: Duration) {
+    async fn run(mut self, every: Duration, timeout: Duration) {
         let (home, mut session) = (self.target.clone(), None);
         let mut pace = tokio::time::interval(every);
         pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -200,13 +200,13 @@ impl One {
                     self.append(&mut session, key).await
                 }
             };
-            let failed = match tokio::time::timeout(STATEMENT_TIMEOUT, work).await {
+            let failed = match tokio::time::timeout(timeout, work).await {
                 Ok(Ok(())) => None,
                 Ok(Err(error)) => Some(error.to_string()),
                 Err(_) => {
                     // A frozen host accepts connections, so the driver would not get past it.
                     self.target = self.target.beginning_with(1);
-                    Some(TargetError::Timeout(STATEMENT_TIMEOUT).to_string())
+                    Some(TargetError::Timeout(timeout).to_string())
                 }
             };
             if let Some(why) = failed {

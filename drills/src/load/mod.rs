@@ -4,7 +4,7 @@ mod appends;
 mod client;
 mod history;
 
-pub use appends::Appends;
+pub use appends::{Appends, STATEMENT_TIMEOUT};
 pub use client::{Target, TargetError};
 pub use history::{Append, Fault, History, Look, Outcome, SplitBrain, Stamp};
 

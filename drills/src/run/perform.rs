@@ -9,7 +9,7 @@ use super::site::{DATABASE, Site, Stage, say};
 use super::watch::Watch;
 use crate::drill::check::STATEMENTS_MAX;
 use crate::drill::parts::Action;
-use crate::load::{Appends, Target};
+use crate::load::{Appends, STATEMENT_TIMEOUT, Target};
 use crate::stage::deployment::{STEP_TIME, wait_for};
 use crate::verdict::record::Verdict;
 use crate::wait::POLL;
@@ -84,7 +84,8 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     // A cut line takes no gateway away. A client that changed gateways would hide that its own region cannot write.
     let stays = !drill.has(|action| action != Action::LineCut);
     let of_client = |number| if stays { target.only(number) } else { target.beginning_with(number) };
-    let load = Appends::start_at((0..drill.clients).map(of_client), drill.per_second);
+    let timeout = drill.emulated_wait.unwrap_or(STATEMENT_TIMEOUT);
+    let load = Appends::start_at((0..drill.clients).map(of_client), drill.per_second, timeout);
     let (mut held, mut log, faults) = (Held::default(), Log::default(), Cell::new(Faults::Ahead));
     let course = Course { site, target, application, load: &load, watch: &watch, faults: &faults, begun };
     let both = futures::future::try_join(course.run(&mut held, &mut log), application.run_during(&faults));

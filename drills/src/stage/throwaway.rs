@@ -202,6 +202,9 @@ impl Throwaway {
             keys["postgres_bin"] =
                 serde_json::to_value(postgres_bin.iter().map(std::path::absolute).collect::<Result<Vec<_>, _>>()?)?;
         }
+        if let Some(wait) = drill.emulated_wait {
+            keys["gateway"] = json!({ "hold_ms": u64::try_from(wait.as_millis())? });
+        }
         if let Some((kernel, modules)) = vm_kernel_and_modules {
             keys["vm"] = json!({ "kernel": std::path::absolute(kernel)?, "modules": std::path::absolute(modules)? });
         }
