@@ -1,12 +1,12 @@
 //! Tests members in microVMs. Without KVM a guest is many times slower than its host, so these are long tests.
 
 use super::can_run;
-use crate::support::{Bed, LATER, LONG_LEASE, SOON};
+use crate::support::{Bed, LATER, LONG_LEASE, SOON, session};
 use anyhow::{Context, ensure};
-use pgstead_cluster_tests::{Process, Setup, vm_table, wait_until_gone};
+use pgstead_cluster_tests::{Process, Setup, run_blocking, vm_table, wait_until_gone};
 use rustix::process::Signal;
 use std::os::unix::fs::MetadataExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 const IN_VM: &str = "--runtime vm --image official";
 
@@ -172,6 +172,26 @@ mod long {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "it boots microVMs"]
+    async fn a_session_moves_with_a_switchover() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let bed = Bed::for_vms(2, &format!("{LONG_LEASE}\n[gateway]\nhold_ms = 60000")).await?;
+        bed.run_command(&format!("cluster create app --members 2 {IN_VM}")).await?;
+        bed.wait_healthy("app", LATER).await?;
+        let client = session(&bed.read_write("app").await?).await?;
+        client.batch_execute("SET work_mem = '77MB'").await?;
+        let ask = client.prepare("SELECT current_setting('work_mem'), pg_postmaster_start_time()::text").await?;
+        let before = client.query_one(&ask, &[]).await?;
+        bed.lead_from(3 - bed.leader_node("app").await?).await?;
+        let after = client.query_one(&ask, &[]).await?;
+        ensure!(after.get::<_, &str>(0) == "77MB", "the session has lost its setting");
+        ensure!(after.get::<_, &str>(1) != before.get::<_, &str>(1), "the same Postgres has answered");
+        Ok(())
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
     async fn the_guard_ends_a_frozen_guest_when_its_lease_expires() -> anyhow::Result<()> {
         if !can_run()? {
             return Ok(());
@@ -233,5 +253,38 @@ mod long {
         bed.wait_healthy("app", LATER).await?;
         bed.run_command("cluster update app --image cron --restart now").await?;
         bed.all_members_print("test -e /usr/share/postgresql/15/extension/pg_cron.control && echo cron", "cron").await
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "it boots microVMs"]
+    async fn a_running_guest_gets_the_space_of_a_grown_volume() -> anyhow::Result<()> {
+        if !can_run()? {
+            return Ok(());
+        }
+        let mut bed = Bed::for_vms(1, LONG_LEASE).await?;
+        let pools = bed.node(1).data_dir().join("pools").display().to_string();
+        let run = |script: &str| run_blocking(Path::new("sh"), &["-ec", script, &pools])?.output();
+        // The pool moves to a file system that can grow. The testbed unmounts it.
+        bed.kill_daemon(1)?;
+        run(r#"mv "$0" "$0.old"; mkdir "$0"; mount -t tmpfs -o size=2g pgstead-test "$0"; cp -a "$0.old/." "$0""#)?;
+        bed.start_daemon(1)?;
+        bed.wait_for("the node is reachable", SOON, async || bed.are_reachable(1).await).await?;
+        bed.run_command(&format!("cluster create app --members 1 --memory 768MB --volume-size 512MB {IN_VM}")).await?;
+        let monitor = bed.postmaster("app", 1).await?;
+        let mounts = bed.shell_in("app", 1, "cat /proc/mounts").await?;
+        let mount = mounts.lines().find(|line| line.contains(" ext4 rw")).with_context(|| mounts.clone())?;
+        let disk = mount.trim_start_matches("/dev/").split(' ').next().unwrap_or_default();
+        let has_size = async |wanted_mb: std::ops::Range<usize>| {
+            // The list has a header, and a line for each group of blocks.
+            let groups = bed.shell_in("app", 1, &format!("cat /proc/fs/ext4/{disk}/mb_groups")).await;
+            let size_mb = groups.map_err(|error| format!("{error:#}"))?.lines().skip(1).count() * 128;
+            wanted_mb.contains(&size_mb).then_some(()).ok_or(format!("{size_mb} MB"))
+        };
+        has_size(1900..2100).await.map_err(anyhow::Error::msg)?;
+
+        run(r#"mount -o remount,size=3g "$0""#)?;
+        bed.wait_for("the guest has the new space", SOON, async || has_size(2800..3100).await).await?;
+        ensure!(monitor.is_alive(), "the guest was restarted");
+        Ok(())
     }
 }
