@@ -22,7 +22,7 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const ERROR_KINDS_MAX: usize = 20;
 const WHO: &str = "host(inet_server_addr()), substr(pg_walfile_name(pg_current_wal_insert_lsn()), 1, 8), \
                    (current_setting('server_version_num')::int / 10000)::int2";
-/// By default, a client gives up on a statement after this and connects anew.
+/// How long a drill's client waits for a statement's result by default. It then opens a new connection. This is not Postgres' setting.
 pub const STATEMENT_TIMEOUT: Duration = Duration::from_secs(8);
 /// After a failure.
 const RETRY: Duration = Duration::from_millis(30);
