@@ -7,8 +7,9 @@ use pgstead_types::spec::clients::Network;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An admitted packet gets this priority. A tunnel such as WireGuard or VXLAN wraps it into a UDP packet that still belongs to the user,
-/// and passes the filter again. The priority survives that, and only root can give a socket a priority above 6.
+/// An admitted packet gets this priority. A tunnel such as VXLAN wraps it into a UDP packet that still belongs to the user, and passes the
+/// filter again. The priority survives that, and only root can give a socket a priority above 6. This is not enough for the kernel's
+/// WireGuard, which resets a packet's fields when it wraps it.
 const ADMITTED: &str = "7067:0";
 
 /// The networks that each uid may reach, with a port or on all ports.
