@@ -70,6 +70,12 @@ pgstead mesh enable --timeout 2m || fail "the mesh did not come up"
 [ -n "$(in_node 1 ip link show type wireguard)" ] || fail "the device is not the kernel's"
 streams_go_on enabled
 
+uid=$(in_node 1 nft list ruleset | sed -n 's/.*chain user_\([0-9]*\).*/\1/p')
+send_udp() { in_node 1 setpriv --reuid "$1" bash -c 'echo >/dev/udp/10.1.0.254/7481' || true; }
+[ -z "$(send_udp 65534 2>&1)" ] || fail "another user cannot send UDP"
+send_udp "$uid" 2>&1 | grep -q 'write error: Operation not permitted' || fail "the cluster's user can send UDP to any address"
+say "the filter still refuses the cluster's own UDP"
+
 leader=$(pgstead member list --cluster app | tr -s ' ' | grep ' leader ' | cut -d' ' -f3 | tr -d n)
 far=$((leader % 3 + 1))
 in_node "$leader" nft -f - <<END
@@ -85,3 +91,12 @@ in_node "$leader" nft delete table ip cut
 within 60 pgstead mesh disable
 within 60 bash -c "! nsenter --net=/run/netns/n1 ip link | grep pgstead"
 streams_go_on disabled
+
+# A user could bind the port of a device that is gone or down.
+for port in 51820 51821; do
+    in_node 1 ip link add "own$port" type wireguard
+    in_node 1 wg set "own$port" listen-port "$port"
+done
+in_node 1 ip link set own51821 up
+within 30 bash -c "[ \"\$(nsenter --net=/run/netns/n1 nft list ruleset | grep -o 'udp sport [0-9]*')\" = 'udp sport 51821' ]"
+say "the filter admits an operator's WireGuard device, and only while it is up"

@@ -1,5 +1,6 @@
 //! Turns a runtime and an image into the OS user, container and programs that they mean on this host.
 
+use super::egress::wireguard;
 use super::filter_rules;
 use crate::error_chain::chain;
 use crate::host::command;
@@ -158,6 +159,9 @@ impl Runtimes {
         let rules = filter_rules::render_trial(self.0.users.for_checks().uid);
         if let Err(error) = command::network_tool("nft", &["--check", "--file", "-"], &rules).await {
             return Some(chain(&error));
+        }
+        if let Err(error) = wireguard::held_ports().await {
+            return Some(format!("it {} ({})", wireguard::UNLISTED, chain(&error)));
         }
         let programs = self.confined_for_checks(Path::new("/"), None);
         let refusal = programs.query_tool(Path::new("true"), "--").await.err().map(|error| chain(&error));

@@ -1,12 +1,14 @@
 //! Keeps the kernel's filter of isolated members' connections in line with the record. The filter stays while the daemon is down.
 
 mod destinations;
+pub(super) mod wireguard;
 
 use super::filter_rules;
 use super::surroundings::Runtimes;
 use crate::error_chain::chain;
 use crate::host::command::{self, ToolError};
 use crate::host::files;
+use futures::future::OptionFuture;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::Record;
 use pgstead_types::spec::clients::Network;
@@ -17,6 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
+use wireguard::DeviceChanges;
 
 /// Names are resolved and the filter is loaded again this often. A firewall's reload may have flushed it.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
@@ -44,12 +47,34 @@ struct Loaded {
     /// The last answer for each name. A resolver that fails must not cut a standby from its leader.
     addresses: Addresses,
     saved: Addresses,
+    wireguard: WireGuardPorts,
+}
+
+/// The last list of ports, and whether the attempts since then have failed.
+#[derive(Default)]
+struct WireGuardPorts {
+    ports: BTreeSet<u16>,
+    has_failed: bool,
+}
+
+impl WireGuardPorts {
+    /// A failure keeps the last list, because it must neither cut a standby from its leader nor keep Postgres from starting.
+    async fn renew(&mut self) {
+        match wireguard::held_ports().await {
+            Ok(ports) => *self = Self { ports, has_failed: false },
+            Err(error) if !std::mem::replace(&mut self.has_failed, true) => {
+                tracing::error!(error = %chain(&error), "{}", wireguard::UNLISTED);
+            }
+            Err(_) => {}
+        }
+    }
 }
 
 impl Egress {
     pub fn new(consensus: Consensus<TokioRuntime>, runtimes: Runtimes, file: PathBuf) -> Self {
         let addresses: Addresses = files::read_json(&file).ok().flatten().unwrap_or_default();
-        let loaded = Loaded { wanted: Some(Wanted::new()), saved: addresses.clone(), addresses };
+        let wireguard = WireGuardPorts::default();
+        let loaded = Loaded { wanted: Some(Wanted::new()), saved: addresses.clone(), addresses, wireguard };
         Self { consensus, runtimes, loaded: Arc::new(Mutex::new(loaded)), file }
     }
 
@@ -88,12 +113,14 @@ impl Egress {
     async fn load(&self, loaded: &mut Loaded, wanted: Wanted) -> Result<(), ToolError> {
         let names: BTreeSet<&String> = names_in(&wanted).collect();
         loaded.addresses.retain(|name, _| names.contains(name));
+        loaded.wireguard.renew().await;
         let name_servers = name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
         let allowed = wanted.iter().map(|(uid, destinations)| {
             let dns = name_servers.iter().map(|address| (Network::from(*address), Some(DNS_PORT)));
             (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.addresses)).chain(dns).collect())
         });
-        let script = filter_rules::render(&format!("pgstead_{}", self.consensus.node().short()), &allowed.collect());
+        let table = format!("pgstead_{}", self.consensus.node().short());
+        let script = filter_rules::render(&table, &allowed.collect(), &loaded.wireguard.ports);
         // If this call is cancelled, the filter may be the old one or the new one.
         loaded.wanted = None;
         command::network_tool("nft", &["--file", "-"], &script).await?;
@@ -110,8 +137,11 @@ impl Egress {
 
     pub async fn run(self, mut stop: watch::Receiver<bool>) {
         let (mut watched, mut last_failure, mut is_due) = (self.consensus.watch_record(), None, false);
+        let mut devices = None;
         loop {
             let wanted = self.calc_wanted(&watched.get());
+            // Without the subscription, the next renewal finds a new device.
+            devices = (!wanted.is_empty()).then(|| devices.or_else(|| DeviceChanges::subscribe().ok())).flatten();
             let work = async {
                 let done = if is_due { self.renew().await } else { self.ensure().await };
                 let failure = done.err().map(|error| chain(&error));
@@ -131,6 +161,10 @@ impl Egress {
                     Ok(_) => false,
                     Err(_) => return,
                 },
+                Some(()) = OptionFuture::from(devices.as_ref().map(DeviceChanges::changed)) => {
+                    self.loaded.lock().await.wanted = None;
+                    false
+                }
                 () = work => true,
             };
         }
