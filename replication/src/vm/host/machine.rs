@@ -361,7 +361,8 @@ fn write_boot_disk(config: &InstanceConfig, path: &std::path::Path) -> io::Resul
         resolver,
     };
     let mut bytes = serde_json::to_vec(&boot)?;
-    bytes.resize(bytes.len().next_multiple_of(512), b' ');
+    // The kernel looks for a partition table in the first 8 KiB, and complains in the member's log about a shorter disk.
+    bytes.resize(bytes.len().next_multiple_of(8192), b' ');
     atomic_files::replace(path, &bytes, config.owner(), Survives::Processes).map(|()| keys)
 }
 
