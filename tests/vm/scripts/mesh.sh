@@ -92,11 +92,29 @@ within 60 pgstead mesh disable
 within 60 bash -c "! nsenter --net=/run/netns/n1 ip link | grep pgstead"
 streams_go_on disabled
 
-# A user could bind the port of a device that is gone or down.
-for port in 51820 51821; do
-    in_node 1 ip link add "own$port" type wireguard
-    in_node 1 wg set "own$port" listen-port "$port"
+admits() { within 7 bash -c "[ \"\$(nsenter --net=/run/netns/n1 nft list ruleset | sed -n 's/.*udp sport \([0-9]*\).*/\1/p')\" = '$1' ]"; }
+# A user could bind the port of a device that is gone, or down, or from another namespace.
+admits ''
+ip link add moved type wireguard
+wg set moved listen-port 51821
+ip link set moved netns n1
+ip -n n1 link set moved up
+ip -n n1 link add own type wireguard
+in_node 1 wg set own listen-port 51820
+# The filter is also renewed every 10 s. That alone would be too late for the second change.
+for _ in 1 2; do
+    ip -n n1 link set own up
+    admits 51820
+    ip -n n1 link set own down
+    admits ''
 done
-in_node 1 ip link set own51821 up
-within 30 bash -c "[ \"\$(nsenter --net=/run/netns/n1 nft list ruleset | grep -o 'udp sport [0-9]*')\" = 'udp sport 51821' ]"
-say "the filter admits an operator's WireGuard device, and only while it is up"
+say "the filter admits an operator's WireGuard device, and only while it holds its port"
+
+ip -n n1 link set own up
+admits 51820
+mv /usr/bin/wg /usr/bin/wg.absent
+kill -KILL "$(pgrep -f 'node run --config /etc/pgstead/n1.toml')"
+in_node 1 nft flush ruleset
+start_node 1
+within 60 bash -c "nsenter --net=/run/netns/n1 nft list ruleset | grep 'udp sport 51820'"
+say "a daemon that starts without wg still admits the device"

@@ -120,9 +120,9 @@ impl Layout {
         self.root.join("images")
     }
 
-    /// The last addresses of the names that isolated members may connect to.
-    pub fn egress_addresses(&self) -> PathBuf {
-        self.root.join("egress-addresses.json")
+    /// The last addresses of the names that isolated members may connect to, and WireGuard's last ports.
+    pub fn egress_file(&self) -> PathBuf {
+        self.root.join("egress.json")
     }
 
     pub fn lock(&self) -> PathBuf {

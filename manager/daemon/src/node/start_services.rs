@@ -383,7 +383,7 @@ impl<'a> Services<'a> {
             consensus: self.consensus.clone(),
             storage: self.storage.clone(),
             runtimes: self.host.runtimes.clone(),
-            egress: Egress::new(self.consensus.clone(), self.host.runtimes.clone(), layout.egress_addresses()),
+            egress: Egress::new(self.consensus.clone(), self.host.runtimes.clone(), layout.egress_file()),
             run_as: self.host.run_as,
             groups: Groups::find(config.cgroup.as_deref()),
             shares: shares.subscribe(),

@@ -160,7 +160,7 @@ impl Runtimes {
         if let Err(error) = command::network_tool("nft", &["--check", "--file", "-"], &rules).await {
             return Some(chain(&error));
         }
-        if let Err(error) = wireguard::held_ports().await {
+        if let Err(error) = wireguard::configured_ports().await {
             return Some(format!("it {} ({})", wireguard::UNLISTED, chain(&error)));
         }
         let programs = self.confined_for_checks(Path::new("/"), None);

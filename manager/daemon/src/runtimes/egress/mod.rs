@@ -13,6 +13,7 @@ use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::Record;
 use pgstead_types::spec::clients::Network;
 use pgstead_types::spec::{Destination, DestinationHost};
+use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -38,43 +39,40 @@ pub struct Egress {
     consensus: Consensus<TokioRuntime>,
     runtimes: Runtimes,
     loaded: Arc<Mutex<Loaded>>,
-    /// Keeps the addresses across restarts of the daemon.
+    /// Keeps [`Known`] across restarts of the daemon.
     file: PathBuf,
 }
 
 struct Loaded {
     wanted: Option<Wanted>,
-    /// The last answer for each name. A resolver that fails must not cut a standby from its leader.
+    known: Known,
+    saved: Known,
+    has_wg_failed: bool,
+}
+
+/// The last answers of the resolver and of `wg`. A failure of either must not cut a standby from its leader.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+struct Known {
     addresses: Addresses,
-    saved: Addresses,
-    wireguard: WireGuardPorts,
+    wireguard_ports: BTreeSet<u16>,
 }
 
-/// The last list of ports, and whether the attempts since then have failed.
-#[derive(Default)]
-struct WireGuardPorts {
-    ports: BTreeSet<u16>,
-    has_failed: bool,
-}
-
-impl WireGuardPorts {
-    /// A failure keeps the last list, because it must neither cut a standby from its leader nor keep Postgres from starting.
-    async fn renew(&mut self) {
-        match wireguard::held_ports().await {
-            Ok(ports) => *self = Self { ports, has_failed: false },
-            Err(error) if !std::mem::replace(&mut self.has_failed, true) => {
-                tracing::error!(error = %chain(&error), "{}", wireguard::UNLISTED);
-            }
-            Err(_) => {}
+impl Loaded {
+    async fn list_wireguard_ports(&mut self) {
+        let listed = wireguard::configured_ports().await;
+        let had_failed = std::mem::replace(&mut self.has_wg_failed, listed.is_err());
+        match listed {
+            Ok(ports) => self.known.wireguard_ports = ports,
+            Err(_) if had_failed => {}
+            Err(error) => tracing::error!(error = %chain(&error), "this node {}", wireguard::UNLISTED),
         }
     }
 }
 
 impl Egress {
     pub fn new(consensus: Consensus<TokioRuntime>, runtimes: Runtimes, file: PathBuf) -> Self {
-        let addresses: Addresses = files::read_json(&file).ok().flatten().unwrap_or_default();
-        let wireguard = WireGuardPorts::default();
-        let loaded = Loaded { wanted: Some(Wanted::new()), saved: addresses.clone(), addresses, wireguard };
+        let known: Known = files::read_json(&file).ok().flatten().unwrap_or_default();
+        let loaded = Loaded { wanted: Some(Wanted::new()), saved: known.clone(), known, has_wg_failed: false };
         Self { consensus, runtimes, loaded: Arc::new(Mutex::new(loaded)), file }
     }
 
@@ -95,41 +93,49 @@ impl Egress {
         if loaded.wanted.as_ref() == Some(&wanted) {
             return Ok(());
         }
-        let found =
-            resolve(names_in(&wanted).filter(|name| !loaded.addresses.contains_key(*name)), FIRST_LOOKUP_TIME_MAX)
-                .await;
-        loaded.addresses.extend(found);
+        let found = resolve(
+            names_in(&wanted).filter(|name| !loaded.known.addresses.contains_key(*name)),
+            FIRST_LOOKUP_TIME_MAX,
+        )
+        .await;
+        loaded.known.addresses.extend(found);
         self.load(&mut loaded, wanted).await
     }
 
     async fn renew(&self) -> Result<(), ToolError> {
-        // The resolver is asked without the lock, so that a slow one delays no start.
-        let found = resolve(names_in(&self.calc_wanted(&self.consensus.record())), LOOKUP_TIME_MAX).await;
+        let wanted = || self.calc_wanted(&self.consensus.record());
+        // A slow resolver must delay neither this load nor, by holding the lock, a start.
+        self.load(&mut *self.loaded.lock().await, wanted()).await?;
+        let found = resolve(names_in(&wanted()), LOOKUP_TIME_MAX).await;
         let mut loaded = self.loaded.lock().await;
-        loaded.addresses.extend(found);
-        self.load(&mut loaded, self.calc_wanted(&self.consensus.record())).await
+        if found.iter().all(|(name, addresses)| loaded.known.addresses.get(name) == Some(addresses)) {
+            return Ok(());
+        }
+        loaded.known.addresses.extend(found);
+        self.load(&mut loaded, wanted()).await
     }
 
     async fn load(&self, loaded: &mut Loaded, wanted: Wanted) -> Result<(), ToolError> {
         let names: BTreeSet<&String> = names_in(&wanted).collect();
-        loaded.addresses.retain(|name, _| names.contains(name));
-        loaded.wireguard.renew().await;
+        loaded.known.addresses.retain(|name, _| names.contains(name));
+        loaded.list_wireguard_ports().await;
+        let tunnels = wireguard::held_among(&loaded.known.wireguard_ports, |uid| wanted.contains_key(&uid));
         let name_servers = name_servers(&std::fs::read_to_string("/etc/resolv.conf").unwrap_or_default());
         let allowed = wanted.iter().map(|(uid, destinations)| {
             let dns = name_servers.iter().map(|address| (Network::from(*address), Some(DNS_PORT)));
-            (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.addresses)).chain(dns).collect())
+            (*uid, destinations.iter().flat_map(|one| networks_of(one, &loaded.known.addresses)).chain(dns).collect())
         });
         let table = format!("pgstead_{}", self.consensus.node().short());
-        let script = filter_rules::render(&table, &allowed.collect(), &loaded.wireguard.ports);
+        let script = filter_rules::render(&table, &allowed.collect(), &tunnels);
         // If this call is cancelled, the filter may be the old one or the new one.
         loaded.wanted = None;
         command::network_tool("nft", &["--file", "-"], &script).await?;
         loaded.wanted = Some(wanted);
-        if loaded.saved != loaded.addresses {
-            let (file, addresses) = (self.file.clone(), loaded.addresses.clone());
+        if loaded.saved != loaded.known {
+            let (file, known) = (self.file.clone(), loaded.known.clone());
             // The next load tries again after a failure.
-            if let Ok(Ok(())) = tokio::task::spawn_blocking(move || files::write_json(&file, &addresses)).await {
-                loaded.saved = loaded.addresses.clone();
+            if let Ok(Ok(())) = tokio::task::spawn_blocking(move || files::write_json(&file, &known)).await {
+                loaded.saved = loaded.known.clone();
             }
         }
         Ok(())
@@ -161,10 +167,7 @@ impl Egress {
                     Ok(_) => false,
                     Err(_) => return,
                 },
-                Some(()) = OptionFuture::from(devices.as_ref().map(DeviceChanges::changed)) => {
-                    self.loaded.lock().await.wanted = None;
-                    false
-                }
+                Some(()) = OptionFuture::from(devices.as_ref().map(DeviceChanges::changed)) => true,
                 () = work => true,
             };
         }
