@@ -129,6 +129,7 @@ BODIES ?=
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@cargo build --quiet $(LOCKED) -p pgstead -p pgstead-vm --bins
+	@$(if $(filter all mesh%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
 	@target/debug/vm $(BODIES)
 
 .PHONY: verify

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Inside the machine: three nodes on the kernel's WireGuard. WAL streams that began before the mesh survive a broken line and the mesh's end.
+# Inside the machine: three nodes on the kernel's WireGuard. WAL streams survive the mesh's start and end, and a session survives a broken line.
 set -euo pipefail
 # shellcheck source=/dev/null
 . /payload/common.sh
@@ -76,8 +76,16 @@ send_udp() { in_node 1 setpriv --reuid "$1" bash -c 'echo >/dev/udp/10.1.0.254/7
 send_udp "$uid" 2>&1 | grep -q 'write error: Operation not permitted' || fail "the cluster's user can send UDP to any address"
 say "the filter still refuses the cluster's own UDP"
 
-leader=$(pgstead member list --cluster app | tr -s ' ' | grep ' leader ' | cut -d' ' -f3 | tr -d n)
+leader_node() { pgstead member list --cluster app | tr -s ' ' | grep ' leader ' | cut -d' ' -f3 | tr -d n; }
+leader=$(leader_node)
 far=$((leader % 3 + 1))
+pgstead cluster connection app --ca >/tmp/ca.pem
+direct=$(pgstead cluster connection app | sed -n 's/^direct *//p' | sed 's|=ca.pem|=/tmp/ca.pem|')
+mkfifo /tmp/statements
+in_node "$far" psql "$direct" -qAt </tmp/statements >/tmp/answers 2>&1 &
+exec 3>/tmp/statements
+answers() { echo "SELECT '$1';" >&3 && within 60 grep -qx "$1" /tmp/answers; }
+answers direct
 in_node "$leader" nft -f - <<END
 table ip cut {
     chain arriving { type filter hook prerouting priority 0; iifname "eth0" ip saddr 10.1.0.$far drop; }
@@ -85,12 +93,20 @@ table ip cut {
 }
 END
 within 60 bash -c "pgstead mesh show | grep 'through n$((far % 3 + 1)) *healthy'"
+answers relayed
+# The WAL receiver's timeout may pass before TCP sends again, so this stream may be a new one.
+healthy
+before=$(senders)
+[ "$(wc -w <<<"$before")" = 2 ] || fail "the WAL senders are $before"
 streams_go_on relayed
+[ "$(leader_node)" = "$leader" ] || fail "the broken line has changed the leader"
+say "relayed: the session and the leader go on"
 in_node "$leader" nft delete table ip cut
 
 within 60 pgstead mesh disable
 within 60 bash -c "! nsenter --net=/run/netns/n1 ip link | grep pgstead"
 streams_go_on disabled
+answers outside
 
 admits() { within 7 bash -c "[ \"\$(nsenter --net=/run/netns/n1 nft list ruleset | sed -n 's/.*udp sport \([0-9]*\).*/\1/p')\" = '$1' ]"; }
 # A user could bind the port of a device that is gone, or down, or from another namespace.
@@ -115,6 +131,8 @@ admits 51820
 mv /usr/bin/wg /usr/bin/wg.absent
 kill -KILL "$(pgrep -f 'node run --config /etc/pgstead/n1.toml')"
 in_node 1 nft flush ruleset
-start_node 1
+# Unlike `start_node`, this shows the node's own devices in /sys, as a real host does.
+ip netns exec n1 pgstead node run --config /etc/pgstead/n1.toml >>/var/log/pgstead-1.log 2>&1 &
 within 60 bash -c "nsenter --net=/run/netns/n1 nft list ruleset | grep 'udp sport 51820'"
-say "a daemon that starts without wg still admits the device"
+grep -q 'cannot list the ports of its WireGuard devices' /var/log/pgstead-1.log || fail "the daemon does not report the missing wg"
+say "a daemon that starts without wg reports that, and still admits the device"

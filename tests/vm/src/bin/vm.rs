@@ -26,9 +26,11 @@ const SCRIPTS: [(&str, usize, u64); 12] = [
     ("wal-volume.sh", 2, 6),
     ("backups.sh", 2, 6),
     ("containers.sh", 1, 8),
-    ("mesh.sh", 1, 1),
+    (MESH, 1, 1),
     (UPGRADE, 2, 8),
 ];
+/// It runs the release build. Three debug daemons fill two emulated processors, so that WAL receivers time out without any fault.
+const MESH: &str = "mesh.sh";
 const UPGRADE: &str = "major-upgrade.sh";
 /// The files that only that script needs, each with its directory in the repository.
 const FOR_UPGRADE: [(&str, &str); 4] = [
@@ -97,7 +99,7 @@ fn jobs(parts: &[String], own: &Path) -> Vec<Job> {
         Job {
             run: format!("exec /payload/{script}"),
             programs: [
-                ("pgstead", own.with_file_name("pgstead")),
+                ("pgstead", own.with_file_name(if script == MESH { "../release/pgstead" } else { "pgstead" })),
                 (COMMON, scripts.join(COMMON)),
                 (UNIT, scripts.join("../../../packaging/systemd").join(UNIT)),
                 (script, scripts.join(script)),
