@@ -180,10 +180,10 @@ fn every_line_of_the_wide_tier_names_a_module_or_a_test() {
     let list = read(Path::new("tests/wide.txt")).expect("the list is text");
     let is_found = |line: &str| {
         let (modules, start) = line.rsplit_once("::").unwrap_or_default();
-        let file = format!("tests/cluster/tests/nodes/{}.rs", modules.trim_end_matches("::slow").replace("::", "/"));
+        let module = format!("tests/cluster/tests/nodes/{}", modules.trim_end_matches("::slow").replace("::", "/"));
         // The library's tests are named in a macro.
         let names = |text: String| text.contains(&format!("fn {start}")) || text.contains(&format!("    {start}: "));
-        read(Path::new(&file)).is_some_and(names)
+        [".rs", "/mod.rs"].iter().any(|end| read(Path::new(&format!("{module}{end}"))).is_some_and(names))
     };
     let lines = list.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let faults = Vec::from_iter(lines.filter(|line| !is_found(line)).map(String::from));

@@ -5,6 +5,7 @@ pub mod collation_libraries;
 mod egress;
 mod filter_rules;
 mod surroundings;
+mod wireguard;
 
 pub use egress::Egress;
 pub use surroundings::Runtimes;

@@ -1,7 +1,6 @@
 //! Turns a runtime and an image into the OS user, container and programs that they mean on this host.
 
-use super::egress::wireguard;
-use super::filter_rules;
+use super::{filter_rules, wireguard};
 use crate::error_chain::chain;
 use crate::host::command;
 use crate::host::config::NodeConfig;

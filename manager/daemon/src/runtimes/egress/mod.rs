@@ -1,10 +1,10 @@
 //! Keeps the kernel's filter of isolated members' connections in line with the record. The filter stays while the daemon is down.
 
 mod destinations;
-pub(super) mod wireguard;
 
 use super::filter_rules;
 use super::surroundings::Runtimes;
+use super::wireguard::{self, DeviceChanges};
 use crate::error_chain::chain;
 use crate::host::command::{self, ToolError};
 use crate::host::files;
@@ -20,7 +20,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
-use wireguard::DeviceChanges;
 
 /// Names are resolved and the filter is loaded again this often. A firewall's reload may have flushed it.
 const RENEW_EVERY: Duration = Duration::from_secs(10);
