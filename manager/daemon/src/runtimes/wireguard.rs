@@ -11,8 +11,8 @@ use std::path::Path;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-pub const UNLISTED: &str =
-    "cannot list the ports of its WireGuard devices, so isolated members cannot use them; install wireguard-tools";
+pub const UNLISTED: &str = "cannot list the ports of its WireGuard devices, so isolated members may lose their traffic there; \
+                            install wireguard-tools, and check that `wg show all listen-port` works as root";
 const KIND: &str = "wireguard";
 /// The kernel's `RTMGRP_LINK`.
 const LINK_MESSAGES: u32 = 1;
