@@ -29,6 +29,7 @@ mod authority;
 mod authorize;
 mod backend_answers;
 mod compromised;
+mod controller_change;
 mod effects;
 mod extract;
 #[cfg(any(test, feature = "fake"))]

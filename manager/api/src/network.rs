@@ -37,6 +37,10 @@ pub trait NetworkService: Send + Sync {
     /// A peer that reaches the controller, while this node does not.
     fn relay_to_controller(&self) -> Option<pgstead_types::NodeId>;
 
+    /// Waits up to `limit` for another controller than `former`, and returns whether there is a controller then. Returns false at once
+    /// if this node already knows that it can reach none.
+    async fn await_next_controller(&self, former: Option<pgstead_types::NodeId>, limit: std::time::Duration) -> bool;
+
     /// Makes a join token that admits only an edge.
     async fn create_edge_token(
         &self,

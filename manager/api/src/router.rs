@@ -28,6 +28,7 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
         .layer(audit())
         .layer(in_scope())
         .layer(forward())
+        .layer(from_fn_with_state(backend.clone(), crate::controller_change::repeat_read))
         .merge(local_routes().layer(audit()).layer(in_scope()))
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))

@@ -45,6 +45,13 @@ impl NetworkService for Fake {
         self.state().relay
     }
 
+    async fn await_next_controller(&self, _: Option<pgstead_types::NodeId>, _: std::time::Duration) -> bool {
+        let mut state = self.state();
+        let Some((next, observed)) = state.next_controller.take() else { return false };
+        (state.controller, state.observed) = (Some(next), observed);
+        true
+    }
+
     async fn create_edge_token(
         &self,
         ttl: std::time::Duration,

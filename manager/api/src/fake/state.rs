@@ -10,6 +10,8 @@ use std::time::Duration;
 #[derive(Default)]
 pub struct State {
     pub controller: Option<NodeId>,
+    /// The node that takes over when a request waits for that, and this node's observations from then on.
+    pub next_controller: Option<(NodeId, Option<Observations>)>,
     /// The peer through which this node reaches the controller.
     pub relay: Option<NodeId>,
     pub lines: crate::network::MeasuredLines,

@@ -47,7 +47,9 @@ impl Surveys {
     /// Returns a survey, and for how long it has been reused.
     async fn get(self, app: App) -> Result<(Arc<Taken>, Duration), Problem> {
         let mut newest = self.0.clone().lock_owned().await;
-        if let Some(taken) = &*newest {
+        // A survey without observations is outdated as soon as this node is the controller.
+        let is_controller = app.controller() == Some(app.node());
+        if let Some(taken) = newest.as_ref().filter(|taken| taken.look.observed.is_some() || !is_controller) {
             return Ok((taken.clone(), Tick::now().since(taken.at)));
         }
         // The task outlives a client that hangs up, so its work still serves the others.

@@ -6,6 +6,7 @@ use crate::forward::FORWARDED;
 use axum::body::Body;
 use http::StatusCode;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Node 1, the controller, and node 2 that reaches it.
 fn two_nodes() -> (Arc<Fake>, Arc<Fake>) {
@@ -154,4 +155,40 @@ async fn a_node_without_a_line_to_the_controller_goes_through_one_peer_and_no_fu
     first.state().relay = Some(node(3));
     assert_eq!(post(&api, "/v1/clusters/app/restart", "").await.problem(), "no_controller");
     assert!(first.state().forwarded.is_empty());
+}
+
+#[tokio::test]
+async fn a_read_during_an_election_is_answered_by_the_next_controller() {
+    for path in ["/v1/clusters/app", "/v1/findings"] {
+        let (first, second) = two_nodes();
+        let observed = first.state().observed.take();
+        first.state().survey_reuse = Duration::from_secs(3600);
+        (first.state().controller, first.state().next_controller) = (None, Some((node(1), observed)));
+        assert_eq!(get(&router(&first), path).await.json()["observed"], true, "{path} on the winner");
+        (second.state().controller, second.state().next_controller) = (None, Some((node(1), None)));
+        assert_eq!(get(&router(&second), path).await.json()["observed"], true, "{path} on a follower");
+    }
+}
+
+#[tokio::test]
+async fn a_read_that_reaches_a_former_controller_is_repeated_once_at_the_next() {
+    let ((_first, second), third) = (two_nodes(), Fake::new(3));
+    third.state().peers = [(node(1), router(&Fake::new(1))), (node(2), router(&second))].into();
+    third.state().controller = Some(node(2));
+    let unchanged = get(&router(&third), "/v1/clusters/app").await;
+    assert_eq!(unchanged.json()["observed"], false);
+    assert!(!unchanged.headers.contains_key("pgstead-not-controller"));
+    third.state().next_controller = Some((node(1), None));
+    assert_eq!(get(&router(&third), "/v1/clusters/app").await.json()["observed"], true);
+    assert_eq!(third.state().forwarded.len(), 3);
+}
+
+#[tokio::test]
+async fn neither_a_write_nor_a_read_that_the_controller_has_answered_waits_for_another() {
+    let (_first, second) = two_nodes();
+    second.state().next_controller = Some((node(1), None));
+    assert_eq!(get(&router(&second), "/v1/clusters/app").await.json()["observed"], true);
+    second.state().controller = None;
+    assert_eq!(post(&router(&second), "/v1/clusters/app/restart", "").await.problem(), "no_controller");
+    assert!(second.state().next_controller.is_some());
 }

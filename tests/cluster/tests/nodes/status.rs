@@ -71,3 +71,38 @@ async fn the_forecasts_come_true_as_one_host_after_the_other_is_lost() -> anyhow
     .await?;
     Ok(())
 }
+
+mod long {
+    use crate::support::{Bed, SOON};
+    use anyhow::ensure;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    #[ignore = "a loaded machine has unplanned elections, which may take longer than a read waits"]
+    async fn every_node_answers_with_observations_while_the_controller_moves() -> anyhow::Result<()> {
+        let bed = Bed::with_cluster(3).await?;
+        let read_from = async |number: usize| -> anyhow::Result<()> {
+            let client = bed.client_of(number)?;
+            loop {
+                let nodes = client.nodes().await?;
+                ensure!(nodes.iter().all(|node| node.observed.is_some()), "n{number} answers {nodes:?}");
+            }
+        };
+        let controller_but = async |leader: usize| {
+            let nodes = bed.client().map_err(|error| error.to_string())?.nodes().await;
+            let place = nodes.map_err(|error| error.to_string())?.iter().position(|node| node.controller);
+            place.map(|place| place + 1).filter(|number| *number != leader).ok_or(format!("it is n{leader}"))
+        };
+        let moves = async {
+            for _ in 0..6 {
+                let leader = bed.leader_node("app").await?;
+                let next = bed.wait_for("the controller moves", SOON, async || controller_but(leader).await).await?;
+                bed.lead_from(next).await?;
+            }
+            Ok(())
+        };
+        tokio::select! {
+            read = futures::future::try_join_all((1..=3).map(read_from)) => read.map(drop),
+            moved = moves => moved,
+        }
+    }
+}

@@ -59,6 +59,17 @@ impl NetworkService for NodeBackend {
         self.lines.way_to_controller().map(|(relay, _)| relay)
     }
 
+    async fn await_next_controller(&self, former: Option<pgstead_types::NodeId>, limit: std::time::Duration) -> bool {
+        if !self.reachability.controller_is_reachable() || self.reachability.no_quorum().is_some() {
+            return false;
+        }
+        let mut leadership = self.consensus.watch_leadership();
+        let next = leadership.wait_until(|now| now.leader.is_some() && now.leader != former);
+        // After the limit, the former controller may still be the one to ask: it had only just been elected.
+        tokio::time::timeout(limit, next).await.ok();
+        leadership.get().leader.is_some()
+    }
+
     async fn create_edge_token(
         &self,
         ttl: std::time::Duration,
