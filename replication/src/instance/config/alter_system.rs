@@ -62,15 +62,19 @@ fn names_in_file(path: &Path) -> Option<BTreeSet<String>> {
 
 /// Moves `postgresql.auto.conf` away unless it is empty, and returns its names. `ALTER SYSTEM` may replace the file at any moment, so only
 /// a file that has been moved is known to be the one that was read.
-fn set_aside(data_dir: &Path) -> io::Result<Option<BTreeSet<String>>> {
+fn set_aside(data_dir: &Path, owner: RunAs) -> io::Result<Option<BTreeSet<String>>> {
     let (path, aside) = (data_dir.join(AUTO_CONF), data_dir.join(SET_ASIDE));
     if names_in_file(&aside).is_none() && names_in_file(&path).is_some() {
-        pgstead_nofollow::rename(&path, &aside)?;
+        // `ALTER SYSTEM` opens its new file again to fsync it, and fails if the name is gone. So an empty file takes the name in the same
+        // step. A full disk, or a file system without that exchange, must not keep the override in place.
+        atomic_files::replace(&aside, b"", owner, Survives::Processes)
+            .and_then(|()| pgstead_nofollow::exchange(&path, &aside))
+            .or_else(|_| pgstead_nofollow::rename(&path, &aside))?;
     }
     Ok(names_in_file(&aside))
 }
 
-/// Removes what was set aside. An empty `postgresql.auto.conf` takes its old place, unless `ALTER SYSTEM` has written a new one.
+/// Removes what was set aside. An empty `postgresql.auto.conf` takes its old place, unless that name exists.
 fn discard(data_dir: &Path, owner: RunAs) -> io::Result<()> {
     let aside = data_dir.join(SET_ASIDE);
     atomic_files::replace(&aside, b"", owner, Survives::Processes)?;
@@ -97,7 +101,7 @@ impl Instance {
         // The first round may only find what an interrupted call has set aside.
         for _ in 0..2 {
             let (taken_in, emptied_in) = (data_dir.clone(), data_dir.clone());
-            let Some(names) = on_disk("empty", &path, move || set_aside(&taken_in)).await? else { break };
+            let Some(names) = on_disk("empty", &path, move || set_aside(&taken_in, owner)).await? else { break };
             // While Postgres is stopped, a `postgresql.auto.conf` with only comments is no override, because `initdb` leaves such a file.
             // Every start of Postgres empties the file.
             if server == Server::Running || !names.is_empty() {
@@ -176,14 +180,33 @@ mod tests {
         let data = tempfile::tempdir().unwrap();
         let (path, owner) = (data.path().join(AUTO_CONF), RunAs::myself());
         pgstead_nofollow::write(&path, "work_mem = '9MB'\n").unwrap();
-        assert_eq!(set_aside(data.path()).unwrap(), Some(names_in("work_mem")));
+        assert_eq!(set_aside(data.path(), owner).unwrap(), Some(names_in("work_mem")));
         pgstead_nofollow::write(&path, "jit = off\n").unwrap();
         for name in ["work_mem", "jit"] {
-            assert_eq!(set_aside(data.path()).unwrap(), Some(names_in(name)));
+            assert_eq!(set_aside(data.path(), owner).unwrap(), Some(names_in(name)));
             discard(data.path(), owner).unwrap();
         }
-        assert_eq!(set_aside(data.path()).unwrap(), None);
+        assert_eq!(set_aside(data.path(), owner).unwrap(), None);
         assert_eq!(pgstead_nofollow::read(&path).unwrap(), b"");
+    }
+
+    #[test]
+    fn the_name_of_the_file_is_never_missing() {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join(AUTO_CONF);
+        pgstead_nofollow::write(&path, "work_mem = '9MB'\n").unwrap();
+        assert_eq!(set_aside(data.path(), RunAs::myself()).unwrap(), Some(names_in("work_mem")));
+        assert_eq!(pgstead_nofollow::read(&path).unwrap(), b"");
+    }
+
+    #[test]
+    fn an_override_is_set_aside_although_no_empty_file_can_be_made() {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join(AUTO_CONF);
+        pgstead_nofollow::write(&path, "work_mem = '9MB'\n").unwrap();
+        pgstead_nofollow::create_dir(data.path().join(format!("{SET_ASIDE}.new"))).unwrap();
+        assert_eq!(set_aside(data.path(), RunAs::myself()).unwrap(), Some(names_in("work_mem")));
+        assert_eq!(names_in_file(&path), None);
     }
 
     #[test]
