@@ -7,6 +7,8 @@ SHELL := /usr/bin/env bash
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 # In CI the lock file is what is tested, so it must not change on the way.
 LOCKED := $(if $(CI),--locked)
+# The debug build of pgstead, with the features that the tests turn on, so that `make test` compiles no library again.
+BUILD_DEBUG := cargo build $(LOCKED) --workspace --bin pgstead --example features-of-tests
 DENY := target/tools/bin/cargo-deny --workspace $(LOCKED)
 
 .PHONY: help
@@ -20,14 +22,15 @@ setup: ## Install what this machine lacks; says what before it does
 .PHONY: build
 build: ## Build target/debug/pgstead
 	@scripts/setup.sh build
-	cargo build $(LOCKED) -p pgstead
+	$(BUILD_DEBUG)
 
 KEEP ?=
 .PHONY: demo
 demo: ## Three nodes on this machine, the loss of the leader's, and a dropped table: shown live (KEEP=1 stays until Ctrl-C)
 	@scripts/setup.sh build postgres
-	@cargo build $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin demo
-	@KEEP=$(KEEP) target/debug/demo
+	$(if $(filter-out 0 1,$(KEEP)),$(error KEEP is $(KEEP); expected 1 to keep the nodes running until Ctrl-C, or 0 to end them))
+	@$(BUILD_DEBUG)
+	@target/debug/pgstead demo $(if $(filter 1,$(KEEP)),--keep)$(if $(filter 0,$(KEEP)),--no-keep)
 
 .PHONY: test
 test: ## Run the unit tests, the simulation, and real Postgres under real faults; the last line is the runner's own
@@ -39,10 +42,11 @@ test-slow: ## Run the tests in the virtual machine, three drills, and the tests 
 	@scripts/setup.sh build postgres test vm pinned
 	@scripts/test.sh slow $(LOCKED)
 
+PART ?=
 .PHONY: test-wide
-test-wide: ## Run the further tests with real nodes that tests/wide.txt lists, the other drills among them
+test-wide: ## Run the further tests with real nodes that tests/wide.txt lists (PART=2/4 for the second of four parts)
 	@scripts/setup.sh build postgres test pinned patroni images
-	@scripts/test.sh wide $(LOCKED)
+	@PART=$(PART) scripts/test.sh wide $(LOCKED)
 
 .PHONY: test-long
 test-long: ## Run drivers, upgrades, the package, containers and long faults, as root; not in CI (PARTS=name for some)
@@ -128,7 +132,7 @@ BODIES ?=
 .PHONY: vm
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
-	@cargo build --quiet $(LOCKED) -p pgstead -p pgstead-vm --bins
+	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
 	@$(if $(filter all mesh%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
 	@target/debug/vm $(BODIES)
 
@@ -139,7 +143,7 @@ verify: ## Check format, lints, dependencies and the repository itself; never wr
 	scripts/lint-scripts.sh
 	scripts/lint-rust.sh $(LOCKED)
 	$(DENY) --log-level error check --hide-inclusion-graph bans licenses sources
-	cargo test $(LOCKED) --quiet -p pgstead-tidy --no-fail-fast
+	cargo test $(LOCKED) --quiet --workspace --test tidy
 
 .PHONY: advisories
 advisories: ## Check dependencies against the RustSec database (fetched from GitHub)
@@ -159,6 +163,13 @@ bless: ## Rewrite the golden files from what the code does now; commit only a di
 	INSTA_UPDATE=always INSTA_FORCE_PASS=1 PGSTEAD_BLESS=1 scripts/test.sh quick
 	git status --short
 
+# With BUILD=debug, the benchmarks use the build of `make test`.
+BUILD ?= release
+BUILD_BENCH = $(if $(filter debug,$(BUILD)),$(BUILD_DEBUG) --bin bench,cargo build $(LOCKED) --release -p pgstead -p pgstead-bench)
+BENCH = target/$(BUILD)/bench
+# Another pgstead binary that `bench-failover`, `bench-gateway`, `bench-logins` and `bench-scale PARTS=idle` measure in turn with this build.
+BESIDE ?=
+
 # Rounds of `bench-failover`: 20 take some fifteen minutes, 1 takes two. FAULTS=switchover,node_killed measures only those.
 ROUNDS ?= 20
 FAULTS ?=
@@ -166,31 +177,28 @@ FAULTS ?=
 .PHONY: bench-failover
 bench-failover: ## Measure failovers beside a plain Postgres pair, and the cost of management at rest
 	@scripts/setup.sh build postgres
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-failover
-	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) target/release/bench-failover
+	$(BUILD_BENCH)
+	ROUNDS=$(ROUNDS) FAULTS=$(FAULTS) BESIDE="$(BESIDE)" $(BENCH) failover
 
 .PHONY: bench-console
 bench-console: ## Measure failovers with and without streams, open pages, a dead webhook and hanging hooks; and each page
 	@scripts/setup.sh build postgres
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-console
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) target/release/bench-console
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests -p pgstead-console --example sample-console
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) $(BENCH) console
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-console --example sample-console
 	scripts/time-pages.sh target/release/examples/sample-console 1000 30
-
-# Another pgstead binary that `bench-logins` and `bench-gateway` measure in turn with this build.
-BESIDE ?=
 
 .PHONY: bench-logins
 bench-logins: ## Measure logins per second through a gateway, with channel binding (BESIDE names a binary to compare with)
 	@scripts/setup.sh build postgres
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-logins
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" target/release/bench-logins
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" $(BENCH) logins
 
 .PHONY: bench-gateway
 bench-gateway: ## Measure the gateway beside direct connections, PgBouncer and HAProxy (PARTS=selects,memory,pauses for some)
 	@scripts/setup.sh build postgres
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-gateway
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" scripts/bench-gateway.sh target/release/bench-gateway
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) BESIDE="$(BESIDE)" scripts/bench-gateway.sh $(BENCH) gateway
 
 # The delays a-b, a-c and b-c of `bench-regions`, in ms.
 ROUND_TRIPS ?= 30,80,150
@@ -198,16 +206,16 @@ ROUND_TRIPS ?= 30,80,150
 .PHONY: bench-regions
 bench-regions: ## Measure three distant regions beside the same nodes without delay, as root (PARTS=failover,copy for some)
 	@scripts/setup.sh build postgres test
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-regions
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) ROUND_TRIPS=$(ROUND_TRIPS) target/release/bench-regions
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) ROUND_TRIPS=$(ROUND_TRIPS) $(BENCH) regions
 
 MINUTES ?= 30
 
 .PHONY: bench-calm
 bench-calm: ## Count changes of leader that nobody needed, under more load than the machine has cores
 	@scripts/setup.sh build postgres
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-calm
-	MINUTES=$(MINUTES) target/release/bench-calm
+	$(BUILD_BENCH)
+	MINUTES=$(MINUTES) $(BENCH) calm
 
 # Of the larger database that is snapshotted, forked and copied, in the machine. PARTS names parts of it: plain, stall, copies, replica, room, members.
 MEGABYTES ?= 2048
@@ -215,29 +223,26 @@ MEGABYTES ?= 2048
 .PHONY: bench-volumes
 bench-volumes: ## Measure snapshots, forks and thin volumes beside plain disks and pg_basebackup, in the virtual machine
 	@scripts/setup.sh build vm
-	cargo build --release $(LOCKED) -p pgstead -p pgstead-vm --bin pgstead --bin bench-volumes
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/release/bench-volumes
-
-# With BUILD=debug, `bench-upgrade`, `bench-runtimes` and `bench-scale` use the build of `make test`.
-BUILD ?= release
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),5,$(ROUNDS)) MEGABYTES=$(MEGABYTES) $(BENCH) volumes
 
 .PHONY: bench-upgrade
 bench-upgrade: ## Measure upgrades and imports beside pg_upgrade, pg_basebackup and a switchover (PARTS=pause,bytes for some)
 	@scripts/setup.sh build postgres pinned
-	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-upgrade)
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) target/$(BUILD)/bench-upgrade
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(MEGABYTES) $(BENCH) upgrade
 
 .PHONY: bench-runtimes
 bench-runtimes: ## Measure pgbench and failovers in a container beside a plain process, as root (PARTS=boot: a microVM beside bare QEMU)
 	@scripts/setup.sh build postgres $(if $(PARTS),test vm)
-	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-runtimes)
-	ROUNDS=$(ROUNDS) PARTS=$(PARTS) target/$(BUILD)/bench-runtimes
+	$(BUILD_BENCH)
+	ROUNDS=$(ROUNDS) PARTS=$(PARTS) $(BENCH) runtimes
 
 .PHONY: bench-scale
 bench-scale: ## Measure 100 and 1,000 nodes, idle nodes, a wake, and a warm standby (PARTS=fleet,idle for some; NODES=100)
 	@scripts/setup.sh build postgres
-	cargo build $(LOCKED) $(if $(filter debug,$(BUILD)),--workspace --bins --tests,--release -p pgstead -p pgstead-cluster-tests --bin pgstead --bin bench-scale)
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) target/$(BUILD)/bench-scale
+	$(BUILD_BENCH)
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) BESIDE="$(BESIDE)" $(BENCH) scale
 
 # The size of the database of `bench-backup`. It needs five times as much disk space.
 GIGABYTES ?= 2

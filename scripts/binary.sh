@@ -12,7 +12,5 @@ fi
 
 cd "$(dirname "$0")/.."
 scripts/setup.sh build >&2
-# Packages, images and caches strip the binary, so debug information would only cost time.
-export CARGO_PROFILE_RELEASE_DEBUG=${CARGO_PROFILE_RELEASE_DEBUG:-false}
 PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --release ${CI:+--locked} -p pgstead >&2
 realpath -- "${CARGO_TARGET_DIR:-target}/release/pgstead"

@@ -4,6 +4,6 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-cargo build -p pgstead "$@"
+cargo build --workspace --bin pgstead --test nodes "$@"
 # Not with cargo-nextest: it would end what takes its time. Here nothing may be left out for want of rights.
-CI=true PGSTEAD_DRILL=1 exec cargo test -p pgstead-cluster-tests --test nodes "$@" -- --test-threads 1 --nocapture "faults::${ONLY-}"
+CI=true PGSTEAD_DRILL=1 exec cargo test --workspace --test nodes "$@" -- --test-threads 1 --nocapture "faults::${ONLY-}"

@@ -18,6 +18,20 @@ else
     maintainer=$(git log -1 --format='%an <%ae>' 2>/dev/null || echo "$(id -un) <$(id -un)@$(uname -n)>")
 fi
 
+# A tenth above the sizes in docs/background/measurements.md. Raise them only for a feature that is worth it.
+binary_bytes_max=60000000
+package_bytes_max=20000000
+# The limits were measured for the release build on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
+check_size() {
+    local bytes
+    bytes=$(stat --format=%s "$2")
+    echo "package: $1 has $bytes bytes" >&2
+    if [ -z "${PGSTEAD_BIN-}" ] && [ "$architecture" = amd64 ] && [ "$bytes" -gt "$3" ]; then
+        echo "package: $1 is too large, expected at most $3 bytes; CONTRIBUTING.md says how to find and remove generated code" >&2
+        exit 1
+    fi
+}
+
 stage=$(mktemp -d)
 trap 'rm -rf "$stage"' EXIT
 root=$stage/debian/pgstead
@@ -26,6 +40,7 @@ mkdir -p "$root"/{DEBIAN,etc/pgstead,usr/bin,usr/share/man/man1} target/package
 put() { install -D -m 644 /dev/stdin "$root/$1"; }
 
 strip --remove-section=.comment -o "$root/usr/bin/pgstead" "$binary"
+check_size "the stripped binary" "$root/usr/bin/pgstead" "$binary_bytes_max"
 sed 's|/usr/local/bin/|/usr/bin/|' packaging/systemd/pgstead.service | put lib/systemd/system/pgstead.service
 "$binary" completions bash | put usr/share/bash-completion/completions/pgstead
 "$binary" completions zsh | put usr/share/zsh/vendor-completions/_pgstead
@@ -60,5 +75,7 @@ install packaging/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
 (cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
 chmod -R u=rwX,go=rX "$root"
 
-dpkg-deb --root-owner-group --build "$root" "$package" >/dev/null
+dpkg-deb --root-owner-group --build "$root" "$stage/package.deb" >/dev/null
+check_size "the package" "$stage/package.deb" "$package_bytes_max"
+mv "$stage/package.deb" "$package"
 echo "$package"

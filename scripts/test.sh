@@ -4,7 +4,7 @@
 # Usage: scripts/test.sh quick|slow|wide|long|isolated|microvm [options for cargo]
 #   quick  every test that the other tiers do not take
 #   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt
-#   wide   tests whose path contains a line of tests/wide.txt
+#   wide   tests whose path contains a line of tests/wide.txt; with PART=2/4, every fourth line from the second on
 #   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
 #   isolated  the tests of guards, leases, kill points and the drill library again, with every member in a container; as root
 #   microvm   those of leases, kill points and the drill library, with every member in a microVM; as root
@@ -25,7 +25,13 @@ slow)
     chosen=("${slow_names[@]}")
     for name in "${wide_names[@]}"; do chosen+=(--skip "$name"); done
     ;;
-wide) chosen=("${wide_names[@]}") ;;
+wide)
+    if ! [[ ${PART:-1/1} =~ ^([1-9][0-9]?)/([1-9][0-9]?)$ ]] || ((BASH_REMATCH[1] > BASH_REMATCH[2])); then
+        echo "test: PART is \"$PART\"; expected a part and the number of parts, such as 2/4" >&2
+        exit 2
+    fi
+    for ((line = BASH_REMATCH[1] - 1; line < ${#wide_names[@]}; line += BASH_REMATCH[2])); do chosen+=("${wide_names[line]}"); done
+    ;;
 long) chosen=(--ignored long::) ;;
 isolated)
     chosen=(guard:: lease:: leases:: kill_points:: drills::library:: --skip data_of_releases::)
@@ -46,14 +52,35 @@ shift
 
 # The tests of real nodes run this very binary; no test target depends on it by itself. All in one build: the tests want more
 # features of some libraries, and apart, whatever uses those would be built twice.
-cargo build --workspace --bins --tests "$@"
+cargo build --workspace --bin pgstead --tests "$@"
 build=$SECONDS
+
+# The tests get temporary directories of their own, with short names for the sake of socket paths. A file that stays there fails the run.
+own=()
+make_own() {
+    own+=("$(mktemp -d "$1/pgtXXXX")")
+    chmod 1777 "${own[-1]}"
+}
+remove_own() {
+    local status=$? left
+    [ -z "${PGSTEAD_KEEP-}" ] || exit "$status"
+    left=$(find "${own[@]}" -mindepth 1 -maxdepth 3)
+    rm -rf --one-file-system "${own[@]}"
+    if [ -n "$left" ] && [ "$status" -eq 0 ]; then
+        printf 'test: the tests passed, but did not remove these files; PGSTEAD_KEEP=1 keeps them:\n%s\n' "$left" >&2
+        exit 1
+    fi
+}
+make_own /tmp
+trap remove_own EXIT
+export TMPDIR=${own[-1]}
 
 # A Postgres waits for its disk more than for anything else, and these kill processes, whose writes the kernel keeps wherever
 # they went. Where power cuts are tested, a virtual machine has the disks.
 if [ -w /dev/shm ] && [ "$(df --output=avail -k /dev/shm | tail -n 1)" -gt $((8 << 20)) ] &&
     [ "$(sed -n 's/^MemAvailable: *\([0-9]*\) kB/\1/p' /proc/meminfo)" -gt $((12 << 20)) ]; then
-    export PGSTEAD_NODES_IN=/dev/shm
+    make_own /dev/shm
+    export PGSTEAD_NODES_IN=${own[-1]}
 fi
 
 # With the time of each test; on a terminal each is named when it has passed.
@@ -77,6 +104,6 @@ has_examples() {
 shown=fail
 [ ! -t 1 ] || shown=pass
 # Tests with real nodes wait more than they compute.
-cargo nextest run --workspace --no-fail-fast --test-threads "$threads" --status-level "$shown" "$@" -- "${chosen[@]}" 2>&1 |
+cargo nextest run --workspace --tests --no-fail-fast --test-threads "$threads" --status-level "$shown" "$@" -- "${chosen[@]}" 2>&1 |
     table $((SECONDS - build)) "documentation tests" || exit
 exit "$docs"

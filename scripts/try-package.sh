@@ -54,6 +54,9 @@ on db1 man --where pgstead
 on db1 ls /etc/pgstead/node.toml.example /usr/share/doc/pgstead/{scripts/restore-backup.py,ci/gitlab.yml,LICENSE-MIT}
 on db1 bash -c 'source /usr/share/bash-completion/completions/pgstead && complete -p pgstead'
 
+step "the demo, as a user without privileges"
+on operator runuser -u nobody -- pgstead demo
+
 step "create the deployment and a cluster"
 profile=/var/lib/pgstead/secrets/admin.json
 for host in "${hosts[@]}"; do

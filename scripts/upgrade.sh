@@ -18,5 +18,5 @@ if [ ! -x "$earlier/pgstead" ]; then
     (cd target/earlier/source && CARGO_TARGET_DIR=../build cargo build --quiet --locked -p pgstead)
     cp target/earlier/build/debug/pgstead "$earlier/pgstead"
 fi
-cargo build --quiet "$@" -p pgstead -p pgstead-cluster-tests --bin pgstead --bin upgrade
+cargo build --quiet "$@" --workspace --bin pgstead --bin upgrade --example features-of-tests
 target/debug/upgrade "$earlier/pgstead"

@@ -42,6 +42,19 @@ pub enum Commands {
 }
 
 #[derive(Args, Clone, Debug)]
+pub struct DemoArgs {
+    /// Keep the nodes running until Ctrl-C. This is the default in a terminal
+    #[arg(long, overrides_with = "no_keep")]
+    pub keep: bool,
+    /// End the nodes after the last step, also in a terminal
+    #[arg(long)]
+    pub no_keep: bool,
+    /// The directory with Postgres' programs [default: those under /usr/lib/postgresql]
+    #[arg(long, value_name = "DIRECTORY")]
+    pub postgres_bin: Vec<PathBuf>,
+}
+
+#[derive(Args, Clone, Debug)]
 pub struct RunArgs {
     /// Drills of the library, or drill files
     #[arg(value_name = "DRILL", required_unless_present = "all")]

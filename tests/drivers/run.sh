@@ -15,7 +15,7 @@ for program in python3 node npm java javac openssl dpkg-deb apt-get; do
 done
 
 scripts/setup.sh build postgres
-cargo build "$@" -p pgstead -p pgstead-cluster-tests --bin pgstead --bin with-cluster
+cargo build "$@" --workspace --bin pgstead --bin with-cluster --example features-of-tests
 
 here=$PWD/target/drivers
 wanted=$(cat tests/drivers/requirements.txt tests/drivers/package.json tests/drivers/run.sh | sha256sum)

@@ -167,7 +167,8 @@ impl Source<'_> {
             }
             fields.insert(key.get_ref().clone(), value.clone());
             pgstead_cli::flatten_settings(&mut fields).map_err(refuse)?;
-            spec = serde_json::from_value(Value::Object(fields.clone())).map_err(|error| refuse(error.to_string()))?;
+            spec = pgstead_types::json::from_value(&Value::Object(fields.clone()))
+                .map_err(|error| refuse(error.to_string()))?;
         }
         spec.check().map_err(|error| origin.refuses(format!("in [cluster]: {error}")))?;
         // The rules for clients name production's addresses and servers, and would lock out the drill's own load.

@@ -15,8 +15,9 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::time::Duration;
+use tokio::io::AsyncWriteExt;
 use tokio::signal::unix::{SignalKind, signal};
 
 /// A node's keeper says so when the node has its identity.
@@ -39,6 +40,8 @@ pub enum Kept {
     Lines,
     /// Runs a shell command, and ends with its exit status
     Command { text: String },
+    /// Serves the console, and says a link to it at the start and for each line of the input
+    Console { admin_profile: String },
 }
 
 /// Returns the exit status.
@@ -81,6 +84,7 @@ pub fn keep(kept: &Kept) -> anyhow::Result<u8> {
             end(|_| true, Signal::KILL, KILL_TIME).await;
             Ok(ran?.unwrap_or(1))
         }
+        Kept::Console { admin_profile } => run_console(runner, admin_profile).await,
     })
 }
 
@@ -110,6 +114,21 @@ async fn run_node(runner: &mut Lifeline, config: &str) -> anyhow::Result<()> {
         tokio::time::sleep(RESTART_AFTER).await;
     }
     Ok(())
+}
+
+async fn run_console(runner: &mut Lifeline, profile: &str) -> anyhow::Result<u8> {
+    let words = [&command::own_binary()?, "console", "--no-browser", "--profile", profile];
+    let mut console = tokio::process::Command::from(command::of(&words)).stdin(Stdio::piped()).spawn()?;
+    let mut enters = console.stdin.take().expect("it is piped");
+    loop {
+        tokio::select! {
+            status = console.wait() => return Ok(u8::from(!status?.success())),
+            line = runner.next() => match line {
+                Some(_) => enters.write_all(b"\n").await?,
+                None => return Ok(console.kill().await.map(|()| 0)?),
+            },
+        }
+    }
 }
 
 /// The exit status as a shell gives it; `None` if the runner went first. Orphans are reaped meanwhile.

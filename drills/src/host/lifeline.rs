@@ -9,13 +9,19 @@ pub struct Lifeline {
     signals: [Signal; 3],
 }
 
+/// The lines of standard input. A thread reads them, because a runtime would wait for that read when it ends.
+pub fn input_lines() -> mpsc::Receiver<String> {
+    let (sender, lines) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line))
+    });
+    lines
+}
+
 impl Lifeline {
     /// Runs `work` on a small runtime. Signals no longer end the process by themselves.
     pub fn with<T>(work: impl AsyncFnOnce(&mut Self) -> anyhow::Result<T>) -> anyhow::Result<T> {
-        let (sender, lines) = mpsc::channel(1);
-        std::thread::spawn(move || {
-            io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line))
-        });
+        let lines = input_lines();
         tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
             let signals =
                 [signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?, signal(SignalKind::hangup())?];

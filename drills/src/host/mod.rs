@@ -4,7 +4,7 @@
 mod cut;
 pub mod inject;
 pub mod keeper;
-mod lifeline;
+pub mod lifeline;
 pub mod long_lines;
 pub mod order;
 pub mod processes;

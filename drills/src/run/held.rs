@@ -38,9 +38,19 @@ impl Held {
                 ports: ports.iter().copied().collect(),
                 delay_ms: millis(fault.delay),
             };
-            let helper = Helper::start(command::of(&site.injector(node)), Stdio::piped()).context("check --via")?;
-            self.0.entry(node.name.clone()).or_insert(helper).tell(&serde_json::to_string(&order)?).await;
+            self.order(&node.name, &site.injector(node), &order).await?;
         }
+        self.wait_until_ready().await
+    }
+
+    /// Starts `injector`, the command line of `drill inject` on that node, and gives it the order.
+    pub async fn order(&mut self, node: &str, injector: &[String], order: &Order) -> anyhow::Result<()> {
+        let helper = Helper::start(command::of(injector), Stdio::piped()).context("check --via")?;
+        self.0.entry(node.to_string()).or_insert(helper).tell(&serde_json::to_string(order)?).await;
+        Ok(())
+    }
+
+    pub async fn wait_until_ready(&mut self) -> anyhow::Result<()> {
         self.expect(READY).await
     }
 
@@ -75,6 +85,11 @@ impl Held {
         if let Stage::Throwaway(nodes) = site.stage {
             nodes.mend()?;
         }
+        self.end().await
+    }
+
+    /// Takes back the faults that nodes hold.
+    pub async fn end(&mut self) -> anyhow::Result<()> {
         let ended = join_all(self.0.values_mut().map(Helper::end)).await;
         let nodes = std::mem::take(&mut self.0).into_keys();
         nodes

@@ -4,7 +4,7 @@ mod application;
 mod bystanders;
 mod command_output;
 mod course;
-mod held;
+pub mod held;
 mod judge;
 mod log;
 pub mod perform;

@@ -11,8 +11,8 @@ use std::net::{Ipv4Addr, TcpListener};
 
 /// Below the ports of outgoing connections, and away from those of an installed pgstead.
 pub const NODE_PORT: u16 = 17_480;
-/// Three for the cluster, and three for a restored copy.
-pub const CLUSTER_PORTS: std::ops::RangeInclusive<u16> = 17_481..=17_486;
+/// Three for each of ten clusters: a drill restores a copy, and a visitor of the demo may create more.
+pub const CLUSTER_PORTS: std::ops::RangeInclusive<u16> = 17_481..=17_510;
 /// This machine's own address in a block.
 pub const OWN: u8 = 254;
 /// The floating address in a block.

@@ -19,6 +19,7 @@ use futures::future::{OptionFuture, join_all};
 use pgstead_api::backups::AddRepository;
 use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
+use pgstead_proc::{ProcessId, Stat};
 use pgstead_types::memory::MemorySize;
 use pgstead_types::{Bytes, Secret, Severity, WallTime};
 use serde_json::json;
@@ -27,6 +28,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 const REPOSITORY: &str = "repository";
+/// The logs of three nodes fit on a screen.
+const LOG_LINES: usize = 8;
 /// Each member would otherwise take a share of the whole machine.
 const MEMORY: MemorySize = MemorySize(Bytes(512 << 20));
 
@@ -86,12 +89,16 @@ impl Throwaway {
         Ok(Self { scratch, source: None, network, distance, keepers: BTreeMap::new(), disks: BTreeMap::new() })
     }
 
-    /// Starts the nodes, and waits until the cluster is healthy.
-    pub async fn start(&mut self, drill: &Drill, software: Software<'_>) -> anyhow::Result<Deployment> {
-        let Software { postgres_bin, image_file, .. } = software;
-        self.add_node(drill, 1, "", software).await?;
+    /// Starts the nodes, and waits until all have joined. `typed` is told the commands that an operator would type for that.
+    pub async fn start_nodes(
+        &mut self,
+        drill: &Drill,
+        software: Software<'_>,
+        typed: &dyn Fn(&str),
+    ) -> anyhow::Result<Deployment> {
+        self.add_node(drill, 1, "", software, typed).await?;
         let numbers = || (1..).take(drill.hosts.len());
-        let mut profile = Profile::load(Path::new(&self.file("n1", "d/secrets/admin.json")))?;
+        let mut profile = Profile::load(Path::new(&self.profile()))?;
         profile.servers =
             numbers().map(|number| format!("https://{}:{NODE_PORT}", self.network.address(number))).collect();
         let deployment = Deployment::new(profile, CLUSTER)?;
@@ -100,7 +107,8 @@ impl Throwaway {
             let token = wait_for("the first node answers", STEP_TIME, async || {
                 api.create_token(None).await.map_err(|error| error.to_string())
             });
-            self.add_node(drill, number, &token.await?.token, software).await?;
+            typed("pgstead token create");
+            self.add_node(drill, number, &token.await?.token, software, typed).await?;
         }
         let joined = wait_for("every node has joined", STEP_TIME, async || {
             let nodes = api.nodes().await.map_err(|error| error.to_string())?;
@@ -110,9 +118,16 @@ impl Throwaway {
             if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });
         joined.await?;
+        Ok(deployment)
+    }
+
+    /// Starts the nodes, and waits until the cluster is healthy.
+    pub async fn start(&mut self, drill: &Drill, software: Software<'_>) -> anyhow::Result<Deployment> {
+        let Software { postgres_bin, image_file, .. } = software;
+        let deployment = self.start_nodes(drill, software, &|_| {}).await?;
+        let api = &deployment.api;
         if let Some((name, archive)) = drill.spec.image.as_ref().zip(image_file) {
-            containers::add_image(&self.scratch.binary, &self.file("n1", "d/secrets/admin.json"), name, archive)
-                .await?;
+            containers::add_image(&self.scratch.binary, &self.profile(), name, archive).await?;
         }
         if drill.has(|action| action == Action::Import) {
             let newest = api.nodes().await?.iter().flat_map(|node| &node.postgres_majors).max().copied();
@@ -177,6 +192,23 @@ impl Throwaway {
         Ok(())
     }
 
+    /// The path of the admin's profile.
+    pub fn profile(&self) -> String {
+        self.file("n1", "d/secrets/admin.json")
+    }
+
+    /// The path of a node's `node.toml`.
+    pub fn config(&self, node: &str) -> String {
+        self.file(node, "node.toml")
+    }
+
+    /// The running processes of a node. Its keeper is the ancestor of them all.
+    pub fn processes(&self, node: &str) -> anyhow::Result<Vec<ProcessId>> {
+        let keeper = self.keepers.get(node).with_context(|| format!("{node} is no node of this deployment"))?;
+        let all = pgstead_proc::descendants_of(keeper.pid.try_into()?)?;
+        Ok(all.iter().filter(|process| process.state != 'Z').map(Stat::id).collect())
+    }
+
     fn file(&self, node: &str, name: &str) -> String {
         format!("{}/{node}/{name}", self.scratch.path.display())
     }
@@ -187,6 +219,7 @@ impl Throwaway {
         number: u8,
         token: &str,
         Software { postgres_bin, vm_kernel_and_modules, .. }: Software<'_>,
+        typed: &dyn Fn(&str),
     ) -> anyhow::Result<()> {
         let (name, place) = (format!("n{number}"), &drill.hosts[usize::from(number) - 1]);
         let [home, config, log, disk] = ["", "node.toml", "daemon.log", "disk"].map(|file| self.file(&name, file));
@@ -232,8 +265,14 @@ impl Throwaway {
         if drill.has(|action| action == Action::FillDisk) {
             self.disks.insert(name.clone(), Disk::make(keeper.pid, disk)?);
         }
+        typed(&match token {
+            "" => format!("pgstead init --config {config}"),
+            _ => format!("pgstead node join --config {config} --token TOKEN"),
+        });
         keeper.tell(token).await;
-        keeper.expect(JOINED).await.map_err(failed)
+        keeper.expect(JOINED).await.map_err(failed)?;
+        typed(&format!("pgstead node run --config {config} &"));
+        Ok(())
     }
 
     /// The command line of `drill inject` on a node.
@@ -242,9 +281,7 @@ impl Throwaway {
         let enter =
             keeper.into_iter().flat_map(|keeper| ["nsenter".to_string(), format!("--net=/proc/{}/ns/net", keeper.pid)]);
         enter
-            .chain(
-                [&self.scratch.binary, "drill", "inject", "--config", &self.file(node, "node.toml")].map(String::from),
-            )
+            .chain([&self.scratch.binary, "drill", "inject", "--config", &self.config(node)].map(String::from))
             .collect()
     }
 
@@ -277,6 +314,16 @@ impl Throwaway {
     pub fn mend(&self) -> anyhow::Result<()> {
         self.disks.values().try_for_each(Disk::ensure_free)?;
         if self.repository().is_file() { self.swap_repository() } else { Ok(()) }
+    }
+
+    /// The end of each daemon's log, with the node's name before each line.
+    pub fn last_log_lines(&self) -> Vec<String> {
+        let of = |node: &String| {
+            let log = fs::read_to_string(self.file(node, "daemon.log")).unwrap_or_default();
+            let before = log.lines().count().saturating_sub(LOG_LINES);
+            log.lines().skip(before).map(|line| format!("{node}: {line}")).collect::<Vec<_>>()
+        };
+        self.keepers.keys().flat_map(of).collect()
     }
 
     /// Copies the logs of the daemons, gateways and Postgres.

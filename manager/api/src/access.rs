@@ -2,6 +2,7 @@
 
 use crate::backend_answers::rejected::Rejected;
 use crate::rate_limits::RateLimits;
+use crate::schema::ToSchema;
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, Role};
 use pgstead_types::projects::ProjectChange;
@@ -9,7 +10,6 @@ use pgstead_types::record::EventRecord;
 use pgstead_types::{AccessTokenId, NodeId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// The `ttl` of a token that never expires.
 pub const NEVER: &str = "never";

@@ -2,6 +2,7 @@
 
 use crate::backend_answers::rejected::Rejected;
 use crate::caller::Caller;
+use crate::schema::ToSchema;
 use crate::spec_change::SpecChange;
 use crate::stores::StoreService;
 use crate::view::{ArchiveView, BackupDetailView, ClusterRef, HeldClusterView, JobView, ReachView, RestoreView};
@@ -9,7 +10,6 @@ use async_trait::async_trait;
 use pgstead_types::backups::{BackupNote, Location, RecoveryKey, Target};
 use pgstead_types::{BackupId, ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A `source` is the name or id of a cluster, which may exist in a repository only. Errors and warnings name only
 /// clusters whose backups the `caller` sees.

@@ -1,12 +1,12 @@
 //! The requests about CAs and users' own certificates, and the interface through which the daemon serves them.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::schema::ToSchema;
 use crate::view::{CaView, CertificateView};
 use async_trait::async_trait;
 use pgstead_types::{ClusterId, NodeId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// In each method, `cluster` is `None` for the deployment's CA.
 #[async_trait]

@@ -1,12 +1,12 @@
 //! Requests about images, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::schema::ToSchema;
 use async_trait::async_trait;
 use pgstead_types::images::ContainersSeen;
 use pgstead_types::{NodeId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 use uuid::Uuid;
 
 /// In base64, a part of this size still fits into a request's body.

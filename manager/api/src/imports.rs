@@ -1,7 +1,7 @@
 //! Requests about imports and promotions, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
-use crate::view::SpecSchema;
+use crate::schema::ToSchema;
 use async_trait::async_trait;
 use pgstead_types::record::SourceChange;
 use pgstead_types::server_address::ServerAddress;
@@ -9,7 +9,6 @@ use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, OperationId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 #[async_trait]
 pub trait ImportService: Send + Sync {
@@ -26,7 +25,7 @@ pub trait ImportService: Send + Sync {
 #[serde(deny_unknown_fields)]
 pub struct ImportBody {
     /// The new cluster's spec. The source gives the version, and the defaults for the database, the owner and the settings.
-    #[schema(value_type = SpecSchema)]
+    #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// A superuser's login: `hosts` (each with `host` and `port`), `user` and `database`. Optional are `password`, `sslmode`,
     /// `root_cert_pem`, `client_cert_pem` and `client_key_pem`.
@@ -46,7 +45,7 @@ pub struct ImportView {
     pub size_bytes: u64,
     /// The replication slot on the source.
     pub slot: String,
-    #[schema(value_type = SpecSchema)]
+    #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// The import is refused unless this is empty.
     pub obstacles: Vec<ImportObstacleView>,

@@ -1,7 +1,7 @@
 //! Requests about links, logical imports and verifications, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
-use crate::view::SpecSchema;
+use crate::schema::ToSchema;
 use async_trait::async_trait;
 use pgstead_types::links::{Link, LinkChange};
 use pgstead_types::server_address::ServerAddress;
@@ -9,7 +9,6 @@ use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, LinkId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 #[async_trait]
 pub trait LinkService: Send + Sync {
@@ -75,7 +74,7 @@ pub struct PromoteLink {
 #[serde(deny_unknown_fields)]
 pub struct LogicalImportBody {
     /// The new cluster's spec. The source gives the defaults for the database and the owner.
-    #[schema(value_type = SpecSchema)]
+    #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// The login, which needs no superuser: `hosts` (each with `host` and `port`), `user` and `database`. Optional are `password`,
     /// `sslmode`, `root_cert_pem`, `client_cert_pem` and `client_key_pem`.

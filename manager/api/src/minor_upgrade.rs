@@ -1,9 +1,9 @@
 //! The request for a minor upgrade of Postgres, and its result.
 
+use crate::schema::ToSchema;
 use pgstead_types::OperationId;
 use pgstead_types::record::ClusterRecord;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A change to the minor version of Postgres that the hosts have installed or that an image has, or back from it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,8 +1,8 @@
 //! Lists in bounded pieces, ordered by id.
 
 use crate::problem::{Code, Problem};
+use crate::schema::{IntoParams, ToSchema};
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
 
 /// The page size if a request has no `limit`.
 pub const LIMIT_DEFAULT: usize = 100;

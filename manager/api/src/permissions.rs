@@ -244,6 +244,7 @@ pub(crate) fn takes_new_name(method: &http::Method, path: &str) -> bool {
 }
 
 /// Adds each route's lowest role to the API's description.
+#[cfg(test)]
 pub(crate) fn describe(api: &mut serde_json::Value) {
     for (method, path, role, _) in ROUTES {
         let operation = api["paths"].get_mut(*path).and_then(|item| item.get_mut(method.to_lowercase()));

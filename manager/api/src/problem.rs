@@ -2,11 +2,11 @@
 //! what is wrong, what was expected and what to do.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::schema::ToSchema;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use pgstead_types::record::Refusal;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 pub const CONTENT_TYPE: &str = "application/problem+json";
 

@@ -1,67 +1,70 @@
 //! Which routes the controller answers, and which every node answers itself.
 
-use crate::app::App;
 use crate::routes;
-use utoipa_axum::router::OpenApiRouter;
+use crate::routing::Route;
 
 /// Routes that the controller answers: writes, and reads with observations in them.
-pub(crate) fn controller_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .merge(routes::status::routes())
-        .merge(routes::nodes::routes())
-        .merge(routes::keepers::routes())
-        .merge(routes::edges::routes())
-        .merge(routes::lock_outs::routes())
-        .merge(routes::addresses::routes())
-        .merge(routes::tokens::routes())
-        .merge(routes::access_tokens::routes())
-        .merge(routes::webhooks::routes())
-        .merge(routes::images::routes())
-        .merge(routes::imports::routes())
-        .merge(routes::clusters::routes())
-        .merge(routes::apply::routes())
-        .merge(routes::autoscale::routes())
-        .merge(routes::clients::routes())
-        .merge(routes::dns::routes())
-        .merge(routes::sessions::routes())
-        .merge(routes::ports::routes())
-        .merge(routes::shared_port::routes())
-        .merge(routes::certificates::routes())
-        .merge(routes::maintenance::routes())
-        .merge(routes::members::routes())
-        .merge(routes::mesh::routes())
-        .merge(routes::minor_upgrade::routes())
-        .merge(routes::moves::routes())
-        .merge(routes::rollback::routes())
-        .merge(routes::sleep::routes())
-        .merge(routes::upgrades::routes())
-        .merge(routes::objects::routes())
-        .merge(routes::placement::routes())
-        .merge(routes::top::routes())
-        .merge(routes::projects::routes())
-        .merge(routes::queries::routes())
-        .merge(routes::volumes::routes())
-        .merge(routes::snapshots::routes())
-        .merge(routes::followers::routes())
-        .merge(routes::handover::routes())
-        .merge(routes::replays::routes())
-        .merge(routes::repositories::routes())
-        .merge(routes::backups::routes())
-        .merge(routes::removals::routes())
+pub(crate) fn controller_routes() -> Vec<Route> {
+    [
+        routes::status::routes(),
+        routes::nodes::routes(),
+        routes::keepers::routes(),
+        routes::edges::routes(),
+        routes::lock_outs::routes(),
+        routes::addresses::routes(),
+        routes::tokens::routes(),
+        routes::access_tokens::routes(),
+        routes::webhooks::routes(),
+        routes::images::routes(),
+        routes::imports::routes(),
+        routes::clusters::routes(),
+        routes::apply::routes(),
+        routes::autoscale::routes(),
+        routes::clients::routes(),
+        routes::dns::routes(),
+        routes::sessions::routes(),
+        routes::ports::routes(),
+        routes::shared_port::routes(),
+        routes::certificates::routes(),
+        routes::maintenance::routes(),
+        routes::members::routes(),
+        routes::mesh::routes(),
+        routes::minor_upgrade::routes(),
+        routes::moves::routes(),
+        routes::rollback::routes(),
+        routes::sleep::routes(),
+        routes::upgrades::routes(),
+        routes::objects::routes(),
+        routes::placement::routes(),
+        routes::top::routes(),
+        routes::projects::routes(),
+        routes::queries::routes(),
+        routes::volumes::routes(),
+        routes::snapshots::routes(),
+        routes::followers::routes(),
+        routes::handover::routes(),
+        routes::replays::routes(),
+        routes::repositories::routes(),
+        routes::backups::routes(),
+        routes::removals::routes(),
+    ]
+    .concat()
 }
 
 /// Routes that every node answers from its copy of the record.
-pub(crate) fn local_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .merge(routes::access_tokens::local_routes())
-        .merge(routes::connection::routes())
-        .merge(routes::history::routes())
-        .merge(routes::lines::routes())
-        .merge(routes::verifications::routes())
-        .merge(routes::logical_imports::routes())
-        .merge(routes::links::routes())
-        .merge(routes::operations::routes())
-        .merge(routes::queries::local_routes())
-        .merge(routes::events::routes())
-        .merge(routes::event_stream::routes())
+pub(crate) fn local_routes() -> Vec<Route> {
+    [
+        routes::access_tokens::local_routes(),
+        routes::connection::routes(),
+        routes::history::routes(),
+        routes::lines::routes(),
+        routes::verifications::routes(),
+        routes::logical_imports::routes(),
+        routes::links::routes(),
+        routes::operations::routes(),
+        routes::queries::local_routes(),
+        routes::events::routes(),
+        routes::event_stream::routes(),
+    ]
+    .concat()
 }

@@ -6,6 +6,7 @@ use crate::backend::Backend;
 use crate::extract::BODY_BYTES_MAX;
 use crate::problem::{Code, Problem};
 use crate::route_table::{controller_routes, local_routes};
+use crate::routing::router_of;
 use crate::throttle::{self, Throttle};
 use crate::{authorize, forward, guard, openapi, routes, servers, unknown_input, whole_body};
 use axum::extract::DefaultBodyLimit;
@@ -24,25 +25,27 @@ pub fn router(backend: Arc<dyn Backend>) -> axum::Router {
     let in_scope = || from_fn_with_state(backend.clone(), authorize::require_scope);
     let running = Changes::new(backend.clone());
     let audit = || from_fn_with_state(running.clone(), changes::run);
-    let with_token = controller_routes()
+    let with_token = router_of(controller_routes())
+        .layer(axum::Extension(routes::status::Surveys::default()))
         .layer(audit())
         .layer(in_scope())
         .layer(forward())
         .layer(from_fn_with_state(backend.clone(), crate::controller_change::repeat_read))
-        .merge(local_routes().layer(audit()).layer(in_scope()))
+        .merge(router_of(local_routes()).layer(audit()).layer(in_scope()))
         .layer(from_fn(unknown_input::refuse))
         .layer(from_fn_with_state(backend.clone(), servers::name))
         .layer(from_fn_with_state(backend.clone(), authorize::require_token))
         .layer(from_fn_with_state(Throttle::new(backend.clone()), throttle::wait_for_turn))
         .layer(from_fn_with_state(backend.clone(), crate::compromised::refuse_denied));
     // A new node has a join token and no access token yet.
-    let without_token = routes::join::routes()
+    let without_token = router_of(routes::join::routes())
         .layer(audit())
         .layer(forward())
         .layer(from_fn(unknown_input::refuse))
         .merge(openapi::routes());
-    let (api, _) = with_token.merge(without_token).split_for_parts();
-    api.merge(routes::health::routes())
+    with_token
+        .merge(without_token)
+        .merge(routes::health::routes())
         .fallback(no_such_route)
         .method_not_allowed_fallback(method_not_allowed)
         .layer(from_fn_with_state(backend.clone(), arrival::observe))

@@ -1,9 +1,7 @@
 //! The body of a request that changes a cluster's spec.
 
 use crate::runtime_consent::RuntimeConsent;
-use crate::view::{
-    AutoscaleSchema, ClientRulesSchema, DatabaseSchema, GatewaySchema, IoLimitsSchema, RoleSchema, TlsSchema,
-};
+use crate::schema::ToSchema;
 use pgstead_types::autoscale::Autoscale;
 use pgstead_types::backups::{BackupSchedule, DrillSchedule, RecoveryWindow};
 use pgstead_types::io_limits::IoLimits;
@@ -24,7 +22,6 @@ use pgstead_types::survival::Survive;
 use pgstead_types::volume_growth::VolumeGrowth;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
 /// The fields to change. Omitted fields keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -133,11 +130,11 @@ pub struct SpecChange {
     pub placement_weights: Option<PlacementWeights>,
     /// Replaces all I/O limits; `{}` removes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<IoLimitsSchema>)]
+    #[schema(value_type = Option<crate::schema::IoLimitsSchema>)]
     pub io_limits: Option<IoLimits>,
     /// Replaces the whole table. `{}` ends autoscaling: the readers leave, and CPU and memory return to the spec's values.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<AutoscaleSchema>)]
+    #[schema(value_type = Option<crate::schema::AutoscaleSchema>)]
     pub autoscale: Option<Autoscale>,
     /// Postgres settings to change; `null` resets one to its default. Other settings are unchanged. The cluster's own
     /// Postgres checks the values before anything is recorded.
@@ -145,23 +142,23 @@ pub struct SpecChange {
     pub settings: BTreeMap<String, Option<String>>,
     /// Replaces the roles in the spec. A role that is removed from the spec stays in Postgres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<BTreeMap<String, RoleSchema>>)]
+    #[schema(value_type = Option<BTreeMap<String, crate::schema::RoleSchema>>)]
     pub roles: Option<Roles>,
     /// Replaces the databases in the spec. A database that is removed from the spec stays in Postgres.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<BTreeMap<String, DatabaseSchema>>)]
+    #[schema(value_type = Option<BTreeMap<String, crate::schema::DatabaseSchema>>)]
     pub databases: Option<Databases>,
     /// Replaces the names under which clients reach the cluster; `{}` removes them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<TlsSchema>)]
+    #[schema(value_type = Option<crate::schema::TlsSchema>)]
     pub tls: Option<TlsSpec>,
     /// Replaces all rules for clients; `{}` removes them. Sessions that the new rules refuse are ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<ClientRulesSchema>)]
+    #[schema(value_type = Option<crate::schema::ClientRulesSchema>)]
     pub clients: Option<ClientRules>,
     /// Replaces the whole table: an omitted key gets its default, and `{}` restores all defaults.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(value_type = Option<GatewaySchema>)]
+    #[schema(value_type = Option<crate::schema::GatewaySchema>)]
     pub gateway: Option<GatewaySpec>,
     /// CPUs that each member reserves on its node, such as `2` or `0.5`, with up to three decimals. 0 removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]

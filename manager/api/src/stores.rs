@@ -1,13 +1,13 @@
 //! Requests that maintain a repository: its access key, its key object and its space. `backups` has those that fill and read it.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::schema::ToSchema;
 use crate::view::{JobView, PreviewView, RemovalView, RepairView};
 use async_trait::async_trait;
 use pgstead_types::backups::{BackupSchedule, Credentials, Location, RecoveryKey, RecoveryWindow};
 use pgstead_types::{BackupId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// A `source` is the name or id of a cluster, which may exist in a repository only.
 #[async_trait]

@@ -4,7 +4,7 @@
 //! type, which denies unknown ones.
 
 use crate::extract::too_large;
-use crate::openapi;
+use crate::inputs::{INPUTS, Takes};
 use crate::problem::{Code, Problem};
 use axum::body::Body;
 use axum::extract::{MatchedPath, Query, Request};
@@ -13,43 +13,8 @@ use axum::response::Response;
 use http::request::Parts;
 use http::{Method, header};
 use serde_json::Value;
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
-
-/// The input of one route.
-struct Takes {
-    query: Vec<String>,
-    if_match: bool,
-    body: bool,
-    /// The statuses with which the route reports success.
-    successes: Vec<u16>,
-}
-
-/// The input that each route takes, by lower-case method and path. The first request with any input or effect builds the map.
-static ROUTES: LazyLock<BTreeMap<(String, String), Takes>> = LazyLock::new(|| {
-    let description = openapi::description();
-    let mut routes = BTreeMap::new();
-    for (path, item) in description["paths"].as_object().into_iter().flatten() {
-        for (method, operation) in item.as_object().into_iter().flatten() {
-            routes.insert((method.clone(), path.clone()), Takes::of(operation));
-        }
-    }
-    routes
-});
 
 impl Takes {
-    fn of(operation: &Value) -> Self {
-        let names = |place: &str| -> Vec<String> {
-            let all = operation["parameters"].as_array().into_iter().flatten();
-            all.filter(|one| one["in"] == place).filter_map(|one| one["name"].as_str()).map(str::to_string).collect()
-        };
-        let if_match = names("header").iter().any(|name| name == "if-match");
-        let statuses = operation["responses"].as_object().into_iter().flat_map(|responses| responses.keys());
-        let successes =
-            statuses.filter(|status| status.starts_with('2')).filter_map(|status| status.parse().ok()).collect();
-        Self { query: names("query"), if_match, body: operation["requestBody"].is_object(), successes }
-    }
-
     fn check_query(&self, parts: &Parts) -> Result<(), Problem> {
         let malformed = |why: String| Problem::new(Code::Malformed, format!("{why}; nothing was done"));
         let Query(given) = Query::<Vec<(String, String)>>::try_from_uri(&parts.uri)
@@ -105,5 +70,5 @@ pub(crate) fn successes(parts: &Parts) -> &'static [u16] {
 /// `None` for a method that the path does not have. The router answers that.
 fn route_of(parts: &Parts) -> Option<&'static Takes> {
     let method = if parts.method == Method::HEAD { "get".to_string() } else { parts.method.as_str().to_lowercase() };
-    ROUTES.get(&(method, parts.extensions.get::<MatchedPath>()?.as_str().to_string()))
+    INPUTS.routes.get(&(method, parts.extensions.get::<MatchedPath>()?.as_str().to_string()))
 }

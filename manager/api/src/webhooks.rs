@@ -1,10 +1,10 @@
 //! Requests about webhooks, and what the node must provide to answer them.
 
 use crate::backend_answers::rejected::Rejected;
+use crate::schema::ToSchema;
 use async_trait::async_trait;
 use pgstead_types::webhooks::recorded::{Webhook, WebhookChange};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 #[async_trait]
 pub trait WebhookService: Send + Sync {

@@ -42,8 +42,7 @@ impl DeploymentFile {
         if value.as_object().is_none_or(|tables| !tables.contains_key("clusters") && !tables.contains_key("projects")) {
             return Err("it has no cluster and no project; expected tables such as [clusters.app]".to_string());
         }
-        let Tables { clusters, projects } =
-            serde_path_to_error::deserialize(value).map_err(|error| error.to_string())?;
+        let Tables { clusters, projects } = spec_file::read_keys(&value)?;
         for name in projects.keys() {
             check_name("project name", name).map_err(|error| error.to_string())?;
         }
@@ -84,8 +83,7 @@ fn read_spec(name: &str, mut keys: Map<String, Value>) -> Result<ClusterSpec, St
     }
     spec_file::flatten_settings(&mut keys)?;
     let has_members = keys.contains_key("members");
-    let mut spec: ClusterSpec =
-        serde_path_to_error::deserialize(Value::Object(keys)).map_err(|error| error.to_string())?;
+    let mut spec: ClusterSpec = spec_file::read_keys(&Value::Object(keys))?;
     spec.members = members_of(&spec.members_in).filter(|_| !has_members).unwrap_or(spec.members);
     Ok(spec)
 }

@@ -34,6 +34,8 @@ pub use screen::Screen;
 pub use spec_file::{decode, flatten_settings};
 
 use pgstead_api::client::{Client, KnownNodes, Profile};
+use std::path::Path;
+use std::pin::Pin;
 use std::process::ExitCode;
 
 /// Does one command and answers with its exit code. Makes a runtime of its own, so call it outside of any.
@@ -47,7 +49,7 @@ pub fn run(command: &Commands, global: &GlobalArgs) -> ExitCode {
         let trusted = Screen::with_real(global.output, |screen| commands::ca::trust(file, global, screen));
         return trusted.map_or_else(|failure| failure.report(global.output), |()| ExitCode::SUCCESS);
     }
-    enter(global, async |client, screen| commands::run(command, client, screen).await)
+    enter(Asked::Top(command), None, global)
 }
 
 /// Runs a command under `node` that calls the API.
@@ -56,31 +58,43 @@ pub fn run_node(command: &NodeCommands, global: &GlobalArgs) -> ExitCode {
         NodeCommands::Remove(args) if args.compromised => Some(args.name.as_str()),
         _ => None,
     };
-    enter_avoiding(avoided, global, async |client, screen| commands::node::run(command, client, screen).await)
+    enter(Asked::Node(command), avoided, global)
 }
 
 /// Runs a command under `access` that calls the API.
 pub fn run_access(command: &AccessCommands, global: &GlobalArgs) -> ExitCode {
-    enter(global, async |client, screen| {
-        commands::access::run(command, client, &Profile::path(global.profile.as_deref())?, screen).await
-    })
+    enter(Asked::Access(command), None, global)
 }
 
 /// Runs a command under `backup` that calls the API.
 pub fn run_backup(command: &BackupCommands, global: &GlobalArgs) -> ExitCode {
-    enter(global, async |client, screen| commands::backup::run(command, client, screen).await)
+    enter(Asked::Backup(command), None, global)
 }
 
-fn enter(global: &GlobalArgs, work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -> Result<(), Failure>) -> ExitCode {
-    enter_avoiding(None, global, work)
+#[derive(Clone, Copy)]
+enum Asked<'a> {
+    Top(&'a Commands),
+    Node(&'a NodeCommands),
+    Access(&'a AccessCommands),
+    Backup(&'a BackupCommands),
 }
 
-/// Runs `work` with a client that never contacts the `avoided` node.
-fn enter_avoiding(
-    avoided: Option<&str>,
-    global: &GlobalArgs,
-    work: impl AsyncFnOnce(&Client, &mut Screen<'_>) -> Result<(), Failure>,
-) -> ExitCode {
+/// A command's future is large. In a box, it is not copied into each of the runtime's functions.
+type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
+
+impl<'a> Asked<'a> {
+    fn begin(self, client: &'a Client, profile: &'a Path, screen: &'a mut Screen<'_>) -> Running<'a> {
+        match self {
+            Self::Top(command) => Box::pin(commands::run(command, client, screen)),
+            Self::Node(command) => Box::pin(commands::node::run(command, client, screen)),
+            Self::Access(command) => Box::pin(commands::access::run(command, client, profile, screen)),
+            Self::Backup(command) => Box::pin(commands::backup::run(command, client, screen)),
+        }
+    }
+}
+
+/// Runs the command with a client that never contacts the `avoided` node.
+fn enter(asked: Asked<'_>, avoided: Option<&str>, global: &GlobalArgs) -> ExitCode {
     let result = (|| {
         let path = Profile::path(global.profile.as_deref())?;
         let profile = Profile::load(&path)?;
@@ -94,7 +108,7 @@ fn enter_avoiding(
                 "no event loop could be created ({error}); check the system's limits and try again"
             ))
         })?;
-        let result = Screen::with_real(global.output, |screen| runtime.block_on(work(&client, screen)));
+        let result = Screen::with_real(global.output, |screen| runtime.block_on(asked.begin(&client, &path, screen)));
         // Dropping it would wait for the lookup of a name that was given up long ago.
         runtime.shutdown_background();
         // The command has finished. If the profile cannot be updated, it still works as before.

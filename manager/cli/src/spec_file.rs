@@ -2,7 +2,9 @@
 
 use crate::exit::Failure;
 use pgstead_api::SpecChange;
+use pgstead_types::json;
 use pgstead_types::spec::{ClusterSpec, members_of};
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use std::fs::File;
 use std::io::{BufRead, Read};
@@ -21,9 +23,7 @@ enum Form {
 pub fn read(path: &Path, input: &mut dyn BufRead, name: &str) -> Result<ClusterSpec, Failure> {
     let fields = fields(path, input, name)?;
     let has_members = fields.get("members").is_some();
-    // Track the key, because an error about a value does not name it.
-    let mut spec: ClusterSpec =
-        serde_path_to_error::deserialize(fields).map_err(|error| unusable(path, &error.to_string()))?;
+    let mut spec: ClusterSpec = read_keys(&fields).map_err(|why| unusable(path, &why))?;
     spec.members = members_of(&spec.members_in).filter(|_| !has_members).unwrap_or(spec.members);
     Ok(spec)
 }
@@ -52,7 +52,14 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
             }
         }
     }
-    serde_path_to_error::deserialize(value).map_err(|error| unusable(path, &error.to_string()))
+    read_keys(&value).map_err(|why| unusable(path, &why))
+}
+
+/// Decodes the keys of a file. An error begins with the key, because serde's message about a value does not name it.
+pub(crate) fn read_keys<T: DeserializeOwned>(keys: &Value) -> Result<T, String> {
+    // The API decodes its bodies in the same way, so both share the machine code.
+    serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_slice(&json::bytes_of(keys)))
+        .map_err(|error| json::without_position(&error.to_string()).to_string())
 }
 
 fn unusable(path: &Path, why: &str) -> Failure {

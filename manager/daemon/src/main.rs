@@ -34,6 +34,7 @@ mod reporting;
 mod runtimes;
 mod stop_signal;
 mod storage;
+mod tasks;
 mod usage;
 mod webhooks;
 mod workers;
@@ -84,6 +85,8 @@ enum Top {
     /// Break a cluster under load, and judge what its clients saw
     #[command(subcommand)]
     Drill(DrillCommand),
+    /// Try pgstead on this machine: three temporary nodes, a switchover, a killed leader, and a restored table
+    Demo(pgstead_drills::DemoArgs),
     /// Print the completion script for a shell
     Completions { shell: clap_complete::Shell },
     /// Write the manual pages into a directory
@@ -235,6 +238,7 @@ fn run_command() -> ExitCode {
         Top::Backup(BackupCommand::Expire(args)) => backup::expire::run(&args, cli.global.output),
         Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
         Top::Drill(DrillCommand::Inject(args)) => inject_fault::run(&args.config),
+        Top::Demo(args) => return pgstead_drills::demo(&args, &cli.global),
         Top::Completions { shell } => man_pages::print_completions(Cli::command(), shell),
         Top::Manual { directory } => man_pages::write_manual(Cli::command(), &directory),
         Top::Init(args) => init(&args),

@@ -11,6 +11,7 @@ pub mod hooks;
 pub mod hot_blocks;
 pub mod ids;
 pub mod images;
+pub mod json;
 mod leader_changes;
 pub mod lease;
 pub mod links;

@@ -231,12 +231,12 @@ pub enum Reply {
 }
 
 pub fn to_value<T: Serialize>(value: &T) -> Result<Value, String> {
-    serde_json::to_value(value).map_err(|error| error.to_string())
+    pgstead_types::json::to_value(value).map_err(|error| error.to_string())
 }
 
 /// The error does not quote the value, which may be a secret, or very long.
 pub fn from_value<T: DeserializeOwned>(value: Value) -> Result<T, String> {
-    serde_json::from_value(value).map_err(|_| format!("a message is no {}", std::any::type_name::<T>()))
+    pgstead_types::json::from_value(&value).map_err(|_| format!("a message is no {}", std::any::type_name::<T>()))
 }
 
 pub fn failed(why: impl ToString) -> InstanceError {

@@ -110,7 +110,7 @@ impl Cluster {
     /// With `PGSTEAD_TEST_RUNTIME=container`, every member runs in a container.
     pub fn new() -> Self {
         let owner = postgres_user();
-        let folder = tempfile::Builder::new().prefix("pgr").tempdir_in("/tmp").unwrap().keep();
+        let folder = tempfile::Builder::new().prefix("pgr").tempdir().unwrap().keep();
         own(&folder, owner);
         // Copy the guard program, because the user that runs Postgres may have no access to the build directory.
         let guard = folder.join("guard");
@@ -236,8 +236,8 @@ impl Drop for Cluster {
             }
             end_postgres(&entry.path().join("data"));
         }
-        if std::thread::panicking() {
-            eprintln!("kept for a look: {}", self.folder.display());
+        if std::env::var_os("PGSTEAD_KEEP").is_some() {
+            eprintln!("kept as PGSTEAD_KEEP asks: {}", self.folder.display());
         } else {
             let _ = std::fs::remove_dir_all(&self.folder);
         }

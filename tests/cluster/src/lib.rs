@@ -1,16 +1,13 @@
 //! A testbed of real nodes on loopback. Daemons, guards, gateways and Postgres run as separate processes, and each node has its own
-//! directory and address. The cluster tests, `make demo` and the benchmarks use it.
+//! directory and address. The cluster tests and the benchmarks use it.
 
 mod command;
 mod containers;
 mod diagnostics;
-pub mod figures;
 pub mod fixtures;
 pub mod fleet;
 mod foreign_postgres;
-pub mod idle_usage;
 mod lab;
-pub mod outage;
 mod place;
 mod processes;
 mod reference_postgres;
@@ -18,7 +15,6 @@ mod registry;
 mod testbed;
 mod wal_position;
 mod wan;
-mod writers;
 
 pub use command::{
     Said, pgstead_binary, postgres_bin, postgres_user, run, run_blocking, run_postgres, run_showing, run_with,
@@ -28,7 +24,8 @@ pub use containers::{test_runtime, vm_kernel_and_modules, vm_table};
 pub use foreign_postgres::ForeignPostgres;
 pub use lab::{Direction, Disk, Lab, between};
 pub use pgstead_drills::load::{
-    Append, Appends, Fault, History, Look, Outcome, SplitBrain, Stamp, Target, TargetError,
+    Acknowledged, Append, Appends, Checked, Fault, Gap, History, Load, Look, Outcome, SplitBrain, Stamp, Target,
+    TargetError, Writers, Written, check,
 };
 pub use pgstead_drills::{POLL, until};
 pub use place::{Place, PlaceError};
@@ -37,4 +34,3 @@ pub use reference_postgres::Reference;
 pub use registry::{Registry, test_image};
 pub use testbed::{Node, Setup, Testbed};
 pub use wan::{Line, ROUTER, Spawned, Wan};
-pub use writers::{Acknowledged, Checked, Gap, Load, Writers, Written, check};

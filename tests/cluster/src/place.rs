@@ -1,19 +1,22 @@
 //! Reserves a directory and a block of ports (a `Place`) for one testbed. The owner holds a lock on a file, and the kernel releases that
 //! lock when the owner dies. The lock file names the directory, so the next owner can clean up after a killed test.
+//! The last owner removes the lock file.
 
 use crate::command::run_blocking;
 use crate::processes::{signal_all_below, wait_until_gone};
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, OFlags, flock};
 use rustix::process::{Signal, geteuid};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, Write};
 use std::net::TcpListener;
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// The environment variable that overrides the parent directory of all testbeds. `scripts/test.sh` uses it to keep them in memory.
 const FOLDERS_IN: &str = "PGSTEAD_NODES_IN";
+/// The directory of the lock files. All runs on a machine share the ports, so it does not depend on `TMPDIR`.
+const LOCKS_IN: &str = "/tmp";
 /// Each testbed reserves a block of ports, and the first block starts at this port. All blocks lie below the kernel's ephemeral ports.
 const FIRST_PORT: u16 = 20_000;
 /// The number of ports that a testbed reserves: one for the daemons, and the rest for clusters, which need three each.
@@ -26,10 +29,6 @@ const QUIT_TIME: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub enum PlaceError {
-    #[error("{0} is in use by another process")]
-    InUse(PathBuf),
-    #[error("port {port} on {address} is taken")]
-    PortTaken { address: String, port: u16 },
     #[error("no block of {BLOCK_PORTS} free ports was found between {FIRST_PORT} and 30000; what listens there?")]
     NoPorts,
     #[error("{} processes in {folder} cannot be ended: {left}", .left.matches(',').count() + 1)]
@@ -44,7 +43,7 @@ pub struct Place {
     pub node_port: u16,
     /// The first and the last port that clusters may use.
     pub cluster_ports: (u16, u16),
-    lock: File,
+    lock: Lock,
     keep: bool,
 }
 
@@ -59,57 +58,29 @@ impl Place {
         let root = std::env::temp_dir();
         // Keep the testbed's path short: the guards' Unix sockets are below it, and a socket path has a short maximum length.
         let root = if root.as_os_str().len() > 30 { PathBuf::from("/tmp") } else { root };
-        let locks = root.join(format!("pgstead-tests-{}", geteuid().as_raw()));
-        let io = |path: &Path| {
-            let path = path.to_path_buf();
-            move |source| PlaceError::Io { path, source }
-        };
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(&locks).map_err(io(&locks))?;
-        sweep(&locks);
-        for block in 0..BLOCKS {
-            let first = FIRST_PORT + block * BLOCK_PORTS;
-            let path = locks.join(format!("{first}.lock"));
-            let Some(mut lock) = take_lock(&path)? else { continue };
-            // Skip a block of ports if the processes or files of the test that last used it cannot be removed.
-            if clean_up(&mut lock, &path).is_err() {
-                continue;
-            }
+        let folders = std::env::var_os(FOLDERS_IN).map_or(root, PathBuf::from);
+        let blocks = || (0..BLOCKS).map(|block| FIRST_PORT + block * BLOCK_PORTS);
+        blocks().map(lock_path).filter(|path| path.exists()).for_each(|path| sweep(&path));
+        for first in blocks() {
+            let Some(mut lock) = Lock::take(&lock_path(first))? else { continue };
             let ports = (first + 1, first + BLOCK_PORTS - 1);
-            if first_taken(nodes, first, ports).is_some() {
+            // Skip a block of ports if the processes or files of the test that last used it cannot be removed.
+            if lock.clean_up().is_err() || !are_free(nodes, first, ports) {
                 continue;
             }
-            let folders = std::env::var_os(FOLDERS_IN).map_or_else(|| root.clone(), PathBuf::from);
-            let folder = tempfile::Builder::new().prefix("pgs").tempdir_in(&folders).map_err(io(&folders))?.keep();
+            let io = |source| PlaceError::Io { path: folders.clone(), source };
+            let folder = tempfile::Builder::new().prefix("pgs").tempdir_in(&folders).map_err(io)?.keep();
             let keep = std::env::var_os("PGSTEAD_KEEP").is_some();
-            let place = Self { folder, node_port: first, cluster_ports: ports, lock, keep };
-            return place.open();
+            return Self { folder, node_port: first, cluster_ports: ports, lock, keep }.open();
         }
         Err(PlaceError::NoPorts)
     }
 
-    /// Reserves the given directory and ports, after removing the processes and files of a killed previous owner.
-    pub fn fixed(folder: &Path, nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> Result<Self, PlaceError> {
-        let path = folder.with_extension("lock");
-        let Some(mut lock) = take_lock(&path)? else { return Err(PlaceError::InUse(folder.to_path_buf())) };
-        clean_up(&mut lock, &path)?;
-        if let Some((address, port)) = first_taken(nodes, node_port, cluster_ports) {
-            return Err(PlaceError::PortTaken { address, port });
-        }
-        let io = |source| PlaceError::Io { path: folder.to_path_buf(), source };
-        fs::create_dir(folder).map_err(io)?;
-        Self { folder: folder.to_path_buf(), node_port, cluster_ports, lock, keep: false }.open()
-    }
-
     /// Writes the directory's path into the lock file, and lets the Postgres user traverse the directory.
     fn open(mut self) -> Result<Self, PlaceError> {
-        let note = |lock: &mut File, text: &str| {
-            lock.set_len(0)?;
-            lock.rewind()?;
-            lock.write_all(text.as_bytes())
-        };
         let text = if self.keep { String::new() } else { self.folder.display().to_string() };
         let io = |source| PlaceError::Io { path: self.folder.clone(), source };
-        note(&mut self.lock, &text).map_err(io)?;
+        self.lock.file.rewind().and_then(|()| self.lock.file.write_all(text.as_bytes())).map_err(io)?;
         fs::set_permissions(&self.folder, fs::Permissions::from_mode(0o755)).map_err(io)?;
         Ok(self)
     }
@@ -120,49 +91,72 @@ impl Drop for Place {
         if self.keep {
             eprintln!("kept as PGSTEAD_KEEP asks: {}", self.folder.display());
         } else if fs::remove_dir_all(&self.folder).is_ok() {
-            let _ = self.lock.set_len(0);
+            let _ = self.lock.file.set_len(0);
         }
     }
 }
 
-/// Opens and locks a lock file. Returns `None` if another process holds the lock.
-fn take_lock(path: &Path) -> Result<Option<File>, PlaceError> {
-    let io = |source| PlaceError::Io { path: path.to_path_buf(), source };
-    let lock = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path).map_err(io)?;
-    match flock(&lock, FlockOperation::NonBlockingLockExclusive) {
-        Ok(()) => Ok(Some(lock)),
-        Err(rustix::io::Errno::WOULDBLOCK) => Ok(None),
-        Err(error) => Err(io(error.into())),
+fn lock_path(first_port: u16) -> PathBuf {
+    Path::new(LOCKS_IN).join(format!("pgstead-tests-{}-{first_port}.lock", geteuid().as_raw()))
+}
+
+/// Removes the processes and files of a test that died while it held this lock file. A failed cleanup is only printed, so that it fails no
+/// later test.
+fn sweep(path: &Path) {
+    if let Err(error) = Lock::take(path).and_then(|lock| lock.map_or(Ok(()), |mut lock| lock.clean_up())) {
+        eprintln!("not cleaned up: {error}");
     }
 }
 
-/// Removes the processes and files of every test that died while it held a testbed's lock file. A failed cleanup is only printed, so that
-/// it fails no later test.
-fn sweep(locks: &Path) {
-    for entry in fs::read_dir(locks).into_iter().flatten().flatten() {
-        let path = entry.path();
-        let swept = take_lock(&path).and_then(|lock| lock.map_or(Ok(()), |mut lock| clean_up(&mut lock, &path)));
-        if let Err(error) = swept {
-            eprintln!("not cleaned up: {error}");
+/// A locked file. Dropping it removes the file, unless it still names a directory to clean up.
+struct Lock {
+    file: File,
+    path: PathBuf,
+}
+
+impl Lock {
+    /// Returns `None` if another process holds the lock, or if another user owns the file.
+    fn take(path: &Path) -> Result<Option<Self>, PlaceError> {
+        let io = |source| PlaceError::Io { path: path.to_path_buf(), source };
+        let mut options = OpenOptions::new();
+        options.read(true).write(true).create(true).mode(0o600).custom_flags(OFlags::NOFOLLOW.bits().cast_signed());
+        let file = options.open(path).map_err(io)?;
+        match flock(&file, FlockOperation::NonBlockingLockExclusive) {
+            Ok(()) => {}
+            Err(rustix::io::Errno::WOULDBLOCK) => return Ok(None),
+            Err(error) => return Err(io(error.into())),
+        }
+        // The previous owner may have removed the file after it was opened here. A lock on it would then exclude no other test.
+        let found = file.metadata().map_err(io)?;
+        let is_valid = found.nlink() == 1 && found.uid() == geteuid().as_raw();
+        Ok(is_valid.then(|| Self { file, path: path.to_path_buf() }))
+    }
+
+    /// Kills the processes in the directory that the file names, and removes that directory. Their owner is dead, or it would hold the lock.
+    fn clean_up(&mut self) -> Result<(), PlaceError> {
+        let io = |source| PlaceError::Io { path: self.path.clone(), source };
+        let mut folder = String::new();
+        self.file.read_to_string(&mut folder).map_err(io)?;
+        let folder = PathBuf::from(folder.trim());
+        if folder.as_os_str().is_empty() {
+            return Ok(());
+        }
+        clear(&folder)?;
+        unmount_below(&folder).map_err(io)?;
+        match fs::remove_dir_all(&folder) {
+            Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                Err(PlaceError::Io { path: folder, source: error })
+            }
+            _ => self.file.set_len(0).map_err(io),
         }
     }
 }
 
-/// Kills the processes in the directory that the lock file names, and removes that directory. The caller holds the lock, so the previous
-/// owner is dead.
-fn clean_up(lock: &mut File, path: &Path) -> Result<(), PlaceError> {
-    let io = |source| PlaceError::Io { path: path.to_path_buf(), source };
-    let mut folder = String::new();
-    lock.rewind().and_then(|()| lock.read_to_string(&mut folder)).map_err(io)?;
-    let folder = PathBuf::from(folder.trim());
-    if folder.as_os_str().is_empty() {
-        return Ok(());
-    }
-    clear(&folder)?;
-    unmount_below(&folder).map_err(io)?;
-    match fs::remove_dir_all(&folder) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(PlaceError::Io { path: folder, source: error }),
-        _ => lock.set_len(0).map_err(io),
+impl Drop for Lock {
+    fn drop(&mut self) {
+        if self.file.metadata().is_ok_and(|found| found.len() == 0) {
+            let _ = fs::remove_file(&self.path);
+        }
     }
 }
 
@@ -211,11 +205,10 @@ pub fn clear(folder: &Path) -> Result<(), PlaceError> {
     end_all_below(folder).map(drop)
 }
 
-/// Returns the first address and port that cannot be bound, among the ports needed on the nodes' addresses.
-fn first_taken(nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> Option<(String, u16)> {
+/// Whether the ports can be bound on the addresses of all nodes.
+fn are_free(nodes: usize, node_port: u16, cluster_ports: (u16, u16)) -> bool {
     let ports = || std::iter::once(node_port).chain(cluster_ports.0..=cluster_ports.1);
-    let mut all = (1..=nodes).flat_map(|n| ports().map(move |port| (address(n), port)));
-    all.find(|(address, port)| TcpListener::bind((address.as_str(), *port)).is_err())
+    (1..=nodes).all(|n| ports().all(|port| TcpListener::bind((address(n), port)).is_ok()))
 }
 
 #[cfg(test)]
@@ -232,22 +225,21 @@ mod tests {
     }
 
     #[test]
-    fn a_taken_port_is_named_and_a_fixed_place_is_had_once() {
+    fn a_taken_port_is_noticed_and_a_lock_is_had_once() {
         let somewhere = Place::fresh(1).unwrap();
-        let (port, folder) = (somewhere.node_port, somewhere.folder.join("demo"));
-        let taken = TcpListener::bind(("127.0.1.1", port)).unwrap();
-        let refused = Place::fixed(&folder, 1, port, (port + 1, port + 3)).err().unwrap();
-        assert!(refused.to_string().contains(&port.to_string()), "{refused}");
-        drop(taken);
-        let _held = Place::fixed(&folder, 1, port, (port + 1, port + 3)).unwrap();
-        let refused = Place::fixed(&folder, 1, port, (port + 1, port + 3)).err().unwrap();
-        assert!(matches!(refused, PlaceError::InUse(_)), "{refused}");
+        let (port, path) = (somewhere.node_port, somewhere.folder.join("lock"));
+        let _taken = TcpListener::bind(("127.0.1.1", port + 2)).unwrap();
+        assert!(are_free(1, port, (port + 1, port + 1)) && !are_free(1, port, (port + 1, port + 3)));
+        let held = Lock::take(&path).unwrap().unwrap();
+        assert!(Lock::take(&path).unwrap().is_none() && path.exists());
+        drop(held);
+        assert!(!path.exists());
     }
 
     #[test]
     fn what_a_killed_owner_has_left_goes() {
         let somewhere = Place::fresh(1).unwrap();
-        let (port, folder) = (somewhere.node_port, somewhere.folder.join("demo"));
+        let folder = somewhere.folder.join("killed");
         fs::create_dir(&folder).unwrap();
         fs::write(folder.join("old"), "").unwrap();
         // If the test runs as root, the simulated leftovers of a killed test also include a mounted file system with a file in it.
@@ -259,7 +251,7 @@ mod tests {
             fs::write(disk.join("old"), "").unwrap();
         }
         fs::write(folder.with_extension("lock"), folder.display().to_string()).unwrap();
-        let place = Place::fixed(&folder, 1, port, (port + 1, port + 3)).unwrap();
-        assert!(!place.folder.join("old").exists());
+        sweep(&folder.with_extension("lock"));
+        assert!(!folder.exists() && !folder.with_extension("lock").exists());
     }
 }

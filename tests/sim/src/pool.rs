@@ -1,4 +1,4 @@
-//! A simulated pool of thin volumes. `tests/volumes.rs` runs the real drivers' contract tests (`volumes/tests/contract`) against it.
+//! A simulated pool of thin volumes. `tests/sim/volumes.rs` runs the real drivers' contract tests (`volumes/tests/contract`) against it.
 //! The pool holds only metadata. The volumes' contents are on the simulated disks, or in a test's directories.
 
 use pgstead_types::storage::PoolState;

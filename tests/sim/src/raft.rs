@@ -1,7 +1,7 @@
 //! Runs the real Raft on virtual time. Every node runs `pgstead-consensus` on openraft's simulated runtime, with its redb file in memory.
 //! The simulation advances it until a given time, or until something changes.
 
-#[path = "../../../manager/consensus/tests/support/medium.rs"]
+#[path = "../../../manager/consensus/tests/raft/support/medium.rs"]
 #[allow(dead_code, reason = "the simulation uses its part of it")]
 mod medium;
 

@@ -67,7 +67,7 @@ fn tracked(root: &Path) -> Option<Vec<PathBuf>> {
 }
 
 fn walk(root: &Path, folder: &Path, found: &mut Vec<PathBuf>) {
-    const NOT_OURS: &[&str] = &[".git", "target", ".demo", "node_modules"];
+    const NOT_OURS: &[&str] = &[".git", "target", "node_modules"];
     let Ok(entries) = fs::read_dir(root.join(folder)) else { return };
     for entry in entries.flatten() {
         let name = entry.file_name();

@@ -7,6 +7,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{AccessTokenView, IssuedTokenView, PasswordReadView, RevokedView, node_named};
 use axum::Json;
 use axum::extract::State;
@@ -16,25 +17,23 @@ use pgstead_types::record::Record;
 use pgstead_types::spec::check_name;
 use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
 use std::time::Duration;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const DAY: u64 = 24 * 3600;
 const TTL_DEFAULT: Duration = Duration::from_secs(90 * DAY);
 /// A longer lifetime is a slip, or means `never`.
 const TTL_MAX: Duration = Duration::from_secs(3650 * DAY);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke)).routes(routes!(rotate))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, create, revoke, rotate]
 }
 
 /// Every node answers for itself, so that an operator can see whether a node has received a revocation.
-pub(crate) fn local_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(whoami))
+pub(crate) fn local_routes() -> Vec<Route> {
+    routes![whoami]
 }
 
 /// The token of this request.
-#[utoipa::path(get, path = "/v1/whoami", tag = "access", operation_id = "whoami", responses(
+#[route(get, path = "/v1/whoami", tag = "access", operation_id = "whoami", responses(
     (status = 200, body = AccessTokenView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -45,7 +44,7 @@ async fn whoami(State(app): State<App>, caller: Caller) -> Result<Json<AccessTok
 }
 
 /// The access tokens with no higher role and no wider scope than the caller's, and the caller's descendants.
-#[utoipa::path(get, path = "/v1/access-tokens", tag = "access", operation_id = "listAccessTokens", params(PageParams), responses(
+#[route(get, path = "/v1/access-tokens", tag = "access", operation_id = "listAccessTokens", params(PageParams), responses(
     (status = 200, body = Page<AccessTokenView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -61,7 +60,7 @@ async fn list(
 }
 
 /// Creates an access token. It cannot have a higher role, a wider scope or a later expiry than the caller's token.
-#[utoipa::path(post, path = "/v1/access-tokens", tag = "access", operation_id = "createAccessToken",
+#[route(post, path = "/v1/access-tokens", tag = "access", operation_id = "createAccessToken",
     request_body = NewAccessToken, responses(
     (status = 201, body = IssuedTokenView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -99,7 +98,7 @@ async fn create(
 /// Gives an access token a new secret and expiry. The old secret stops working at once, and the token's descendants stay.
 ///
 /// A token that rotates another token becomes its parent.
-#[utoipa::path(post, path = "/v1/access-tokens/{token}/rotate", tag = "access", operation_id = "rotateAccessToken",
+#[route(post, path = "/v1/access-tokens/{token}/rotate", tag = "access", operation_id = "rotateAccessToken",
     params(("token" = String, Path, description = "Name or id")), request_body = Option<RotateAccessToken>, responses(
     (status = 200, body = IssuedTokenView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -125,7 +124,7 @@ async fn rotate(
 }
 
 /// Revokes an access token, its descendants, their webhooks and their unused join tokens, and ends their open long polls.
-#[utoipa::path(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
+#[route(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
     params(("token" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RevokedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -5,6 +5,7 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{AddressBody, AddressView};
 use axum::Json;
 use axum::extract::State;
@@ -13,15 +14,13 @@ use pgstead_types::network::addresses::SharedAddress;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::spec::check_name;
 use std::collections::BTreeSet;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(put, remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, put, remove]
 }
 
 /// All shared addresses, with their state at each node.
-#[utoipa::path(get, path = "/v1/addresses", tag = "nodes", operation_id = "listAddresses", responses(
+#[route(get, path = "/v1/addresses", tag = "nodes", operation_id = "listAddresses", responses(
     (status = 200, body = Vec<AddressView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -35,7 +34,7 @@ async fn list(State(app): State<App>) -> Json<Vec<AddressView>> {
 /// Adds a shared address, or replaces its DNS names.
 ///
 /// The answer waits until the gateways' certificates name the address. It does not wait until a gateway holds it.
-#[utoipa::path(put, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "putAddress",
+#[route(put, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "putAddress",
     params(("address" = String, Path, description = "Name")), request_body = AddressBody, responses(
     (status = 200, body = AddressView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -60,7 +59,7 @@ async fn put(
 }
 
 /// Removes a shared address. Gateways give it up, which disconnects its clients.
-#[utoipa::path(delete, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "removeAddress",
+#[route(delete, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "removeAddress",
     params(("address" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

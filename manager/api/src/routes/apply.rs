@@ -11,9 +11,11 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::{IntoParams, ToSchema};
 use crate::spec_change::SpecChange;
 use crate::spec_limits::check_spec_size;
-use crate::view::{AcceptedView, SessionView, SpecSchema, UnchangedView};
+use crate::view::{SessionView, UnchangedView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -25,15 +27,12 @@ use pgstead_types::{ClusterId, OperationId};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use std::collections::BTreeSet;
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// How often a request is tried again after the controller has changed the cluster's revision.
 const TRIES: usize = 10;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list_specs)).routes(routes!(put_cluster)).routes(routes!(plan_cluster))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list_specs, put_cluster, plan_cluster]
 }
 
 /// A cluster's spec in the form that `putCluster` accepts without a change.
@@ -111,7 +110,7 @@ impl From<ConsentParams> for RuntimeConsent {
 }
 
 /// The specs of all clusters, except deleted ones, restore drills, and those that a rollback prepares or keeps aside.
-#[utoipa::path(get, path = "/v1/specs", tag = "clusters", operation_id = "listSpecs", params(PageParams), responses(
+#[route(get, path = "/v1/specs", tag = "clusters", operation_id = "listSpecs", params(PageParams), responses(
     (status = 200, body = Page<ExportedView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -189,8 +188,8 @@ impl Checked {
 }
 
 /// Shows what `putCluster` would do, or why it would be refused, and changes nothing.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
-    params(("cluster" = String, Path, description = "The name in the spec, or the id"), ConsentParams), request_body = SpecSchema, responses(
+#[route(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
+    params(("cluster" = String, Path, description = "The name in the spec, or the id"), ConsentParams), request_body = crate::schema::SpecSchema, responses(
     (status = 200, body = PlanView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -265,11 +264,11 @@ fn shown_differences(
 ///
 /// A request that changes nothing succeeds with status 200. A change that gives up data, protection or isolation, or that widens access,
 /// needs `allow_loss`.
-#[utoipa::path(put, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "putCluster",
+#[route(put, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "putCluster",
     params(("cluster" = String, Path, description = "The name in the spec, or the id"), PutParams, ConsentParams),
-    request_body = SpecSchema, responses(
+    request_body = crate::schema::SpecSchema, responses(
     (status = 200, body = UnchangedView, description = "The spec already matches"),
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -4,6 +4,8 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::{AutoscaleView, PostedView};
 use axum::Json;
 use axum::extract::State;
@@ -14,15 +16,12 @@ use pgstead_types::resources::Cpus;
 use pgstead_types::wait::Wait;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// A program that posts every minute may miss a few turns.
 const VALID_FOR: Duration = Duration::from_secs(300);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(explain)).routes(routes!(post))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![explain, post]
 }
 
 /// At least one of `load`, `cpu` and `memory`.
@@ -59,7 +58,7 @@ fn find_autoscaled<'a>(record: &'a Record, asked: &str) -> Result<&'a ClusterRec
 }
 
 /// The size of an autoscaled cluster, with every input of the controller's last decision.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/autoscale", tag = "clusters", operation_id = "explainAutoscale",
+#[route(get, path = "/v1/clusters/{cluster}/autoscale", tag = "clusters", operation_id = "explainAutoscale",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = AutoscaleView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -75,7 +74,7 @@ async fn explain(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Aut
 /// Gives the autoscaler the figures of your own program, in place of the earlier ones.
 ///
 /// They are not recorded. They expire, and a new controller does not have them, so post them regularly.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/autoscale/figures", tag = "clusters", operation_id = "postAutoscaleFigures",
+#[route(post, path = "/v1/clusters/{cluster}/autoscale/figures", tag = "clusters", operation_id = "postAutoscaleFigures",
     params(("cluster" = String, Path, description = "Name or id")), request_body = FiguresBody, responses(
     (status = 200, body = PostedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -7,6 +7,8 @@ use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, Tak
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, RestoreView};
 use axum::Json;
 use axum::extract::State;
@@ -15,20 +17,12 @@ use pgstead_types::access::privileged;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::check_name;
 use serde::Deserialize;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The record holds a drill's query.
 const SQL_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(list, take))
-        .routes(routes!(show))
-        .routes(routes!(verify))
-        .routes(routes!(mark))
-        .routes(routes!(restore))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, take, show, verify, mark, restore]
 }
 
 #[derive(Deserialize, IntoParams)]
@@ -40,7 +34,7 @@ struct ListParams {
 }
 
 /// The backups of a cluster and the times that can be restored, for each repository.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "listBackups",
+#[route(get, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "listBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster"), ListParams), responses(
     (status = 200, body = Vec<ArchiveView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -56,7 +50,7 @@ async fn list(
 }
 
 /// One backup, with the cluster's spec.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/backups/{backup}", tag = "backups", operation_id = "getBackup",
+#[route(get, path = "/v1/clusters/{cluster}/backups/{backup}", tag = "backups", operation_id = "getBackup",
     params(
         ("cluster" = String, Path, description = "Name or id, even of a deleted cluster"),
         ("backup" = String, Path, description = "Id, or `newest`"),
@@ -76,7 +70,7 @@ async fn show(
 }
 
 /// Takes a backup. Responds within seconds with the progress or the result.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
+#[route(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
     params(("cluster" = String, Path, description = "Name or id")), request_body = Option<TakeBackup>, responses(
     (status = 200, body = JobView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -94,7 +88,7 @@ async fn take(
 }
 
 /// Reads all backups and WAL of a cluster in one repository. Responds within seconds with the progress or the result.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
+#[route(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = Option<VerifyBackups>, responses(
     (status = 200, body = JobView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -140,7 +134,7 @@ fn repository_of(cluster: &ClusterRecord, asked: Option<&str>) -> Result<String,
 }
 
 /// Creates a named restore point.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/restore-points", tag = "backups", operation_id = "createRestorePoint",
+#[route(post, path = "/v1/clusters/{cluster}/restore-points", tag = "backups", operation_id = "createRestorePoint",
     params(("cluster" = String, Path, description = "Name or id")), request_body = NewRestorePoint, responses(
     (status = 200, body = RestorePointView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -160,7 +154,7 @@ async fn mark(
 }
 
 /// Creates a cluster from backups. An unreachable target is refused before anything is created.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/restore", tag = "backups", operation_id = "restoreCluster",
+#[route(post, path = "/v1/clusters/{cluster}/restore", tag = "backups", operation_id = "restoreCluster",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = RestoreBody, responses(
     (status = 200, body = RestoreView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -4,26 +4,20 @@ use crate::app::App;
 use crate::certificates::{CaStepBody, CertificateBody};
 use crate::extract::{Asked, Body, find_cluster, find_node};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{CaView, CertificateView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::ClusterId;
 use std::collections::BTreeSet;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(show_ca))
-        .routes(routes!(step_ca))
-        .routes(routes!(show_cluster_ca))
-        .routes(routes!(step_cluster_ca))
-        .routes(routes!(show_certificate, set_certificate, remove_certificate))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show_ca, step_ca, show_cluster_ca, step_cluster_ca, show_certificate, set_certificate, remove_certificate]
 }
 
 /// The deployment's CA, which proves the API, and the state of its rotation.
-#[utoipa::path(get, path = "/v1/ca", tag = "certificates", operation_id = "getCa", responses(
+#[route(get, path = "/v1/ca", tag = "certificates", operation_id = "getCa", responses(
     (status = 200, body = CaView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -34,7 +28,7 @@ async fn show_ca(State(app): State<App>) -> Result<Json<CaView>, Problem> {
 /// Takes one step of the rotation of the deployment's CA.
 ///
 /// `switch` and `retire` are refused while `waiting_for` lists a node that is not in `without`.
-#[utoipa::path(post, path = "/v1/ca/steps", tag = "certificates", operation_id = "stepCa", request_body = CaStepBody, responses(
+#[route(post, path = "/v1/ca/steps", tag = "certificates", operation_id = "stepCa", request_body = CaStepBody, responses(
     (status = 200, body = CaView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -44,7 +38,7 @@ async fn step_ca(State(app): State<App>, Body(body): Body<CaStepBody>) -> Result
 }
 
 /// A cluster's CA, the state of its rotation, and the clients that refuse its certificates.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/ca", tag = "certificates", operation_id = "getClusterCa",
+#[route(get, path = "/v1/clusters/{cluster}/ca", tag = "certificates", operation_id = "getClusterCa",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = CaView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -57,7 +51,7 @@ async fn show_cluster_ca(State(app): State<App>, Asked(asked): Asked) -> Result<
 /// Takes one step of the rotation of a cluster's CA.
 ///
 /// `switch` and `retire` are refused while `waiting_for` lists a node that is not in `without`.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/ca/steps", tag = "certificates", operation_id = "stepClusterCa",
+#[route(post, path = "/v1/clusters/{cluster}/ca/steps", tag = "certificates", operation_id = "stepClusterCa",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CaStepBody, responses(
     (status = 200, body = CaView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -84,7 +78,7 @@ async fn take_step(app: &App, cluster: Option<ClusterId>, body: CaStepBody) -> R
 }
 
 /// The user's own certificate of a cluster, without its key.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "getCertificate",
+#[route(get, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "getCertificate",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = CertificateView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -101,7 +95,7 @@ async fn show_certificate(State(app): State<App>, Asked(asked): Asked) -> Result
 }
 
 /// Sets or replaces the certificate that gateways present for the cluster's `tls.names`. Open sessions continue.
-#[utoipa::path(put, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "setCertificate",
+#[route(put, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "setCertificate",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CertificateBody, responses(
     (status = 200, body = CertificateView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -117,7 +111,7 @@ async fn set_certificate(
 }
 
 /// Removes the user's own certificate. Gateways then present certificates of the cluster's CA for all names.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "removeCertificate",
+#[route(delete, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "removeCertificate",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "The cluster has no certificate of the user now"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

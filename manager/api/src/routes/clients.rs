@@ -4,21 +4,20 @@ use super::client_warnings;
 use crate::app::App;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{AdmissionView, ClientsView, SessionView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::spec::clients::Client;
 use serde::Deserialize;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show_clients)).routes(routes!(check_client))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show_clients, check_client]
 }
 
 /// The rules for clients, and the sessions on all members with their clients' real addresses.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/clients", tag = "clusters", operation_id = "getClients",
+#[route(get, path = "/v1/clusters/{cluster}/clients", tag = "clusters", operation_id = "getClients",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClientsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -43,7 +42,7 @@ struct ClientParams {
 }
 
 /// Says whether the rules admit a client, and why.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/clients/check", tag = "clusters", operation_id = "checkClient",
+#[route(get, path = "/v1/clusters/{cluster}/clients/check", tag = "clusters", operation_id = "checkClient",
     params(("cluster" = String, Path, description = "Name or id"), ClientParams), responses(
     (status = 200, body = AdmissionView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -8,9 +8,10 @@ use crate::extract::{Asked, Body, IfMatch, Params, find_cluster, find_member, pa
 use crate::fixed_fields::read_change;
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::spec_change::SpecChange;
+use crate::routing::{Route, route, routes};
+use crate::schema::{IntoParams, ToSchema};
 use crate::spec_limits::check_spec_size;
-use crate::view::{AcceptedView, ClusterSummary, ClusterView, SpecSchema, UnchangedView};
+use crate::view::{ClusterSummary, ClusterView, UnchangedView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
@@ -22,27 +23,21 @@ use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// How often a change of the spec is retried after a concurrent change.
 const TRIES: usize = 10;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(list, create))
-        .routes(routes!(show, delete, update))
-        .routes(routes!(trash))
-        .routes(routes!(undelete))
-        .routes(routes!(restart))
-        .routes(routes!(fork))
-        .merge(super::leaders::routes())
-        .merge(super::settings::routes())
+pub(crate) fn routes() -> Vec<Route> {
+    [
+        routes![list, create, show, delete, update, trash, undelete, restart, fork],
+        super::leaders::routes(),
+        super::settings::routes(),
+    ]
+    .concat()
 }
 
 /// All clusters.
-#[utoipa::path(get, path = "/v1/clusters", tag = "clusters", operation_id = "listClusters", params(PageParams), responses(
+#[route(get, path = "/v1/clusters", tag = "clusters", operation_id = "listClusters", params(PageParams), responses(
     (status = 200, body = Page<ClusterSummary>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -59,8 +54,8 @@ async fn list(
 /// Creates a cluster. The returned operation ends when the cluster accepts connections.
 ///
 /// With a project's token, the cluster is in that project.
-#[utoipa::path(post, path = "/v1/clusters", tag = "clusters", operation_id = "createCluster", request_body = SpecSchema, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+#[route(post, path = "/v1/clusters", tag = "clusters", operation_id = "createCluster", request_body = crate::schema::SpecSchema, responses(
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -81,7 +76,7 @@ async fn create(
 }
 
 /// One cluster, by name or id, with an explanation of its state.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "getCluster",
+#[route(get, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "getCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterView, headers(("etag" = String, description = "The revision, for If-Match"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -94,12 +89,12 @@ async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Re
 }
 
 /// Deletes a cluster with all its data, immediately and permanently.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "deleteCluster",
+#[route(delete, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "deleteCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -139,12 +134,12 @@ pub struct TrashBody {
 ///
 /// Its members are stopped and keep their data. This is a separate path so that an older controller refuses the
 /// request. It would ignore an extra parameter on `DELETE` and remove the data.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/trash", tag = "clusters", operation_id = "trashCluster",
+#[route(post, path = "/v1/clusters/{cluster}/trash", tag = "clusters", operation_id = "trashCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), request_body = TrashBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -163,9 +158,9 @@ async fn trash(
 }
 
 /// Brings back a deleted cluster that is still kept. The operation ends when the cluster accepts connections.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/undelete", tag = "clusters", operation_id = "undeleteCluster",
+#[route(post, path = "/v1/clusters/{cluster}/undelete", tag = "clusters", operation_id = "undeleteCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -178,14 +173,14 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
 /// Changes the spec of a running cluster. The operation ends when the cluster matches the spec.
 ///
 /// A request that changes nothing succeeds with status 200.
-#[utoipa::path(patch, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "updateCluster",
+#[route(patch, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "updateCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ),
-    request_body = SpecChange, responses(
+    request_body = crate::spec_change::SpecChange, responses(
     (status = 200, body = UnchangedView, description = "The spec already matches"),
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -280,10 +275,10 @@ pub struct ForkCluster {
 ///
 /// The fork has the source's database, owner and settings, but its own passwords, certificates and timelines. The
 /// returned operation ends when the fork accepts connections.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/forks", tag = "clusters", operation_id = "forkCluster",
+#[route(post, path = "/v1/clusters/{cluster}/forks", tag = "clusters", operation_id = "forkCluster",
     params(("cluster" = String, Path, description = "The source, by name or id")),
     request_body = ForkCluster, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -345,13 +340,13 @@ struct RestartParams {
 }
 
 /// Restarts every member, one at a time: standbys first, then the leader with a switchover.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/restart", tag = "clusters", operation_id = "restartCluster",
+#[route(post, path = "/v1/clusters/{cluster}/restart", tag = "clusters", operation_id = "restartCluster",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
         RestartParams,
     ), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

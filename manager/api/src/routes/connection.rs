@@ -5,6 +5,8 @@ use crate::app::App;
 use crate::audit::sender::requester;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{ConnectionView, Entry, Login};
 use axum::Json;
 use axum::extract::State;
@@ -13,12 +15,9 @@ use pgstead_types::WallTime;
 use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::spec::CONSUMER_ROLE;
 use serde::Deserialize;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show]
 }
 
 /// Who connects, and to what.
@@ -37,7 +36,7 @@ pub struct ConnectionParams {
 }
 
 /// Connection strings, the password and the CA.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/connection", tag = "clusters", operation_id = "getConnection",
+#[route(get, path = "/v1/clusters/{cluster}/connection", tag = "clusters", operation_id = "getConnection",
     params(("cluster" = String, Path, description = "Name or id"), ConnectionParams), responses(
     (status = 200, body = ConnectionView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -3,18 +3,17 @@
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::DnsView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::dns::parse_domain;
 use pgstead_types::network::settings::NetworkChange;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, enable, disable))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, enable, disable]
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -25,7 +24,7 @@ pub struct DomainBody {
 }
 
 /// The domain, and the nodes that answer DNS queries.
-#[utoipa::path(get, path = "/v1/dns", tag = "network", operation_id = "getDns", responses(
+#[route(get, path = "/v1/dns", tag = "network", operation_id = "getDns", responses(
     (status = 200, body = DnsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -36,7 +35,7 @@ async fn show(State(app): State<App>) -> Json<DnsView> {
 /// Gives every cluster names under a domain, in place of an earlier domain.
 ///
 /// It answers when the certificates of all reachable nodes have the names. `warnings` lists the other nodes.
-#[utoipa::path(put, path = "/v1/dns", tag = "network", operation_id = "enableDns", request_body = DomainBody, responses(
+#[route(put, path = "/v1/dns", tag = "network", operation_id = "enableDns", request_body = DomainBody, responses(
     (status = 200, body = DnsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -58,7 +57,7 @@ async fn enable(State(app): State<App>, Body(body): Body<DomainBody>) -> Result<
 }
 
 /// Takes the names under the domain away, from DNS and from certificates. Open sessions go on.
-#[utoipa::path(delete, path = "/v1/dns", tag = "network", operation_id = "disableDns", responses(
+#[route(delete, path = "/v1/dns", tag = "network", operation_id = "disableDns", responses(
     (status = 200, body = DnsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::view::EdgeView;
 use axum::Json;
 use axum::extract::State;
@@ -14,15 +15,13 @@ use pgstead_types::NodeId;
 use pgstead_types::network::edges::EdgeRecord;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Record;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(show, remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, show, remove]
 }
 
 /// All edges.
-#[utoipa::path(get, path = "/v1/edges", tag = "nodes", operation_id = "listEdges", params(PageParams), responses(
+#[route(get, path = "/v1/edges", tag = "nodes", operation_id = "listEdges", params(PageParams), responses(
     (status = 200, body = Page<EdgeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -38,7 +37,7 @@ async fn list(
 }
 
 /// One edge, by name or id.
-#[utoipa::path(get, path = "/v1/edges/{node}", tag = "nodes", operation_id = "getEdge",
+#[route(get, path = "/v1/edges/{node}", tag = "nodes", operation_id = "getEdge",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = EdgeView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -50,7 +49,7 @@ async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Re
 }
 
 /// Removes an edge. Nodes refuse its key from then on, and end the sessions that came through it.
-#[utoipa::path(delete, path = "/v1/edges/{node}", tag = "nodes", operation_id = "removeEdge",
+#[route(delete, path = "/v1/edges/{node}", tag = "nodes", operation_id = "removeEdge",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -7,6 +7,8 @@ use crate::events::{Feed, Frame};
 use crate::extract::Params;
 use crate::origin::Origin;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::waiting::{Waiter, WaitsFor};
 use axum::body::Body;
 use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_code};
@@ -19,16 +21,13 @@ use serde::{Deserialize, Serialize};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::mpsc;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// A WebSocket's client has nothing to say but pings and its close.
 const INCOMING_BYTES_MAX: usize = 4096;
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(stream))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![stream]
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -50,7 +49,7 @@ struct StreamParams {
 /// Events as they are recorded: server-sent events, or a WebSocket if the request asks for that upgrade.
 ///
 /// A server-sent message without a type is an `EventView`, and its `id` is the cursor. The other types are `beat`, `missed` and `end`.
-#[utoipa::path(get, path = "/v1/events/stream", tag = "events", operation_id = "streamEvents", params(
+#[route(get, path = "/v1/events/stream", tag = "events", operation_id = "streamEvents", params(
     StreamParams,
     ("last-event-id" = Option<String>, Header, description = "The cursor of a client that reconnects; it replaces `after`"),
 ), responses(

@@ -7,6 +7,8 @@ use crate::events::{EventFilter, has_quorum, let_failover_pass, oldest_in, parse
 use crate::extract::{Params, parse_since};
 use crate::page::{LIMIT_DEFAULT, LIMIT_MAX, check_limit};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{EventPage, EventsView};
 use crate::wait::check_wait;
 use crate::waiting::{Waiter, WaitsFor};
@@ -17,15 +19,12 @@ use pgstead_types::record::Record;
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// How often a long poll looks whether its node has lost the quorum. No change of the record announces that.
 const QUORUM_CHECK_EVERY: Duration = Duration::from_secs(1);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list]
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -57,7 +56,7 @@ struct EventParams {
 }
 
 /// Events in order. `missed` counts the requested events that are no longer retained.
-#[utoipa::path(get, path = "/v1/events", tag = "events", operation_id = "listEvents", params(EventParams), responses(
+#[route(get, path = "/v1/events", tag = "events", operation_id = "listEvents", params(EventParams), responses(
     (status = 200, body = EventsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -5,6 +5,7 @@ use crate::audit::sender::requester;
 use crate::backend::Rejected;
 use crate::extract::{Asked, AskedBoth, Body, find_cluster};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::view::{AddFollower, FollowerCredentials, FollowerView};
 use axum::Json;
 use axum::extract::State;
@@ -14,15 +15,13 @@ use pgstead_types::WallTime;
 use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::record::FollowerChange;
 use pgstead_types::spec::check_name;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, add)).routes(routes!(remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, add, remove]
 }
 
 /// The followers of a cluster, with their lag.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "listFollowers",
+#[route(get, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "listFollowers",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<FollowerView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -39,7 +38,7 @@ async fn list(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Vec<Fo
 }
 
 /// Adds a follower, and returns its credentials.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "addFollower",
+#[route(post, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "addFollower",
     params(("cluster" = String, Path, description = "Name or id")), request_body = AddFollower, responses(
     (status = 201, body = FollowerCredentials),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -63,7 +62,7 @@ async fn add(
 }
 
 /// Removes a follower. Its stream ends, and its slots are dropped.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/followers/{follower}", tag = "clusters", operation_id = "removeFollower",
+#[route(delete, path = "/v1/clusters/{cluster}/followers/{follower}", tag = "clusters", operation_id = "removeFollower",
     params(("cluster" = String, Path, description = "Name or id"), ("follower" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

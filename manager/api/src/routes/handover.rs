@@ -4,24 +4,23 @@ use crate::app::App;
 use crate::backend::{Accepted, Rejected};
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::spec_limits::check_spec_size;
-use crate::view::{AcceptedView, ClusterRef, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials};
+use crate::view::{ClusterRef, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::record::ServerSource;
 use pgstead_types::spec::{ClusterSpec, check_name};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(create)).routes(routes!(demote)).routes(routes!(follow))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![create, demote, follow]
 }
 
 /// Creates a standby cluster that follows a cluster in another deployment.
-#[utoipa::path(post, path = "/v1/standby-clusters", tag = "clusters", operation_id = "createStandbyCluster",
+#[route(post, path = "/v1/standby-clusters", tag = "clusters", operation_id = "createStandbyCluster",
     request_body = CreateStandbyCluster, responses(
-    (status = 202, body = AcceptedView),
+    (status = 202, body = crate::view::AcceptedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -39,9 +38,9 @@ async fn create(
 }
 
 /// Stops a cluster's writes, so that one follower can be promoted with every commit.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/demote", tag = "clusters", operation_id = "demoteCluster",
+#[route(post, path = "/v1/clusters/{cluster}/demote", tag = "clusters", operation_id = "demoteCluster",
     params(("cluster" = String, Path, description = "Name or id")), request_body = DemoteCluster, responses(
-    (status = 202, body = AcceptedView),
+    (status = 202, body = crate::view::AcceptedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -59,7 +58,7 @@ async fn demote(
 }
 
 /// Makes a demoted cluster follow its successor, or gives a standby cluster new credentials.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/follow", tag = "clusters", operation_id = "followSource",
+#[route(post, path = "/v1/clusters/{cluster}/follow", tag = "clusters", operation_id = "followSource",
     params(("cluster" = String, Path, description = "Name or id")), request_body = FollowSource, responses(
     (status = 200, body = ClusterRef),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -10,6 +10,8 @@ use crate::history::grid::{FINE_SECONDS, Grid};
 use crate::history::merge;
 use crate::history::messages::{LINES_MAX, LogLine, LogPart, MemberSeries, Question};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{
     ClusterRef, ClusterSeriesView, FigureSeriesView, OldestSessionsView, SeriesOverviewView, SeriesView,
     ServerLogLineView, ServerLogView,
@@ -20,20 +22,13 @@ use pgstead_types::{ClusterId, WallTime};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const TAIL_DEFAULT: usize = 200;
 const OVERVIEW_CLUSTERS_MAX: usize = 50;
 const OVERVIEW_MS_MAX: i64 = 3_600_000;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(series))
-        .routes(routes!(overview))
-        .routes(routes!(logs))
-        .routes(routes!(oldest_sessions))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![series, overview, logs, oldest_sessions]
 }
 
 fn time(parameter: &str, text: &str, now: WallTime) -> Result<WallTime, Problem> {
@@ -84,7 +79,7 @@ impl SeriesParams {
 }
 
 /// The main figures of a cluster over time. A step without a sample is `null`.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/series", tag = "history", operation_id = "getSeries",
+#[route(get, path = "/v1/clusters/{cluster}/series", tag = "history", operation_id = "getSeries",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), SeriesParams), responses(
     (status = 200, body = SeriesView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -133,7 +128,7 @@ struct OverviewParams {
 }
 
 /// One recent figure of many clusters' leaders, and its sum over all clusters.
-#[utoipa::path(get, path = "/v1/series", tag = "history", operation_id = "getSeriesOverview", params(OverviewParams), responses(
+#[route(get, path = "/v1/series", tag = "history", operation_id = "getSeriesOverview", params(OverviewParams), responses(
     (status = 200, body = SeriesOverviewView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -213,7 +208,7 @@ impl LogParams {
 }
 
 /// Lines of a member's server log, from its node or else from a copy.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/logs", tag = "history", operation_id = "getLogs",
+#[route(get, path = "/v1/clusters/{cluster}/logs", tag = "history", operation_id = "getLogs",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), LogParams), responses(
     (status = 200, body = ServerLogView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -256,7 +251,7 @@ struct OldestSessionsParams {
 }
 
 /// The ten oldest transactions at a member's last sample, from its node or else from a copy.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/oldest-sessions", tag = "history", operation_id = "getOldestSessions",
+#[route(get, path = "/v1/clusters/{cluster}/oldest-sessions", tag = "history", operation_id = "getOldestSessions",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), OldestSessionsParams), responses(
     (status = 200, body = OldestSessionsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

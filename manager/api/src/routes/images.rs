@@ -8,6 +8,7 @@ use crate::extract::{Asked, Body};
 use crate::images::{AddImage, AddingView, ArchivePart, ContainersByNode, ImageSource, PART_BYTES_MAX, UploadView};
 use crate::masking::masked;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::ImageView;
 use axum::Json;
 use axum::extract::State;
@@ -18,15 +19,13 @@ use pgstead_types::Secret;
 use pgstead_types::images::Image;
 use pgstead_types::record::Record;
 use pgstead_types::spec::check_name;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, add)).routes(routes!(show, remove)).routes(routes!(upload))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, add, show, remove, upload]
 }
 
 /// The images, with their state on each node.
-#[utoipa::path(get, path = "/v1/images", tag = "images", operation_id = "listImages", responses(
+#[route(get, path = "/v1/images", tag = "images", operation_id = "listImages", responses(
     (status = 200, body = Vec<ImageView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -36,7 +35,7 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ImageView>> {
 }
 
 /// One image.
-#[utoipa::path(get, path = "/v1/images/{image}", tag = "images", operation_id = "getImage",
+#[route(get, path = "/v1/images/{image}", tag = "images", operation_id = "getImage",
     params(("image" = String, Path, description = "Name")), responses(
     (status = 200, body = ImageView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -48,7 +47,7 @@ async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Res
 }
 
 /// Adds an image. Repeat the request until the answer has a result. The work continues without the caller.
-#[utoipa::path(post, path = "/v1/images", tag = "images", operation_id = "addImage", request_body = AddImage, responses(
+#[route(post, path = "/v1/images", tag = "images", operation_id = "addImage", request_body = AddImage, responses(
     (status = 200, body = AddingView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -73,7 +72,7 @@ async fn add(State(app): State<App>, Body(asked): Body<AddImage>) -> Result<Json
 }
 
 /// Stores a part of an archive on the controller's node. An upload that rests for an hour is removed.
-#[utoipa::path(post, path = "/v1/image-uploads/{upload}", tag = "images", operation_id = "uploadImagePart",
+#[route(post, path = "/v1/image-uploads/{upload}", tag = "images", operation_id = "uploadImagePart",
     params(("upload" = String, Path, description = "The first 32 hexadecimal digits of the file's SHA-256")),
     request_body = ArchivePart, responses(
     (status = 200, body = UploadView),
@@ -97,7 +96,7 @@ async fn upload(
 }
 
 /// Removes an image that no cluster uses, or cancels the work that is adding it.
-#[utoipa::path(delete, path = "/v1/images/{image}", tag = "images", operation_id = "removeImage",
+#[route(delete, path = "/v1/images/{image}", tag = "images", operation_id = "removeImage",
     params(("image" = String, Path, description = "Name")), responses(
     (status = 204),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -6,22 +6,16 @@ use crate::backend::Accepted;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::imports::{ImportBody, ImportView, PromoteBody};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::spec_limits::check_spec_size;
-use crate::view::AcceptedView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use pgstead_types::record::SourceChange;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(begin))
-        .routes(routes!(check))
-        .routes(routes!(finish))
-        .routes(routes!(promote, cancel))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![begin, check, finish, promote, cancel]
 }
 
 fn validate(body: &ImportBody) -> Result<(), Problem> {
@@ -33,7 +27,7 @@ fn validate(body: &ImportBody) -> Result<(), Problem> {
 }
 
 /// Lists the obstacles to an import, and changes nothing.
-#[utoipa::path(post, path = "/v1/check-import", tag = "clusters", operation_id = "checkImport", request_body = ImportBody, responses(
+#[route(post, path = "/v1/check-import", tag = "clusters", operation_id = "checkImport", request_body = ImportBody, responses(
     (status = 200, body = ImportView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -47,7 +41,7 @@ async fn check(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<J
 ///
 /// pgstead creates its roles and one replication slot on the source. If the cluster already follows that server, the
 /// request only replaces the address and adds to the allowed superusers.
-#[utoipa::path(post, path = "/v1/imports", tag = "clusters", operation_id = "importCluster", request_body = ImportBody, responses(
+#[route(post, path = "/v1/imports", tag = "clusters", operation_id = "importCluster", request_body = ImportBody, responses(
     (status = 200, body = ImportView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -58,7 +52,7 @@ async fn begin(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<J
 }
 
 /// Stops watching the former source of a promoted or deleted cluster, and forgets its password.
-#[utoipa::path(delete, path = "/v1/imports/{import}", tag = "clusters", operation_id = "finishImport",
+#[route(delete, path = "/v1/imports/{import}", tag = "clusters", operation_id = "finishImport",
     params(("import" = String, Path, description = "The name of the imported cluster")), responses(
     (status = 204, description = "The source is forgotten"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -75,9 +69,9 @@ async fn finish(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
 /// Promotes a standby cluster as soon as its source has stopped.
 ///
 /// Stop a foreign source after this request, and within 15 minutes. The operation ends when the cluster takes writes.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "promoteCluster",
+#[route(post, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "promoteCluster",
     params(("cluster" = String, Path, description = "Name or id")), request_body = PromoteBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -92,9 +86,9 @@ async fn promote(
 }
 
 /// Cancels a promotion that still waits for its source. The cluster goes on following.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "cancelPromotion",
+#[route(delete, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "cancelPromotion",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -3,18 +3,17 @@
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::KeepersView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::{KEEPERS_MAX, KEEPERS_MIN};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, limit))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, limit]
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,7 +25,7 @@ pub struct KeepersBody {
 }
 
 /// The nodes that keep the full record, with all secrets.
-#[utoipa::path(get, path = "/v1/keepers", tag = "nodes", operation_id = "getKeepers", responses(
+#[route(get, path = "/v1/keepers", tag = "nodes", operation_id = "getKeepers", responses(
     (status = 200, body = KeepersView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -37,7 +36,7 @@ async fn show(State(app): State<App>) -> Json<KeepersView> {
 /// Limits the number of keepers.
 ///
 /// The controller changes the keepers within seconds of the answer.
-#[utoipa::path(put, path = "/v1/keepers", tag = "nodes", operation_id = "limitKeepers", request_body = KeepersBody, responses(
+#[route(put, path = "/v1/keepers", tag = "nodes", operation_id = "limitKeepers", request_body = KeepersBody, responses(
     (status = 200, body = KeepersView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

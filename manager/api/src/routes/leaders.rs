@@ -5,7 +5,9 @@ use crate::app::App;
 use crate::backend::SwitchoverAsked;
 use crate::extract::{Asked, Body, IfMatch, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::view::{AcceptedView, FailoverCheckView, SwitchoverCheckView};
+use crate::routing::{Route, route, routes};
+use crate::schema::{IntoParams, ToSchema};
+use crate::view::{FailoverCheckView, SwitchoverCheckView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -13,9 +15,6 @@ use pgstead_types::record::{ASKED_BY_MAX, ClusterRecord, Leadership};
 use pgstead_types::{MemberId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// A scheduled switchover may begin this much late, and is missed after that. The time allows for a change of controller and for a standby
 /// to catch up, but is short enough not to surprise an operator.
@@ -23,12 +22,8 @@ const LATE_MAX: Duration = Duration::from_secs(300);
 /// A time farther off is a slip.
 const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(switchover, cancel))
-        .routes(routes!(check_switchover))
-        .routes(routes!(failover))
-        .routes(routes!(check_failover))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![switchover, cancel, check_switchover, failover, check_failover]
 }
 
 /// The target and time of a switchover.
@@ -134,13 +129,13 @@ fn when(
 }
 
 /// Makes a planned change of leader. Clients wait, nothing is lost, and the old leader becomes a standby.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "switchover",
+#[route(post, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "switchover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ),
     request_body = Option<SwitchoverBody>, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -165,12 +160,12 @@ async fn switchover(
 }
 
 /// Cancels a scheduled switchover.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "cancelSwitchover",
+#[route(delete, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "cancelSwitchover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -183,7 +178,7 @@ async fn cancel(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): 
 }
 
 /// Lists everything that would block a switchover now. Changes nothing.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/switchover/check", tag = "clusters", operation_id = "checkSwitchover",
+#[route(get, path = "/v1/clusters/{cluster}/switchover/check", tag = "clusters", operation_id = "checkSwitchover",
     params(("cluster" = String, Path, description = "Name or id"), CheckParams), responses(
     (status = 200, body = SwitchoverCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -219,13 +214,13 @@ pub struct FailoverBody {
 /// Forces a failover when too few members are reachable to rule out data loss.
 ///
 /// It is refused while a normal election could succeed. It stays in the cluster's history permanently.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/failover", tag = "clusters", operation_id = "forceFailover",
+#[route(post, path = "/v1/clusters/{cluster}/failover", tag = "clusters", operation_id = "forceFailover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ),
     request_body = FailoverBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -263,7 +258,7 @@ pub struct FailoverParams {
 }
 
 /// What a forced failover would lose, as far as is known. Changes nothing.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/failover/check", tag = "clusters", operation_id = "checkFailover",
+#[route(get, path = "/v1/clusters/{cluster}/failover/check", tag = "clusters", operation_id = "checkFailover",
     params(("cluster" = String, Path, description = "Name or id"), FailoverParams), responses(
     (status = 200, body = FailoverCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

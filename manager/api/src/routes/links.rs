@@ -6,6 +6,8 @@ use crate::extract::{Asked, Body, Params, find_cluster};
 use crate::links::{CreateLink, LinkView};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
@@ -15,19 +17,16 @@ use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::check_name;
 use pgstead_types::{LinkId, WallTime};
 use serde::Deserialize;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Two quoted names of 63 bytes, in which every byte may be doubled.
 const TABLE_BYTES_MAX: usize = 257;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(show, remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, create, show, remove]
 }
 
 /// All links, including those of imports and upgrades.
-#[utoipa::path(get, path = "/v1/links", tag = "links", operation_id = "listLinks", params(PageParams), responses(
+#[route(get, path = "/v1/links", tag = "links", operation_id = "listLinks", params(PageParams), responses(
     (status = 200, body = Page<LinkView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -37,7 +36,7 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 }
 
 /// Records a link. Its state becomes `following` after the first copy; until then, `failure` names any obstacle.
-#[utoipa::path(post, path = "/v1/links", tag = "links", operation_id = "createLink", request_body = CreateLink, responses(
+#[route(post, path = "/v1/links", tag = "links", operation_id = "createLink", request_body = CreateLink, responses(
     (status = 201, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -92,7 +91,7 @@ fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Pur
 }
 
 /// One link, with its progress.
-#[utoipa::path(get, path = "/v1/links/{link}", tag = "links", operation_id = "getLink",
+#[route(get, path = "/v1/links/{link}", tag = "links", operation_id = "getLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -110,7 +109,7 @@ struct Removal {
 }
 
 /// Removes a link's subscriptions, slots, publications and roles. The rows stay, and an import's former source stays fenced.
-#[utoipa::path(delete, path = "/v1/links/{link}", tag = "links", operation_id = "removeLink",
+#[route(delete, path = "/v1/links/{link}", tag = "links", operation_id = "removeLink",
     params(("link" = String, Path, description = "Name or id"), Removal), responses(
     (status = 204, description = "The removal has begun, and the link disappears when it is done"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -4,23 +4,22 @@ use crate::app::App;
 use crate::compromised;
 use crate::extract::Asked;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{ExposureView, LockOutCheckView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::WallTime;
 use pgstead_types::record::Record;
 use pgstead_types::trust::lock_out::FollowUp;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(check, lock_out)).routes(routes!(list)).routes(routes!(close))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![check, lock_out, list, close]
 }
 
 /// Forecasts the lock-out of a node. Changes nothing.
 ///
 /// Send this request to another node than the compromised one. It is never forwarded there.
-#[utoipa::path(get, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "checkLockOut",
+#[route(get, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "checkLockOut",
     params(("node" = String, Path, description = "Name or id, also of a removed node")), responses(
     (status = 200, body = LockOutCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -34,7 +33,7 @@ async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LockO
 ///
 /// Send this request to another node than the compromised one. It is never forwarded there. The node's members count as lost, also if a
 /// cluster then stops: `checkLockOut` says so beforehand. A repetition changes nothing.
-#[utoipa::path(post, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "lockOutNode",
+#[route(post, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "lockOutNode",
     params(("node" = String, Path, description = "Name or id, also of a removed node")), responses(
     (status = 200, body = ExposureView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -47,7 +46,7 @@ async fn lock_out(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Ex
 }
 
 /// Lists everything that is still to be changed after a lock-out.
-#[utoipa::path(get, path = "/v1/exposure", tag = "nodes", operation_id = "getExposure", responses(
+#[route(get, path = "/v1/exposure", tag = "nodes", operation_id = "getExposure", responses(
     (status = 200, body = ExposureView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -56,7 +55,7 @@ async fn list(State(app): State<App>) -> Json<ExposureView> {
 }
 
 /// Closes an entry whose end pgstead cannot see, or lifts the denial of an address.
-#[utoipa::path(delete, path = "/v1/exposure/{entry}", tag = "nodes", operation_id = "closeExposure",
+#[route(delete, path = "/v1/exposure/{entry}", tag = "nodes", operation_id = "closeExposure",
     params(("entry" = String, Path, description = "The id of an entry, or `address:ADDRESS`")), responses(
     (status = 200, body = ExposureView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -6,22 +6,15 @@ use crate::backend::Rejected;
 use crate::extract::{Asked, Body, OptionalBody};
 use crate::links::{LinkSourceBody, LinkView, LogicalImportBody, LogicalImportView, PromoteLink};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::spec_limits::check_spec_size;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::links::{Link, LinkChange, LinkState, Purpose};
 use pgstead_types::objects::{Kind, check_form};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(check))
-        .routes(routes!(begin))
-        .routes(routes!(change_source))
-        .routes(routes!(promote))
-        .routes(routes!(hand_back))
-        .routes(routes!(cancel))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![check, begin, change_source, promote, hand_back, cancel]
 }
 
 fn invalid(why: impl ToString) -> Problem {
@@ -43,7 +36,7 @@ fn find_import(app: &App, asked: &str) -> Result<Link, Problem> {
 }
 
 /// Lists the obstacles to a logical import, and changes nothing.
-#[utoipa::path(post, path = "/v1/logical-imports/check", tag = "links", operation_id = "checkLogicalImport", request_body = LogicalImportBody, responses(
+#[route(post, path = "/v1/logical-imports/check", tag = "links", operation_id = "checkLogicalImport", request_body = LogicalImportBody, responses(
     (status = 200, body = LogicalImportView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -57,7 +50,7 @@ async fn check(
 }
 
 /// Creates a cluster, and a link of the same name that fills it. The cluster takes no clients until the link is promoted.
-#[utoipa::path(post, path = "/v1/logical-imports", tag = "links", operation_id = "importLogically", request_body = LogicalImportBody, responses(
+#[route(post, path = "/v1/logical-imports", tag = "links", operation_id = "importLogically", request_body = LogicalImportBody, responses(
     (status = 200, body = LogicalImportView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -71,7 +64,7 @@ async fn begin(
 }
 
 /// Replaces the hosts, the password or the certificates of an import's source.
-#[utoipa::path(post, path = "/v1/links/{link}/source", tag = "links", operation_id = "changeLinkSource",
+#[route(post, path = "/v1/links/{link}/source", tag = "links", operation_id = "changeLinkSource",
     params(("link" = String, Path, description = "Name or id")), request_body = LinkSourceBody, responses(
     (status = 200, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -87,7 +80,7 @@ async fn change_source(
 }
 
 /// Begins the cutover to the cluster. The link ends up `promoted`, or `following` with a `failure`.
-#[utoipa::path(post, path = "/v1/links/{link}/promote", tag = "links", operation_id = "promoteLink",
+#[route(post, path = "/v1/links/{link}/promote", tag = "links", operation_id = "promoteLink",
     params(("link" = String, Path, description = "Name or id")), request_body = Option<PromoteLink>, responses(
     (status = 200, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -107,7 +100,7 @@ async fn promote(
 }
 
 /// Begins the cutover back to the source. The link ends up `following`, or `promoted` with a `failure`.
-#[utoipa::path(post, path = "/v1/links/{link}/hand-back", tag = "links", operation_id = "handBackLink",
+#[route(post, path = "/v1/links/{link}/hand-back", tag = "links", operation_id = "handBackLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -118,7 +111,7 @@ async fn hand_back(State(app): State<App>, Asked(asked): Asked) -> Result<Json<L
 }
 
 /// Abandons a running cutover, and lifts its fence.
-#[utoipa::path(post, path = "/v1/links/{link}/cancel", tag = "links", operation_id = "cancelCutover",
+#[route(post, path = "/v1/links/{link}/cancel", tag = "links", operation_id = "cancelCutover",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -5,19 +5,18 @@ use crate::app::App;
 use crate::backend::{PlacementAsked, Rejected};
 use crate::extract::{Asked, find_cluster, find_node};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::view::{DrainCheckView, DrainedMemberView, NodeRef, RestartCheckView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::record::{ClusterChange, Command, NodeService, Record};
 use pgstead_types::{OperationId, WallTime};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Each member costs one placement on the controller.
 const MEMBERS_MAX: usize = 100;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(check_restart)).routes(routes!(check_drain))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![check_restart, check_drain]
 }
 
 /// Applies the command to a copy of the record, so that the check refuses exactly what the request would.
@@ -26,7 +25,7 @@ fn refusal_of(record: &Record, command: &Command) -> Option<String> {
 }
 
 /// Says whether a restart would begin now, in which order, and what would delay it. Changes nothing.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/restart/check", tag = "clusters", operation_id = "checkRestart",
+#[route(get, path = "/v1/clusters/{cluster}/restart/check", tag = "clusters", operation_id = "checkRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RestartCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -42,7 +41,7 @@ async fn check_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Js
 }
 
 /// Says where each member of a node would move in a drain, and how many snapshots would be deleted. Changes nothing.
-#[utoipa::path(get, path = "/v1/nodes/{node}/drain/check", tag = "nodes", operation_id = "checkDrain",
+#[route(get, path = "/v1/nodes/{node}/drain/check", tag = "nodes", operation_id = "checkDrain",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = DrainCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -6,21 +6,20 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::view::MemberView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use std::collections::BTreeMap;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(of_cluster))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, of_cluster]
 }
 
 /// All members of all clusters.
-#[utoipa::path(get, path = "/v1/members", tag = "members", operation_id = "listMembers", params(PageParams), responses(
+#[route(get, path = "/v1/members", tag = "members", operation_id = "listMembers", params(PageParams), responses(
     (status = 200, body = Page<MemberView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -34,7 +33,7 @@ async fn list(
 }
 
 /// The members of one cluster.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/members", tag = "members", operation_id = "listClusterMembers",
+#[route(get, path = "/v1/clusters/{cluster}/members", tag = "members", operation_id = "listClusterMembers",
     params(("cluster" = String, Path, description = "Name or id"), PageParams), responses(
     (status = 200, body = Page<MemberView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

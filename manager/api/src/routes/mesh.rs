@@ -4,6 +4,8 @@ use super::Look;
 use crate::app::App;
 use crate::extract::{OptionalBody, Params};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{EnableMesh, MeshView};
 use axum::Json;
 use axum::extract::State;
@@ -13,12 +15,9 @@ use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Record;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, enable, disable))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, enable, disable]
 }
 
 async fn view(app: &App, states: &BTreeMap<NodeId, MeshState>) -> Json<MeshView> {
@@ -26,7 +25,7 @@ async fn view(app: &App, states: &BTreeMap<NodeId, MeshState>) -> Json<MeshView>
 }
 
 /// Shows the mesh, and the path of each pair of nodes.
-#[utoipa::path(get, path = "/v1/mesh", tag = "nodes", operation_id = "getMesh", responses(
+#[route(get, path = "/v1/mesh", tag = "nodes", operation_id = "getMesh", responses(
     (status = 200, body = MeshView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -38,7 +37,7 @@ async fn show(State(app): State<App>) -> Json<MeshView> {
 /// Enables the mesh, or changes its MTU.
 ///
 /// The nodes change over after the answer, when every pair has proven its tunnel. `getMesh` shows the progress.
-#[utoipa::path(put, path = "/v1/mesh", tag = "nodes", operation_id = "enableMesh", request_body = EnableMesh, responses(
+#[route(put, path = "/v1/mesh", tag = "nodes", operation_id = "enableMesh", request_body = EnableMesh, responses(
     (status = 200, body = MeshView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -87,7 +86,7 @@ struct DisableParams {
 /// Disables the mesh. Open connections continue outside of it.
 ///
 /// It is refused if a node does not answer, or cannot reach another node outside the mesh.
-#[utoipa::path(delete, path = "/v1/mesh", tag = "nodes", operation_id = "disableMesh", params(DisableParams), responses(
+#[route(delete, path = "/v1/mesh", tag = "nodes", operation_id = "disableMesh", params(DisableParams), responses(
     (status = 200, body = MeshView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

@@ -5,25 +5,23 @@ use crate::app::App;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::minor_upgrade::{MinorUpgradeBody, MinorVersionView};
 use crate::problem::{Code, Problem};
-use crate::view::AcceptedView;
+use crate::routing::{Route, route, routes};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::spec::check_name;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(begin, show))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![begin, show]
 }
 
 /// Upgrades a cluster to the installed minor version of Postgres, or to that of an image.
 ///
 /// A fork rehearses the version first. A rolling restart follows, and stops at the first member that does not start.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "upgradeMinorVersion",
+#[route(post, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "upgradeMinorVersion",
     params(("cluster" = String, Path, description = "Name or id")), request_body = MinorUpgradeBody,
     responses(
-        (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+        (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
         (status = "4XX", body = Problem, content_type = "application/problem+json"),
         (status = "5XX", body = Problem, content_type = "application/problem+json"),
     ))]
@@ -40,7 +38,7 @@ async fn begin(
 }
 
 /// Shows a cluster's pinned version and its last minor upgrade.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "getMinorUpgrade",
+#[route(get, path = "/v1/clusters/{cluster}/minor-upgrade", tag = "clusters", operation_id = "getMinorUpgrade",
     params(("cluster" = String, Path, description = "Name or id")),
     responses(
         (status = 200, body = MinorVersionView),

@@ -4,16 +4,14 @@ use super::{Look, accepted};
 use crate::app::App;
 use crate::extract::{Asked, Body, Params, find_cluster, find_member, find_node};
 use crate::problem::Problem;
-use crate::view::AcceptedView;
+use crate::routing::{Route, route, routes};
+use crate::schema::{IntoParams, ToSchema};
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(begin, cancel))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![begin, cancel]
 }
 
 /// The member to move and its destination.
@@ -31,10 +29,10 @@ pub struct MoveBody {
 ///
 /// The old member leaves, and its volume is removed, only after the new one has been copied and is ready. The returned
 /// operation ends when the old member has left.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "moveMember",
+#[route(post, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "moveMember",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = MoveBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -60,9 +58,9 @@ pub struct CancelParams {
 }
 
 /// Cancels a move: the new member is removed and the old one stays. Refused once the old member has left.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "cancelMove",
+#[route(delete, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "cancelMove",
     params(("cluster" = String, Path, description = "Name or id"), CancelParams), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation that has ended"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation that has ended"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -7,22 +7,21 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_node};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::{NodeServiceView, NodeView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::record::NodeRecord;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(show, remove)).routes(routes!(set_service))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, show, remove, set_service]
 }
 
 /// All nodes.
-#[utoipa::path(get, path = "/v1/nodes", tag = "nodes", operation_id = "listNodes", params(PageParams), responses(
+#[route(get, path = "/v1/nodes", tag = "nodes", operation_id = "listNodes", params(PageParams), responses(
     (status = 200, body = Page<NodeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -37,7 +36,7 @@ async fn list(
 }
 
 /// One node, by name or id.
-#[utoipa::path(get, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "getNode",
+#[route(get, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "getNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = NodeView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -65,7 +64,7 @@ pub struct ServiceBody {
 ///
 /// While a node drains, its leaders hand over and its members are replaced on other nodes, a few at a time. The node's
 /// view shows how many members are left, and its findings show what blocks the drain.
-#[utoipa::path(put, path = "/v1/nodes/{node}/service", tag = "nodes", operation_id = "setNodeService",
+#[route(put, path = "/v1/nodes/{node}/service", tag = "nodes", operation_id = "setNodeService",
     params(("node" = String, Path, description = "Name or id")), request_body = ServiceBody, responses(
     (status = 200, body = NodeView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -86,7 +85,7 @@ async fn set_service(
 }
 
 /// Removes a node that holds no members. It cannot rejoin under its old id.
-#[utoipa::path(delete, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "removeNode",
+#[route(delete, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "removeNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -10,6 +10,8 @@ use crate::backend::PasswordAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::{IntoParams, ToSchema};
 use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleView};
 use axum::Json;
 use axum::extract::State;
@@ -24,23 +26,24 @@ use pgstead_types::trust::lock_out::Fingerprint;
 use pgstead_types::{ClusterId, Secret, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::{IntoParams, ToSchema};
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// Postgres takes no longer one at a login.
 const PASSWORD_BYTES_MAX: usize = 1000;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(list_roles, create_role))
-        .routes(routes!(drop_role))
-        .routes(routes!(change_password))
-        .routes(routes!(list_databases, create_database))
-        .routes(routes!(drop_database))
-        .routes(routes!(list_extensions, create_extension))
-        .routes(routes!(drop_extension))
-        .routes(routes!(update_extension))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![
+        list_roles,
+        create_role,
+        drop_role,
+        change_password,
+        list_databases,
+        create_database,
+        drop_database,
+        list_extensions,
+        create_extension,
+        drop_extension,
+        update_extension
+    ]
 }
 
 fn cluster_of(app: &App, asked: &str) -> Result<ClusterRecord, Problem> {
@@ -75,7 +78,7 @@ fn checked_new_password(password: Secret) -> Result<Secret, Problem> {
 }
 
 /// All roles except the internal roles of Postgres and pgstead.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "listRoles",
+#[route(get, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "listRoles",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<RoleView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -128,7 +131,7 @@ pub struct CreateRole {
 }
 
 /// Creates a role. An existing role gets the options that the request names, and keeps all others.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "createRole",
+#[route(post, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "createRole",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateRole, responses(
     (status = 200, body = ChangedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -190,7 +193,7 @@ async fn mark_if_exposed(app: &App, by: Requester, cluster: ClusterId, role: &st
 }
 
 /// Drops a role that owns nothing.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/roles/{role}", tag = "objects", operation_id = "dropRole",
+#[route(delete, path = "/v1/clusters/{cluster}/roles/{role}", tag = "objects", operation_id = "dropRole",
     params(("cluster" = String, Path, description = "Name or id"), ("role" = String, Path, description = "Its name")),
     responses(
     (status = 200, body = ChangedView),
@@ -217,7 +220,7 @@ pub struct PasswordBody {
 /// Gives a role a new password, or records its current one.
 ///
 /// Open sessions continue. `getConnection` returns the password.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/roles/{role}/password", tag = "objects", operation_id = "changePassword",
+#[route(post, path = "/v1/clusters/{cluster}/roles/{role}/password", tag = "objects", operation_id = "changePassword",
     params(("cluster" = String, Path, description = "Name or id"), ("role" = String, Path, description = "Its name")),
     request_body = Option<PasswordBody>, responses(
     (status = 200, body = PasswordView),
@@ -256,7 +259,7 @@ async fn change_password(
 }
 
 /// All databases except templates.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "listDatabases",
+#[route(get, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "listDatabases",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<DatabaseView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -291,7 +294,7 @@ pub struct CreateDatabase {
 }
 
 /// Creates a database. An existing database gets the owner and the extensions that the request names.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "createDatabase",
+#[route(post, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "createDatabase",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateDatabase, responses(
     (status = 200, body = ChangedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -318,7 +321,7 @@ struct DropDatabase {
 }
 
 /// Drops a database with all its data.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/databases/{database}", tag = "objects", operation_id = "dropDatabase",
+#[route(delete, path = "/v1/clusters/{cluster}/databases/{database}", tag = "objects", operation_id = "dropDatabase",
     params(("cluster" = String, Path, description = "Name or id"), ("database" = String, Path, description = "Its name"),
         DropDatabase),
     responses(
@@ -343,7 +346,7 @@ struct InDatabase {
 }
 
 /// Extensions of all databases, or of one.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "listExtensions",
+#[route(get, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "listExtensions",
     params(("cluster" = String, Path, description = "Name or id"), InDatabase), responses(
     (status = 200, body = Vec<ExtensionView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -371,7 +374,7 @@ pub struct CreateExtension {
 }
 
 /// Creates an extension and its dependencies in a database. Refused if any member's host lacks the extension.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "createExtension",
+#[route(post, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "createExtension",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateExtension, responses(
     (status = 200, body = ChangedView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -399,7 +402,7 @@ struct DropExtension {
 }
 
 /// Drops an extension from a database.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/extensions/{extension}", tag = "objects", operation_id = "dropExtension",
+#[route(delete, path = "/v1/clusters/{cluster}/extensions/{extension}", tag = "objects", operation_id = "dropExtension",
     params(("cluster" = String, Path, description = "Name or id"), ("extension" = String, Path, description = "Its name"),
         DropExtension),
     responses(
@@ -425,7 +428,7 @@ struct UpdateExtension {
 }
 
 /// Updates an extension to the version that the leader's host has. Refused if any member's host lacks that version.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/extensions/{extension}/update", tag = "objects", operation_id = "updateExtension",
+#[route(post, path = "/v1/clusters/{cluster}/extensions/{extension}/update", tag = "objects", operation_id = "updateExtension",
     params(("cluster" = String, Path, description = "Name or id"), ("extension" = String, Path, description = "Its name"),
         UpdateExtension),
     responses(

@@ -6,6 +6,8 @@ use crate::extract::{Asked, Params};
 use crate::forward::{Hop, ask, ends_here, relay_for};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::OperationView;
 use crate::wait::{check_wait, until};
 use crate::waiting::{Waiter, WaitsFor};
@@ -16,16 +18,13 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use pgstead_types::OperationId;
 use serde::Deserialize;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(show))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, show]
 }
 
 /// Running operations, and finished operations that are still retained.
-#[utoipa::path(get, path = "/v1/operations", tag = "operations", operation_id = "listOperations", params(PageParams), responses(
+#[route(get, path = "/v1/operations", tag = "operations", operation_id = "listOperations", params(PageParams), responses(
     (status = 200, body = Page<OperationView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -49,7 +48,7 @@ struct ShowParams {
 }
 
 /// One operation. With `wait`, responds when the operation ends or the wait times out.
-#[utoipa::path(get, path = "/v1/operations/{operation}", tag = "operations", operation_id = "getOperation",
+#[route(get, path = "/v1/operations/{operation}", tag = "operations", operation_id = "getOperation",
     params(("operation" = String, Path, description = "Id"), ShowParams), responses(
     (status = 200, body = OperationView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

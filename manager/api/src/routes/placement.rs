@@ -5,6 +5,8 @@ use crate::app::App;
 use crate::backend::PlacementAsked;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{PlacementView, RebalanceView};
 use axum::Json;
 use axum::extract::State;
@@ -14,12 +16,9 @@ use pgstead_types::resources::Cpus;
 use pgstead_types::spec::{ClusterSpec, members_of, parse_members_in};
 use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(of_new)).routes(routes!(of_cluster)).routes(routes!(rebalance))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![of_new, of_cluster, rebalance]
 }
 
 /// What a new cluster would ask for.
@@ -83,7 +82,7 @@ impl PlacementParams {
 ///
 /// Lists every node with the first hard rule that excludes it, or with its score and the score's terms. Actual
 /// placement uses the same logic.
-#[utoipa::path(get, path = "/v1/placement", tag = "placement", operation_id = "explainPlacement", params(PlacementParams), responses(
+#[route(get, path = "/v1/placement", tag = "placement", operation_id = "explainPlacement", params(PlacementParams), responses(
     (status = 200, body = PlacementView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -99,7 +98,7 @@ async fn of_new(
 }
 
 /// Where a cluster's next member would be placed now, and how its existing members are placed.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/placement", tag = "placement", operation_id = "explainClusterPlacement",
+#[route(get, path = "/v1/clusters/{cluster}/placement", tag = "placement", operation_id = "explainClusterPlacement",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = PlacementView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -116,7 +115,7 @@ async fn of_cluster(State(app): State<App>, Asked(asked): Asked) -> Result<Json<
 /// The switchovers and moves that would take load off the busy nodes now.
 ///
 /// Changes nothing, and ignores maintenance windows. To follow the plan, request its steps one after another.
-#[utoipa::path(get, path = "/v1/rebalance", tag = "placement", operation_id = "planRebalance", responses(
+#[route(get, path = "/v1/rebalance", tag = "placement", operation_id = "planRebalance", responses(
     (status = 200, body = RebalanceView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

@@ -4,20 +4,19 @@ use super::gateway_ports;
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{PortRangeView, PortRangesView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::ports::PortRange;
 use pgstead_types::network::settings::NetworkChange;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, add))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, add]
 }
 
 /// The clusters' ranges of ports, and how many ports are free.
-#[utoipa::path(get, path = "/v1/ports", tag = "network", operation_id = "getPorts", responses(
+#[route(get, path = "/v1/ports", tag = "network", operation_id = "getPorts", responses(
     (status = 200, body = PortRangesView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -28,7 +27,7 @@ async fn show(State(app): State<App>) -> Json<PortRangesView> {
 /// Adds a range of ports for new clusters.
 ///
 /// It may overlap the present ranges. Existing clusters keep their ports.
-#[utoipa::path(post, path = "/v1/ports", tag = "network", operation_id = "addPorts", request_body = PortRangeView, responses(
+#[route(post, path = "/v1/ports", tag = "network", operation_id = "addPorts", request_body = PortRangeView, responses(
     (status = 200, body = PortRangesView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

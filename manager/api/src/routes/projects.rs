@@ -5,21 +5,20 @@ use crate::backend::Rejected;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body};
 use crate::problem::Problem;
-use crate::view::{NewProject, ProjectView, QuotasSchema};
+use crate::routing::{Route, route, routes};
+use crate::view::{NewProject, ProjectView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::projects::{ProjectChange, Quotas};
 use pgstead_types::spec::check_name;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(show, put, delete))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, create, show, put, delete]
 }
 
 /// The projects in the token's scope, by name. A token for one cluster sees none.
-#[utoipa::path(get, path = "/v1/projects", tag = "projects", operation_id = "listProjects", responses(
+#[route(get, path = "/v1/projects", tag = "projects", operation_id = "listProjects", responses(
     (status = 200, body = Vec<ProjectView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -30,7 +29,7 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ProjectView>> 
 }
 
 /// Creates a project.
-#[utoipa::path(post, path = "/v1/projects", tag = "projects", operation_id = "createProject",
+#[route(post, path = "/v1/projects", tag = "projects", operation_id = "createProject",
     request_body = NewProject, responses(
     (status = 201, body = ProjectView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -46,7 +45,7 @@ async fn create(
 }
 
 /// One project, with its quotas and each cluster's part of them.
-#[utoipa::path(get, path = "/v1/projects/{project}", tag = "projects", operation_id = "getProject",
+#[route(get, path = "/v1/projects/{project}", tag = "projects", operation_id = "getProject",
     params(("project" = String, Path, description = "Name")), responses(
     (status = 200, body = ProjectView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -62,8 +61,8 @@ async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Res
 ///
 /// A quota may be lower than the usage. The clusters keep running, and only their growth is refused. A request that changes nothing
 /// records nothing.
-#[utoipa::path(put, path = "/v1/projects/{project}", tag = "projects", operation_id = "putProject",
-    params(("project" = String, Path, description = "Name")), request_body = QuotasSchema, responses(
+#[route(put, path = "/v1/projects/{project}", tag = "projects", operation_id = "putProject",
+    params(("project" = String, Path, description = "Name")), request_body = crate::schema::QuotasSchema, responses(
     (status = 200, body = ProjectView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -84,7 +83,7 @@ async fn put(
 }
 
 /// Deletes a project that has no clusters, and revokes its tokens.
-#[utoipa::path(delete, path = "/v1/projects/{project}", tag = "projects", operation_id = "deleteProject",
+#[route(delete, path = "/v1/projects/{project}", tag = "projects", operation_id = "deleteProject",
     params(("project" = String, Path, description = "Name")), responses(
     (status = 204, description = "Deleted"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -3,6 +3,8 @@
 use crate::app::App;
 use crate::extract::{Asked, AskedBoth, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{CancelCheckView, ChangedView, MemberRef, QueriesView, StatementsView, explain_obstacle};
 use axum::Json;
 use axum::extract::State;
@@ -11,19 +13,16 @@ use pgstead_types::record::MemberRecord;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::text::shell_word;
 use serde::{Deserialize, Serialize};
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const LIBRARY: &str = "pg_stat_statements";
 
 /// A cancel goes to the controller, which records it for the audit.
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(cancel_query))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![cancel_query]
 }
 
-pub(crate) fn local_routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list_queries)).routes(routes!(check_cancel)).routes(routes!(list_statements))
+pub(crate) fn local_routes() -> Vec<Route> {
+    routes![list_queries, check_cancel, list_statements]
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -66,7 +65,7 @@ fn reference(member: &MemberRecord) -> MemberRef {
 }
 
 /// The queries that run, are blocked, or are idle in a transaction. pgstead's own sessions are left out.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/queries", tag = "clusters", operation_id = "listQueries",
+#[route(get, path = "/v1/clusters/{cluster}/queries", tag = "clusters", operation_id = "listQueries",
     params(("cluster" = String, Path, description = "Name or id"), MemberParams), responses(
     (status = 200, body = QueriesView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -119,7 +118,7 @@ fn check_outcome(member: &MemberRecord, pid: u32, outcome: CancelOutcome) -> Res
 }
 
 /// Shows the query that `cancelQuery` would hit, and why it would be refused. Changes nothing.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/queries/{pid}/check", tag = "clusters", operation_id = "checkCancel",
+#[route(get, path = "/v1/clusters/{cluster}/queries/{pid}/check", tag = "clusters", operation_id = "checkCancel",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("pid" = String, Path, description = "The backend's process id"),
@@ -156,7 +155,7 @@ async fn check_cancel(
 /// Cancels a query, or ends its backend.
 ///
 /// A cancel is refused if it could make Postgres report success for a commit that no standby has.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/queries/{pid}", tag = "clusters", operation_id = "cancelQuery",
+#[route(delete, path = "/v1/clusters/{cluster}/queries/{pid}", tag = "clusters", operation_id = "cancelQuery",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("pid" = String, Path, description = "The backend's process id"),
@@ -178,7 +177,7 @@ async fn cancel_query(
 }
 
 /// The statements with the most execution time, from `pg_stat_statements`.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/statements", tag = "clusters", operation_id = "listStatements",
+#[route(get, path = "/v1/clusters/{cluster}/statements", tag = "clusters", operation_id = "listStatements",
     params(("cluster" = String, Path, description = "Name or id"), MemberParams), responses(
     (status = 200, body = StatementsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

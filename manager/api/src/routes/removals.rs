@@ -4,20 +4,19 @@ use crate::app::App;
 use crate::audit::context::job_id;
 use crate::extract::{Asked, Body};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::stores::{PlanRemoval, RemoveBackups};
 use crate::view::{JobView, RemovalView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::BackupId;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(check)).routes(routes!(remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![check, remove]
 }
 
 /// Says what a removal or another retention policy would delete, for each repository. It changes nothing.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/check-removal", tag = "backups", operation_id = "checkBackupRemoval",
+#[route(post, path = "/v1/clusters/{cluster}/backups/check-removal", tag = "backups", operation_id = "checkBackupRemoval",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = PlanRemoval, responses(
     (status = 200, body = Vec<RemovalView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -32,7 +31,7 @@ async fn check(
 }
 
 /// Deletes backups permanently, even from a full store. Responds within seconds with the progress or the result.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/backups/remove", tag = "backups", operation_id = "removeBackups",
+#[route(post, path = "/v1/clusters/{cluster}/backups/remove", tag = "backups", operation_id = "removeBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = RemoveBackups, responses(
     (status = 200, body = JobView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

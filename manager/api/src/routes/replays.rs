@@ -5,6 +5,7 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{ReplayBody, ReplayView};
 use axum::Json;
 use axum::extract::State;
@@ -14,15 +15,13 @@ use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::spec::check_name;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(put, remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, put, remove]
 }
 
 /// All replays.
-#[utoipa::path(get, path = "/v1/replays", tag = "network", operation_id = "listReplays", responses(
+#[route(get, path = "/v1/replays", tag = "network", operation_id = "listReplays", responses(
     (status = 200, body = Vec<ReplayView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -37,7 +36,7 @@ async fn list(State(app): State<App>) -> Json<Vec<ReplayView>> {
 }
 
 /// Adds a replay, or replaces the one with this name.
-#[utoipa::path(put, path = "/v1/replays/{replay}", tag = "network", operation_id = "putReplay",
+#[route(put, path = "/v1/replays/{replay}", tag = "network", operation_id = "putReplay",
     params(("replay" = String, Path, description = "Name")), request_body = ReplayBody, responses(
     (status = 200, body = ReplayView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -78,7 +77,7 @@ async fn put(
 }
 
 /// Removes a replay. Gateways close its port.
-#[utoipa::path(delete, path = "/v1/replays/{replay}", tag = "network", operation_id = "removeReplay",
+#[route(delete, path = "/v1/replays/{replay}", tag = "network", operation_id = "removeReplay",
     params(("replay" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -6,6 +6,7 @@ use crate::backups::AddRepository;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, OptionalBody};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::stores::{RepairRepository, UpdateRepository, credentials};
 use crate::view::{PreviewView, ReachView, RepairView, RepositoryView};
 use axum::Json;
@@ -13,20 +14,13 @@ use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::backups::Location;
 use pgstead_types::spec::check_name;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(list, add))
-        .routes(routes!(show, update, remove))
-        .routes(routes!(check))
-        .routes(routes!(preview))
-        .routes(routes!(repair))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, add, show, update, remove, check, preview, repair]
 }
 
 /// All repositories.
-#[utoipa::path(get, path = "/v1/repositories", tag = "backups", operation_id = "listRepositories", responses(
+#[route(get, path = "/v1/repositories", tag = "backups", operation_id = "listRepositories", responses(
     (status = 200, body = Vec<RepositoryView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -44,7 +38,7 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<RepositoryView
 /// Adds a repository, and creates it if none exists at the URL.
 ///
 /// Adding the same repository again under the same name replaces its URL, credentials and options.
-#[utoipa::path(post, path = "/v1/repositories", tag = "backups", operation_id = "addRepository",
+#[route(post, path = "/v1/repositories", tag = "backups", operation_id = "addRepository",
     request_body = AddRepository, responses(
     (status = 204, description = "Added"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -86,7 +80,7 @@ fn checked_location(body: &AddRepository) -> Result<Location, Problem> {
 /// Says whether adding this repository would create a new one or open an existing one.
 ///
 /// It writes nothing, and does not use `recovery_key`.
-#[utoipa::path(post, path = "/v1/repository-previews", tag = "backups", operation_id = "previewRepository",
+#[route(post, path = "/v1/repository-previews", tag = "backups", operation_id = "previewRepository",
     request_body = AddRepository, responses(
     (status = 200, body = PreviewView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -100,7 +94,7 @@ async fn preview(State(app): State<App>, Body(body): Body<AddRepository>) -> Res
 /// Changes the access key, the certificates or the append-only mark. It needs no recovery key.
 ///
 /// Every reachable node tries the change first, with a write if a cluster backs up to the repository.
-#[utoipa::path(patch, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "updateRepository",
+#[route(patch, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "updateRepository",
     params(("repository" = String, Path, description = "Name")), request_body = UpdateRepository, responses(
     (status = 204, description = "Changed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -116,7 +110,7 @@ async fn update(
 }
 
 /// Writes the objects `FORMAT` and `FORMAT.copy` again if they are missing or damaged. They hold the key of all backups.
-#[utoipa::path(post, path = "/v1/repositories/{repository}/repair", tag = "backups", operation_id = "repairRepository",
+#[route(post, path = "/v1/repositories/{repository}/repair", tag = "backups", operation_id = "repairRepository",
     params(("repository" = String, Path, description = "Name")), request_body = Option<RepairRepository>, responses(
     (status = 200, body = RepairView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -132,7 +126,7 @@ async fn repair(
 }
 
 /// One repository, with the clusters that it holds.
-#[utoipa::path(get, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "getRepository",
+#[route(get, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "getRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = RepositoryView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -146,7 +140,7 @@ async fn show(State(app): State<App>, Asked(name): Asked) -> Result<Json<Reposit
 }
 
 /// Forgets a repository that no cluster uses. Its files stay, and only its recovery key opens them again.
-#[utoipa::path(delete, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "removeRepository",
+#[route(delete, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "removeRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -158,7 +152,7 @@ async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
 }
 
 /// Checks that every node can write, read, list and delete a small object, and that the key object is intact.
-#[utoipa::path(post, path = "/v1/repositories/{repository}/check", tag = "backups", operation_id = "checkRepository",
+#[route(post, path = "/v1/repositories/{repository}/check", tag = "backups", operation_id = "checkRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = Vec<ReachView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

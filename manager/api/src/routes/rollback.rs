@@ -6,16 +6,14 @@ use crate::backend::RollBackAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::view::AcceptedView;
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(begin, cancel))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![begin, cancel]
 }
 
 /// The target of a rollback: either `snapshot` or `undo`.
@@ -39,10 +37,10 @@ pub struct RollBackBody {
 /// passwords and certificates. The old cluster is kept under another name until it is deleted, and accepts no clients.
 /// A rollback with `undo` swaps the two again. The returned operation ends at the takeover, just before clients can
 /// connect.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "rollBackCluster",
+#[route(post, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "rollBackCluster",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = RollBackBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -74,9 +72,9 @@ async fn begin(
 }
 
 /// Cancels a rollback in progress. The cluster is unchanged, and its replacement is deleted.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "cancelRollback",
+#[route(delete, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "cancelRollback",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

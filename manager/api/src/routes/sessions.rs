@@ -4,6 +4,8 @@ use super::client_warnings;
 use crate::app::App;
 use crate::extract::{Asked, AskedBoth, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{ChangedView, GatewaySessionsView};
 use axum::Json;
 use axum::extract::State;
@@ -12,12 +14,9 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::trust::cluster::TrustStage;
 use serde::Deserialize;
 use std::collections::BTreeSet;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list_sessions)).routes(routes!(end_session))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list_sessions, end_session]
 }
 
 #[derive(Debug, Deserialize, IntoParams)]
@@ -45,7 +44,7 @@ fn stopping(cluster: &ClusterRecord, params: &SessionParams) -> Result<Option<BT
 }
 
 /// The sessions at all gateways: their mode, and why they are pinned or cannot move.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/sessions", tag = "clusters", operation_id = "listSessions",
+#[route(get, path = "/v1/clusters/{cluster}/sessions", tag = "clusters", operation_id = "listSessions",
     params(("cluster" = String, Path, description = "Name or id"), SessionParams), responses(
     (status = 200, body = GatewaySessionsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -80,7 +79,7 @@ async fn of_direct(app: &App, cluster: &ClusterRecord, stopping: Option<&BTreeSe
 }
 
 /// Ends one session. Its open transaction is rolled back, and the client gets the error 57P01.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/sessions/{session}", tag = "clusters", operation_id = "endSession",
+#[route(delete, path = "/v1/clusters/{cluster}/sessions/{session}", tag = "clusters", operation_id = "endSession",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("session" = String, Path, description = "Its id, as `listSessions` gives it"),

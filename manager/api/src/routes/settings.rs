@@ -6,8 +6,9 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::fixed_fields::read_change;
 use crate::problem::{Code, Problem};
-use crate::spec_change::SpecChange;
-use crate::view::{AcceptedView, SessionView};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
+use crate::view::SessionView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
@@ -17,12 +18,9 @@ use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(super) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(check_update)).routes(routes!(plan_restart, cancel_restart))
+pub(super) fn routes() -> Vec<Route> {
+    routes![check_update, plan_restart, cancel_restart]
 }
 
 /// One thing that would change.
@@ -56,8 +54,8 @@ pub struct UpdateCheckView {
 }
 
 /// Shows what a change of the spec would do, or why it would be refused, and changes nothing.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/check-update", tag = "clusters", operation_id = "checkUpdate",
-    params(("cluster" = String, Path, description = "Name or id")), request_body = SpecChange, responses(
+#[route(post, path = "/v1/clusters/{cluster}/check-update", tag = "clusters", operation_id = "checkUpdate",
+    params(("cluster" = String, Path, description = "Name or id")), request_body = crate::spec_change::SpecChange, responses(
     (status = 200, body = UpdateCheckView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -146,9 +144,9 @@ pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<V
 /// Restarts every member in the next maintenance window, standbys first, one at a time.
 ///
 /// The operation ends when all members have restarted.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "planRestart",
+#[route(post, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "planRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -158,9 +156,9 @@ async fn plan_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Res
 }
 
 /// Cancels a restart that is waiting for the maintenance window.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "cancelRestart",
+#[route(delete, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "cancelRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -4,17 +4,16 @@ use super::gateway_ports;
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::SharedPortView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::settings::NetworkChange;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, enable, disable))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, enable, disable]
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -26,7 +25,7 @@ pub struct SharedPortBody {
 }
 
 /// The shared port, and the clusters that it serves.
-#[utoipa::path(get, path = "/v1/shared-port", tag = "network", operation_id = "getSharedPort", responses(
+#[route(get, path = "/v1/shared-port", tag = "network", operation_id = "getSharedPort", responses(
     (status = 200, body = SharedPortView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -44,7 +43,7 @@ async fn view(app: &App) -> SharedPortView {
 /// Opens the shared port on every gateway, in place of an earlier one.
 ///
 /// It serves only the clusters whose spec has `gateway.shared_port = true`.
-#[utoipa::path(put, path = "/v1/shared-port", tag = "network", operation_id = "enableSharedPort", request_body = SharedPortBody, responses(
+#[route(put, path = "/v1/shared-port", tag = "network", operation_id = "enableSharedPort", request_body = SharedPortBody, responses(
     (status = 200, body = SharedPortView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -64,7 +63,7 @@ async fn enable(State(app): State<App>, Body(body): Body<SharedPortBody>) -> Res
 }
 
 /// Closes the shared port. Open sessions go on.
-#[utoipa::path(delete, path = "/v1/shared-port", tag = "network", operation_id = "disableSharedPort", responses(
+#[route(delete, path = "/v1/shared-port", tag = "network", operation_id = "disableSharedPort", responses(
     (status = 200, body = SharedPortView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),

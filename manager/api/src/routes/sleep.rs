@@ -3,18 +3,17 @@
 use crate::app::App;
 use crate::extract::{Asked, find_cluster};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use crate::view::ClusterRef;
 use axum::Json;
 use axum::extract::State;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(sleep)).routes(routes!(wake))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![sleep, wake]
 }
 
 /// Stops a cluster until its next login. Answers when it is asleep, or with the reason for which it stays awake.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/sleep", tag = "clusters", operation_id = "sleepCluster",
+#[route(post, path = "/v1/clusters/{cluster}/sleep", tag = "clusters", operation_id = "sleepCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterRef),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -27,7 +26,7 @@ async fn sleep(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Clust
 }
 
 /// Starts a sleeping cluster. Answers when it takes clients.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/wake", tag = "clusters", operation_id = "wakeCluster",
+#[route(post, path = "/v1/clusters/{cluster}/wake", tag = "clusters", operation_id = "wakeCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterRef),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

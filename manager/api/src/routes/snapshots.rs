@@ -8,6 +8,8 @@ use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, find_cluster, find_member, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::SnapshotView;
 use axum::Json;
 use axum::extract::State;
@@ -18,15 +20,12 @@ use pgstead_types::{ClusterId, NodeId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// The longest retention of a snapshot. Data for a longer time belongs in a backup, not on the same disk.
 const KEEP_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(take)).routes(routes!(remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, take, remove]
 }
 
 /// A snapshot to take.
@@ -51,7 +50,7 @@ pub struct TakeSnapshot {
 }
 
 /// All snapshots that nodes have reported.
-#[utoipa::path(get, path = "/v1/snapshots", tag = "volumes", operation_id = "listSnapshots", params(PageParams), responses(
+#[route(get, path = "/v1/snapshots", tag = "volumes", operation_id = "listSnapshots", params(PageParams), responses(
     (status = 200, body = Page<SnapshotView>),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -86,7 +85,7 @@ pub(super) fn find(look: &Look, asked: &str) -> Result<(NodeId, SnapshotSeen), P
 }
 
 /// Takes a crash-consistent snapshot of one member's volume.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/snapshots", tag = "volumes", operation_id = "takeSnapshot",
+#[route(post, path = "/v1/clusters/{cluster}/snapshots", tag = "volumes", operation_id = "takeSnapshot",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = Option<TakeSnapshot>, responses(
     (status = 201, body = SnapshotView),
@@ -174,7 +173,7 @@ fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<Snaps
 }
 
 /// Deletes a snapshot.
-#[utoipa::path(delete, path = "/v1/snapshots/{snapshot}", tag = "volumes", operation_id = "removeSnapshot",
+#[route(delete, path = "/v1/snapshots/{snapshot}", tag = "volumes", operation_id = "removeSnapshot",
     params(("snapshot" = String, Path, description = "Id")), responses(
     (status = 204, description = "Deleted"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -8,7 +8,9 @@ use crate::caller::Caller;
 use crate::extract::{Params, find_cluster, find_node};
 use crate::page::{check_limit, check_offset};
 use crate::problem::{Code, Problem};
-use crate::view::{ClusterFilter, FindingFilter, FindingsView, StatusView, Survey};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
+use crate::view::{ClusterFilter, FindingFilter, FindingsView, Survey};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
@@ -21,15 +23,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Mutex;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 /// A page shows this many clusters without paging.
 const CLUSTERS_DEFAULT: usize = 50;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(status)).routes(routes!(findings)).layer(Extension(Surveys::default()))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![status, findings]
 }
 
 /// A survey with the snapshot that it was made of.
@@ -41,7 +40,7 @@ struct Taken {
 
 /// The newest survey, while it may be reused. The lock is held while one is made.
 #[derive(Clone, Default)]
-struct Surveys(Arc<Mutex<Option<Arc<Taken>>>>);
+pub(crate) struct Surveys(Arc<Mutex<Option<Arc<Taken>>>>);
 
 impl Surveys {
     /// Returns a survey, and for how long it has been reused.
@@ -104,11 +103,11 @@ struct StatusParams {
 ///
 /// It has a verdict, every host with a forecast of its loss, the worst clusters, and the first findings. The parameters select the
 /// listed clusters only. Without a controller the asked node answers from its record, and the observed fields are `null`.
-#[utoipa::path(get, path = "/v1/status", tag = "status", operation_id = "getStatus", params(
+#[route(get, path = "/v1/status", tag = "status", operation_id = "getStatus", params(
     StatusParams,
     ("if-none-match" = Option<String>, Header, description = "The ETag of an earlier answer"),
 ), responses(
-    (status = 200, body = StatusView),
+    (status = 200, body = crate::view::StatusView),
     (status = 304, description = "Only the time and the age of the observations have changed"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -169,7 +168,7 @@ struct FindingParams {
 }
 
 /// The findings of the whole deployment, each with its remedy.
-#[utoipa::path(get, path = "/v1/findings", tag = "status", operation_id = "listFindings", params(FindingParams), responses(
+#[route(get, path = "/v1/findings", tag = "status", operation_id = "listFindings", params(FindingParams), responses(
     (status = 200, body = FindingsView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]

@@ -5,6 +5,8 @@ use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
 use crate::view::{JoinTokenView, TokenView};
 use axum::Json;
 use axum::extract::State;
@@ -13,16 +15,13 @@ use pgstead_types::WallTime;
 use pgstead_types::access::tokens::AccessChange;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 /// A token that lies around is a way in; a week spans a rollout.
 const TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list, create)).routes(routes!(revoke))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, create, revoke]
 }
 
 /// A join token to create.
@@ -38,7 +37,7 @@ pub struct NewToken {
 }
 
 /// Creates a join token for one host.
-#[utoipa::path(post, path = "/v1/tokens", tag = "nodes", operation_id = "createToken", request_body = Option<NewToken>, responses(
+#[route(post, path = "/v1/tokens", tag = "nodes", operation_id = "createToken", request_body = Option<NewToken>, responses(
     (status = 201, body = TokenView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -68,7 +67,7 @@ async fn create(
 }
 
 /// The join tokens that a host can still use.
-#[utoipa::path(get, path = "/v1/tokens", tag = "nodes", operation_id = "listTokens", params(PageParams), responses(
+#[route(get, path = "/v1/tokens", tag = "nodes", operation_id = "listTokens", params(PageParams), responses(
     (status = 200, body = Page<JoinTokenView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -80,7 +79,7 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 }
 
 /// Revokes a join token that no host has used.
-#[utoipa::path(delete, path = "/v1/tokens/{token}", tag = "nodes", operation_id = "revokeToken",
+#[route(delete, path = "/v1/tokens/{token}", tag = "nodes", operation_id = "revokeToken",
     params(("token" = String, Path, description = "Id")), responses(
     (status = 204, description = "Revoked"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

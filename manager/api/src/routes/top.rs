@@ -5,6 +5,8 @@ use crate::caller::Caller;
 use crate::extract::{Params, find_cluster, find_node};
 use crate::page::{check_limit, check_offset};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
+use crate::schema::IntoParams;
 use crate::view::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 use axum::Json;
 use axum::extract::State;
@@ -15,12 +17,9 @@ use serde::Deserialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use utoipa::IntoParams;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(top))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![top]
 }
 
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
@@ -69,7 +68,7 @@ fn sort_key(name: &str) -> Result<SortKey, Problem> {
 /// What is reserved, used and waited for.
 ///
 /// Lists the nodes and the clusters, busiest first. While no controller answers, only the reservations are known.
-#[utoipa::path(get, path = "/v1/top", tag = "placement", operation_id = "showTop", params(TopParams), responses(
+#[route(get, path = "/v1/top", tag = "placement", operation_id = "showTop", params(TopParams), responses(
     (status = 200, body = TopView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]

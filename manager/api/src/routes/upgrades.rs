@@ -5,19 +5,18 @@ use crate::app::App;
 use crate::backend::Accepted;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::view::{AcceptedView, UpgradeView};
+use crate::routing::{Route, route, routes};
+use crate::schema::ToSchema;
+use crate::view::UpgradeView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::upgrades::{MAX_PAUSE_DEFAULT, UpgradeAsked, UpgradeKind};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(show, begin, cancel))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![show, begin, cancel]
 }
 
 /// The target of an upgrade: `to` or `image`, or else `undo`.
@@ -59,7 +58,7 @@ pub struct UpgradeBody {
 }
 
 /// Shows the cluster's current or last major upgrade, rehearsal or undo.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "getUpgrade",
+#[route(get, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "getUpgrade",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = UpgradeView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -82,10 +81,10 @@ async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Upgrad
 /// The upgrade is rehearsed on a fork first. Then an upgraded copy takes over the cluster's name, gateway ports,
 /// passwords and certificates. The old cluster is stopped and kept. A request for the upgrade that is already under way
 /// returns its operation.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "upgradeCluster",
+#[route(post, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "upgradeCluster",
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = UpgradeBody, responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -148,9 +147,9 @@ fn check_undo(record: &Record, cluster: &ClusterRecord, body: &UpgradeBody) -> R
 }
 
 /// Cancels an upgrade or a rehearsal. The cluster keeps its version, and the copy is deleted.
-#[utoipa::path(delete, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "cancelUpgrade",
+#[route(delete, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "cancelUpgrade",
     params(("cluster" = String, Path, description = "Name or id")), responses(
-    (status = 202, body = AcceptedView, headers(("location" = String, description = "The operation"))),
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]

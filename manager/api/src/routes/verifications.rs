@@ -6,20 +6,19 @@ use crate::backend::Rejected;
 use crate::extract::{Asked, find_cluster};
 use crate::links::{Verifiable, VerificationView};
 use crate::problem::Problem;
+use crate::routing::{Route, route, routes};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::record::Source;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
 type Answer = Result<Json<VerificationView>, Problem>;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(of_link, begin_for_link)).routes(routes!(of_cluster, begin_for_cluster))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![of_link, begin_for_link, of_cluster, begin_for_cluster]
 }
 
 /// Begins to compare the rows of a link's sides, unless that is running. Each table's writers wait until both sides have a snapshot.
-#[utoipa::path(post, path = "/v1/links/{link}/verification", tag = "links", operation_id = "verifyLink",
+#[route(post, path = "/v1/links/{link}/verification", tag = "links", operation_id = "verifyLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -30,7 +29,7 @@ async fn begin_for_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
 }
 
 /// The running or last verification of a link. A change of the controller forgets it.
-#[utoipa::path(get, path = "/v1/links/{link}/verification", tag = "links", operation_id = "getLinkVerification",
+#[route(get, path = "/v1/links/{link}/verification", tag = "links", operation_id = "getLinkVerification",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -40,7 +39,7 @@ async fn of_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
 }
 
 /// Begins to compare a cluster's rows with those of its source, unless that is running.
-#[utoipa::path(post, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "verifyCluster",
+#[route(post, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "verifyCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -51,7 +50,7 @@ async fn begin_for_cluster(State(app): State<App>, Asked(asked): Asked) -> Answe
 }
 
 /// The running or last verification of a cluster. A change of the controller forgets it.
-#[utoipa::path(get, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "getClusterVerification",
+#[route(get, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "getClusterVerification",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

@@ -6,6 +6,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::VolumeView;
 use axum::Json;
 use axum::extract::State;
@@ -13,15 +14,13 @@ use http::StatusCode;
 use pgstead_types::VolumeId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use std::collections::BTreeMap;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new().routes(routes!(list)).routes(routes!(remove))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, remove]
 }
 
 /// All volumes, including those that belong to no member.
-#[utoipa::path(get, path = "/v1/volumes", tag = "volumes", operation_id = "listVolumes", params(PageParams), responses(
+#[route(get, path = "/v1/volumes", tag = "volumes", operation_id = "listVolumes", params(PageParams), responses(
     (status = 200, body = Page<VolumeView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -69,7 +68,7 @@ fn all(look: &Look) -> BTreeMap<VolumeId, Volume<'_>> {
 }
 
 /// Removes a volume that belongs to no member, with all its data. A member's volume is refused.
-#[utoipa::path(delete, path = "/v1/volumes/{volume}", tag = "volumes", operation_id = "removeVolume",
+#[route(delete, path = "/v1/volumes/{volume}", tag = "volumes", operation_id = "removeVolume",
     params(("volume" = String, Path, description = "Id")), responses(
     (status = 204, description = "Removed; its data is deleted in the background"),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

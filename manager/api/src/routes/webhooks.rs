@@ -8,6 +8,7 @@ use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, parse_sinc
 use crate::masking::masked;
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
+use crate::routing::{Route, route, routes};
 use crate::view::{EventPage, IssuedWebhookView, WebhookView};
 use crate::webhooks::{AddWebhook, ReplayWebhook, RotateWebhook, WebhookTestView};
 use axum::Json;
@@ -21,20 +22,13 @@ use pgstead_types::webhooks::recorded::{KINDS_MAX, NewWebhook, Webhook, WebhookC
 use pgstead_types::webhooks::url::WebhookUrl;
 use pgstead_types::{Secret, WallTime, WebhookId};
 use std::collections::BTreeSet;
-use utoipa_axum::router::OpenApiRouter;
-use utoipa_axum::routes;
 
-pub(crate) fn routes() -> OpenApiRouter<App> {
-    OpenApiRouter::new()
-        .routes(routes!(list, add))
-        .routes(routes!(remove))
-        .routes(routes!(send_test))
-        .routes(routes!(rotate))
-        .routes(routes!(replay))
+pub(crate) fn routes() -> Vec<Route> {
+    routes![list, add, remove, send_test, rotate, replay]
 }
 
 /// The webhooks of the tokens that the caller may revoke, its own included.
-#[utoipa::path(get, path = "/v1/webhooks", tag = "webhooks", operation_id = "listWebhooks", params(PageParams), responses(
+#[route(get, path = "/v1/webhooks", tag = "webhooks", operation_id = "listWebhooks", params(PageParams), responses(
     (status = 200, body = Page<WebhookView>),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
@@ -49,7 +43,7 @@ async fn list(
 }
 
 /// Adds a webhook. It has the scope of the caller's token, and ends with that token.
-#[utoipa::path(post, path = "/v1/webhooks", tag = "webhooks", operation_id = "addWebhook", request_body = AddWebhook, responses(
+#[route(post, path = "/v1/webhooks", tag = "webhooks", operation_id = "addWebhook", request_body = AddWebhook, responses(
     (status = 201, body = IssuedWebhookView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
@@ -82,7 +76,7 @@ async fn add(
 }
 
 /// Sends a signed message of the type `webhook_test`, and waits up to 15 s for the receiver's answer.
-#[utoipa::path(post, path = "/v1/webhooks/{webhook}/test", tag = "webhooks", operation_id = "testWebhook",
+#[route(post, path = "/v1/webhooks/{webhook}/test", tag = "webhooks", operation_id = "testWebhook",
     params(("webhook" = String, Path, description = "Name or id")), responses(
     (status = 200, body = WebhookTestView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -98,7 +92,7 @@ async fn send_test(
 }
 
 /// Gives a webhook a new signing secret. For 24 hours, each message has a signature of the old secret too.
-#[utoipa::path(post, path = "/v1/webhooks/{webhook}/rotate", tag = "webhooks", operation_id = "rotateWebhook",
+#[route(post, path = "/v1/webhooks/{webhook}/rotate", tag = "webhooks", operation_id = "rotateWebhook",
     params(("webhook" = String, Path, description = "Name or id")), request_body = Option<RotateWebhook>, responses(
     (status = 200, body = IssuedWebhookView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -119,7 +113,7 @@ async fn rotate(
 }
 
 /// Makes a webhook send at once, from an earlier or later event if one is named. It also enables a disabled webhook.
-#[utoipa::path(post, path = "/v1/webhooks/{webhook}/replay", tag = "webhooks", operation_id = "replayWebhook",
+#[route(post, path = "/v1/webhooks/{webhook}/replay", tag = "webhooks", operation_id = "replayWebhook",
     params(("webhook" = String, Path, description = "Name or id")), request_body = Option<ReplayWebhook>, responses(
     (status = 200, body = WebhookView),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),
@@ -139,7 +133,7 @@ async fn replay(
 }
 
 /// Removes a webhook. Its waiting events are not sent.
-#[utoipa::path(delete, path = "/v1/webhooks/{webhook}", tag = "webhooks", operation_id = "removeWebhook",
+#[route(delete, path = "/v1/webhooks/{webhook}", tag = "webhooks", operation_id = "removeWebhook",
     params(("webhook" = String, Path, description = "Name or id")), responses(
     (status = 204),
     (status = "4XX", body = Problem, content_type = "application/problem+json"),

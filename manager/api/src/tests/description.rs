@@ -14,7 +14,7 @@ fn checked_in() -> std::path::PathBuf {
 
 #[test]
 fn the_checked_in_description_is_that_of_the_routes() {
-    let made = openapi::text();
+    let made = openapi::generate::text();
     if std::env::var_os("PGSTEAD_BLESS").is_some() {
         std::fs::create_dir_all(checked_in().parent().unwrap()).unwrap();
         std::fs::write(checked_in(), &made).unwrap();

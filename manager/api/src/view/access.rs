@@ -2,12 +2,12 @@
 
 use super::world::cluster_named;
 use super::{ClusterRef, NodeRef};
+use crate::schema::ToSchema;
 use pgstead_types::access::tokens::{AccessToken, Role, Scope, Tokens};
 use pgstead_types::record::{EventRecord, JoinToken, Record};
 use pgstead_types::{AccessTokenId, NodeId, TokenId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A token for this API, without its secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

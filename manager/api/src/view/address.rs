@@ -2,11 +2,11 @@
 
 use super::NodeRef;
 use crate::backend::Observations;
+use crate::schema::ToSchema;
 use pgstead_types::network::addresses::{AddressKind, SharedAddress};
 use pgstead_types::record::{NodeRecord, Record};
 use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]

@@ -2,12 +2,12 @@
 
 use super::world::cluster_ref;
 use super::{AcceptedView, ClusterRef, World};
+use crate::schema::ToSchema;
 use pgstead_types::backups::Restorable;
 use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord, Restored};
 use pgstead_types::{BackupId, ClusterId, RepositoryId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RepositoryView {

@@ -1,8 +1,8 @@
 //! CAs and users' own certificates as the API shows them. No view has a key.
 
 use super::{ClusterRef, NodeRef};
+use crate::schema::ToSchema;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The CA of the deployment or of one cluster, and the state of its rotation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -4,19 +4,18 @@ use super::autoscale::ScaledView;
 use super::backups::{ProtectionView, RestoredView, protection};
 use super::durability;
 use super::losses::{LossView, losses};
-use super::spec_schema::SpecSchema;
 use super::standby::{ImportedView, StandbyView};
 use super::world::{cluster_named, cluster_ref, member_name, member_ref};
 use super::{
     ClusterRef, FindingView, ForcedView, MemberRef, MemberView, Role, ScheduledView, SlotsView, World, finding, writes,
 };
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, EpochReason, HistoryEntry, Leadership, Lifecycle, SyncSet};
 use pgstead_types::report::ClientAccess;
 use pgstead_types::spec::gateway::Reads;
 use pgstead_types::spec::{Cascade, ClusterSpec};
 use pgstead_types::{ClusterId, Epoch, Lsn, OperationId, SnapshotId, Timeline};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// One Postgres cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -52,7 +51,7 @@ pub struct ClusterView {
     pub deleted_until: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep: Option<super::sleep::SleepView>,
-    #[schema(value_type = SpecSchema)]
+    #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// The chosen size, if the spec has `autoscale`.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -4,12 +4,12 @@ use super::connection_hosts::Entry;
 use super::standby::ImportedView;
 use crate::authority::authority;
 use crate::percent::encode;
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::CONSUMER_ROLE;
 use pgstead_types::spec::clients::Method;
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use utoipa::ToSchema;
 
 /// The most hosts in a connection string: enough for any failure that the cluster survives, and short enough to paste.
 const HOSTS_MAX: usize = 8;

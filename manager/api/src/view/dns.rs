@@ -1,12 +1,12 @@
 //! The deployment's domain, and the nodes that answer DNS queries for it.
 
 use super::NodeRef;
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::network::dns::{DnsSeen, TTL_SECS};
 use pgstead_types::record::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DnsView {

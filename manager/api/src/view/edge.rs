@@ -1,10 +1,10 @@
 //! An edge as the API shows it.
 
 use super::{FindingView, World};
+use crate::schema::ToSchema;
 use pgstead_types::network::edges::{EdgeRecord, EdgeSeen};
 use pgstead_types::{Finding, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// An edge pings twice a second. It counts as unreachable after this silence.
 const SILENT_MS: u64 = 5_000;

@@ -1,10 +1,10 @@
 //! The fields of an event for programs, as the API shows them.
 
+use crate::schema::ToSchema;
 use pgstead_types::record::event_data::{EventData, NamedMember, Promised};
 use pgstead_types::record::{EpochReason, EventRecord};
 use pgstead_types::{BackupId, MemberId, NodeId, OperationId, Severity};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// An event has only the fields that its kind fills; docs/reference/events.md lists them. Later versions may add fields and values.
 ///

@@ -1,11 +1,11 @@
 //! Events as the API shows them, and the reading of one page of them from the journal and the record.
 
 use super::event_data::EventDataView;
+use crate::schema::ToSchema;
 use pgstead_types::access::audit::Requester;
 use pgstead_types::record::{EVENTS_SKIPPED, EventRecord, Record};
 use pgstead_types::{AccessTokenId, ClusterId, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Something that happened.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -3,10 +3,10 @@
 use super::World;
 use super::remedies::{self, RemedyView, Subjects};
 use crate::backend_answers::finding_list::Subject;
+use crate::schema::ToSchema;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::{Finding, Severity};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// An observed fact that explains why pgstead acts or does not act.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

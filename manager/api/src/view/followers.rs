@@ -2,13 +2,13 @@
 
 use super::connection::ConnectionView;
 use super::world::member_name;
+use crate::schema::ToSchema;
 use pgstead_types::followers::{FOLLOWER_ROLE, FollowersSeen, cluster_in, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::server_address::{HostPort, ServerAddress, SslMode};
 use pgstead_types::{ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// A follower to add.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

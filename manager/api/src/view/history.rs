@@ -2,8 +2,8 @@
 //! without a controller. A deleted cluster is found by its name or id, with a token for the whole deployment.
 
 use super::{ClusterRef, MemberRef};
+use crate::schema::ToSchema;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// `GET /v1/clusters/{cluster}/series?names=a,b&since=1h&until=&step=30s&member=`. `crate::history::figures` has the names.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]

@@ -1,12 +1,12 @@
 //! An image, with the clusters that use it and its state on each node.
 
 use crate::images::ContainersByNode;
+use crate::schema::ToSchema;
 use pgstead_types::ClusterId;
 use pgstead_types::images::{ContainersSeen, Image};
 use pgstead_types::record::{NodeRecord, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// An image that members can run from.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

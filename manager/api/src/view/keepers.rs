@@ -1,10 +1,10 @@
 //! The nodes that keep the full record.
 
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::record::Record;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeepersView {

@@ -3,10 +3,10 @@
 use super::world::{member_name, member_ref};
 use super::{FindingView, MemberRef, World};
 use crate::backend_answers::checks::{FailoverChecked, SwitchoverChecked};
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, ForcedEpoch};
 use pgstead_types::{Epoch, MemberId, OperationId, Severity};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The result of checking whether a switchover is possible now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,12 +2,12 @@
 
 use super::{FindingView, World};
 use crate::network::MeasuredLines;
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::network::lines::LineState;
 use pgstead_types::network::mesh::MeshState;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
 /// The lines as one node has measured them, or has heard of them from the hosts that it reaches.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]

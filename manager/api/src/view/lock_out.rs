@@ -1,10 +1,10 @@
 //! The forecast of a lock-out, and the work that is left after one.
 
 use super::NodeRef;
+use crate::schema::ToSchema;
 use pgstead_types::WallTime;
 use pgstead_types::record::{Exposed, Record};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The consequences that the lock-out of a node would have now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

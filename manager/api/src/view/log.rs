@@ -2,12 +2,12 @@
 
 use super::world::member_name;
 use super::{ClusterRef, World};
+use crate::schema::ToSchema;
 use pgstead_types::OperationId;
 use pgstead_types::record::{
     ClusterRecord, Leadership, MemberRecord, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A long-running operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -3,12 +3,12 @@
 use super::member::{MemberView, Role};
 use super::world::World;
 use super::{durability, mesh};
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::spec::Durability;
 use pgstead_types::survival::{Host, LossEffect, Part, Spread};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// The forecast for one host, zone or region that has a member or a voter.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

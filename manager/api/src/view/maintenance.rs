@@ -3,9 +3,9 @@
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, MemberView, NodeRef, Role, World};
 use crate::backend_answers::checks::PlacementExplained;
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// What a restart of all members would do now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

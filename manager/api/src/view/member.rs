@@ -4,12 +4,12 @@ use super::standby::{head_end, needs_no_stream};
 use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
 use crate::backend_answers::observations::MemberSeen;
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
 use pgstead_types::sleep::SleepStage;
 use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// One Postgres instance of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

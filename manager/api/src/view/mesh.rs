@@ -2,13 +2,13 @@
 
 use super::finding::FindingView;
 use super::world::World;
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::network::mesh::{MeshState, PathHealth};
 use pgstead_types::record::{NodeRecord, Record};
 use pgstead_types::survival::{Host, Part};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MeshView {

@@ -18,10 +18,8 @@ mod event_data;
 mod events;
 mod finding;
 mod followers;
-mod gateway_schema;
 mod history;
 mod images;
-mod io_limits;
 mod keepers;
 mod leaders;
 mod lines;
@@ -45,7 +43,6 @@ mod shared_port;
 mod sleep;
 mod slots;
 mod snapshot;
-mod spec_schema;
 mod standby;
 mod status;
 mod stores;
@@ -59,15 +56,13 @@ mod writes;
 pub(crate) use access::node_named;
 pub use access::{AccessTokenView, IssuedTokenView, JoinTokenView, PasswordReadView, RevokedView};
 pub use address::{AddressBody, AddressNodeView, AddressView};
-pub use autoscale::{
-    AutoscaleSchema, AutoscaleView, MemberLoadView, PostedView, ScaledResourceView, ScaledView, SizeView,
-};
+pub use autoscale::{AutoscaleView, MemberLoadView, PostedView, ScaledResourceView, ScaledView, SizeView};
 pub use backups::{
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, JobView, ProtectionView, RangeView, ReachView,
     RepositoryView, RestorePointView, RestoreView, RestoredView,
 };
 pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
-pub use clients::{AdmissionView, ClientRulesSchema, ClientsView, SessionView, TlsSchema};
+pub use clients::{AdmissionView, ClientsView, SessionView};
 pub use cluster::{
     ClusterSummary, ClusterView, Health, HistoryView, Mode, Phase, PortsView, RpoState, RpoView, SyncSetView,
 };
@@ -84,13 +79,11 @@ pub use finding::FindingView;
 pub use followers::{
     AddFollower, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials, FollowerView,
 };
-pub use gateway_schema::GatewaySchema;
 pub use history::{
     ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,
     SeriesView, ServerLogLineView, ServerLogView,
 };
 pub use images::{ImageNodeView, ImageState, ImageView};
-pub use io_limits::IoLimitsSchema;
 pub use keepers::KeepersView;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
 pub use lines::{LineStateView, LineView, NetworkView, RegionLineView};
@@ -101,12 +94,10 @@ pub use maintenance::{DrainCheckView, DrainedMemberView, RestartCheckView};
 pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Role, WorkingView};
 pub use mesh::{EnableMesh, MeshNodeView, MeshStage, MeshView, TunnelView};
 pub use node::{NodeObserved, NodeServiceView, NodeView, PoolStateView, PoolView};
-pub use objects::{
-    ChangedView, DatabaseSchema, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleSchema, RoleView,
-};
+pub use objects::{ChangedView, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleView};
 pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use port_ranges::{PortRangeView, PortRangesView};
-pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasSchema, QuotasView, UsageView};
+pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasView, UsageView};
 pub(crate) use queries::explain_obstacle;
 pub use queries::{CancelCheckView, QueriesView, QueryView, StatementView, StatementsView};
 pub use rebalance::{RebalanceAction, RebalanceStepView, RebalanceView, ShareChangeView};
@@ -117,7 +108,6 @@ pub use shared_port::{SharedClusterView, SharedPortView};
 pub use sleep::{SleepState, SleepView};
 pub use slots::{SlotView, SlotsView};
 pub use snapshot::SnapshotView;
-pub use spec_schema::SpecSchema;
 pub use standby::{ImportedView, StandbyView};
 pub use status::all_findings;
 pub use status::{
@@ -133,9 +123,9 @@ pub use volume::{VolumeState, VolumeView};
 pub use webhooks::{IssuedWebhookView, WebhookView};
 pub use world::World;
 
+use crate::schema::ToSchema;
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, TokenId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A reference by id and name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

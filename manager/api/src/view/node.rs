@@ -2,11 +2,11 @@
 
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, FindingView, MemberRef, World, finding};
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::record::{NodeRecord, NodeService};
 use pgstead_types::storage::{PoolSeen, PoolState, StorageSeen};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A host of the deployment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -3,13 +3,13 @@
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, NodeRef};
 use crate::backend_answers::checks::{PlacementExplained, PresentJudged};
+use crate::schema::ToSchema;
 use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
-use utoipa::ToSchema;
 
 /// Where members would be placed now, and why other nodes are not chosen. The request changes nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,8 +1,8 @@
 //! The ranges from which clusters get their ports, and their use.
 
+use crate::schema::ToSchema;
 use pgstead_types::record::Record;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// Both ends belong to the range.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,10 +1,10 @@
 //! Projects with their quotas and usage: `GET /v1/projects` gives a list of [`ProjectView`], and `GET /v1/projects/{project}` one.
 
+use crate::schema::ToSchema;
 use pgstead_types::projects::{QuotaSize, Quotas, Usage};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::{Bytes, ClusterId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A set of clusters with quotas and tokens of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -101,20 +101,6 @@ impl ProjectClusterView {
 pub struct NewProject {
     pub name: String,
     #[serde(default)]
-    #[schema(required = false, value_type = QuotasSchema)]
+    #[schema(required = false, value_type = crate::schema::QuotasSchema)]
     pub quotas: Quotas,
-}
-
-/// The limits of a project. An absent limit allows any amount. Mirrors `pgstead_types::projects::Quotas`.
-#[derive(Serialize, ToSchema)]
-#[schema(as = Quotas)]
-#[serde(deny_unknown_fields)]
-pub struct QuotasSchema {
-    /// The most clusters, including forks and kept clusters.
-    clusters: Option<u16>,
-    /// Limits the sum of `members` times `memory`, such as `64GB`. Each new cluster must then set `memory`.
-    memory: Option<String>,
-    /// Limits the sum of `members` times `volume_limit` and `wal_volume_size`, such as `2TB`. Each new cluster must then set
-    /// `volume_limit`.
-    storage: Option<String>,
 }

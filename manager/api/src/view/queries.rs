@@ -1,10 +1,10 @@
 //! The running queries of a member, with blockers before the queries that they block, and its top statements.
 
 use super::MemberRef;
+use crate::schema::ToSchema;
 use pgstead_types::queries::{BackendSeen, CancelObstacle, QueriesSeen, StatementSeen};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use utoipa::ToSchema;
 
 /// The answer of `GET /v1/clusters/{cluster}/queries?member=`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,10 +2,10 @@
 
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, NodeRef};
+use crate::schema::ToSchema;
 use pgstead_types::rebalance::{RebalancePlan, RebalanceStep, Relief, ShareChange};
 use pgstead_types::record::Record;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The steps that would take load off the busy nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

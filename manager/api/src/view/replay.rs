@@ -1,11 +1,11 @@
 //! A port for the replay of HTTP requests.
 
+use crate::schema::ToSchema;
 use pgstead_types::network::directory::Directory;
 use pgstead_types::network::replays::Replay;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use utoipa::ToSchema;
 
 /// The settings of a replay.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]

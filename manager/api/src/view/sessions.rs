@@ -1,6 +1,7 @@
 //! The sessions at a cluster's gateways, and which of them a planned change would end.
 
 use super::world::member_name;
+use crate::schema::ToSchema;
 use crate::sessions::GatewaySessions;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::routes::session_list::{Activity, Obstacle, SessionSeen};
@@ -8,7 +9,6 @@ use pgstead_types::spec::gateway::PoolMode;
 use pgstead_types::{MemberId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// The most sessions in one answer.
 const SESSIONS_MAX: usize = 5000;

@@ -1,9 +1,9 @@
 //! The shared port, and the names by which its clients choose a cluster.
 
+use crate::schema::ToSchema;
 use pgstead_types::network::directory::DirectoryCluster;
 use pgstead_types::record::Record;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SharedPortView {

@@ -2,10 +2,10 @@
 
 use super::member::MemberView;
 use super::world::World;
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, Lifecycle};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-use utoipa::ToSchema;
 
 /// The sleep of a cluster that has `sleep_after`, or was put to sleep on request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

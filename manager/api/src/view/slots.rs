@@ -3,10 +3,10 @@
 
 use super::World;
 use super::world::member_name;
+use crate::schema::ToSchema;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::slots::{SlotKind, SlotSeen, WalBudget};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The leader's replication slots, as of a few seconds ago.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,10 +1,10 @@
 //! A snapshot as the API shows it.
 
 use super::{ClusterRef, MemberRef, NodeRef, World};
+use crate::schema::ToSchema;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
 use pgstead_types::{NodeId, SnapshotId, VolumeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A member's volume as it was at one moment.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

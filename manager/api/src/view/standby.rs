@@ -2,11 +2,11 @@
 
 use super::world::{cluster_named, member_ref};
 use super::{MemberRef, World};
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, Source, Successor};
 use pgstead_types::report::following::FollowingSeen;
 use pgstead_types::{Lsn, OperationId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The state of a standby cluster, or of a cluster that has stopped writing for a successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,9 +1,9 @@
 //! The API's results for the maintenance of a repository: previews, repairs and removals.
 
 use super::backups::RangeView;
+use crate::schema::ToSchema;
 use pgstead_types::{BackupId, ClusterId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// What a place holds before a repository is added there.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,9 +1,9 @@
 //! What nodes, clusters and members reserve, use and wait for.
 
+use crate::schema::ToSchema;
 use pgstead_types::resources::{Cpus, Figures, NodeCapacity, Permille, Reservation};
 use pgstead_types::{Bytes, ClusterId, MemberId, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// One page of nodes and one of clusters, each in the requested order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,11 +1,11 @@
 //! Major upgrades as the API shows them. They come from the record alone.
 
 use super::ClusterRef;
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, Record, Source};
 use pgstead_types::upgrades::{Upgrade, UpgradeKind, UpgradeStage, calc_elapsed_ms};
 use pgstead_types::{OperationId, WallTime};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A major upgrade, a rehearsal or an undo.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -2,11 +2,11 @@
 
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, NodeRef, World};
+use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::storage::{Orphan, OrphanState};
 use pgstead_types::{Bytes, NodeId, VolumeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A file system on a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,11 +1,11 @@
 //! Webhooks as the API shows them. No view has a URL's path or query, and only the answer that makes a secret contains it.
 
+use crate::schema::ToSchema;
 use pgstead_types::record::Record;
 use pgstead_types::webhooks::findings::WebhookState;
 use pgstead_types::webhooks::recorded::Webhook;
 use pgstead_types::{WallTime, WebhookId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// A webhook, from `GET /v1/webhooks` (a page; role owner). Its progress is up to 10 seconds old.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

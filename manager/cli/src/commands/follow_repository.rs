@@ -54,6 +54,6 @@ fn changes_of(spec: &ClusterSpec) -> Result<SpecChange, Failure> {
     if let Some(key) = OF_SOURCE.iter().find(|key| changed.contains_key(**key)) {
         return Err(Failure::usage(format!("a standby cluster takes `{key}` from its source; leave it out")));
     }
-    serde_json::from_value(Value::Object(changed))
+    pgstead_types::json::from_value(&Value::Object(changed))
         .map_err(|why| Failure::usage(format!("the spec cannot be used: {why}")))
 }

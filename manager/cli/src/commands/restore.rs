@@ -54,7 +54,7 @@ async fn explain_taken_name(mut failure: Failure, name: &str, client: &Client) -
 async fn read_file(args: &RestoreArgs, client: &Client, screen: &mut Screen<'_>) -> Result<SpecChange, Failure> {
     let Some(path) = &args.file else { return Ok(SpecChange::default()) };
     let source = client.backup(&args.source, args.repository.as_deref(), None).await?.newest_spec;
-    let source: ClusterSpec = serde_json::from_value(source).map_err(|why| {
+    let source: ClusterSpec = pgstead_types::json::from_value(&source).map_err(|why| {
         Failure::failed(format!("the source's spec is from a newer pgstead ({why}); upgrade pgstead"))
     })?;
     let source = ClusterSpec { name: args.name.clone(), ..source };

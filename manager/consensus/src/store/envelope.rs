@@ -8,8 +8,8 @@ use crate::type_config::{
     Snapshot, SnapshotMeta, UnknownChange, Vote,
 };
 use openraft::vote::RaftLeaderId;
-use pgstead_types::NodeId;
 use pgstead_types::record::{Command, Record};
+use pgstead_types::{NodeId, json};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
@@ -186,15 +186,16 @@ impl Envelope {
                 self,
             );
         }
-        match serde_json::from_value::<Command>(json!({ "kind": self.kind, "body": self.body })) {
+        // The text has the kind before the body, so serde need not buffer the body. `Command` ignores the version.
+        match serde_json::from_slice::<Command>(&serde_json::to_vec(&self).expect("an envelope is plain JSON")) {
             Ok(command) => Change::Known(Arc::new(command)),
-            Err(error) => unknown(error.to_string(), self),
+            Err(error) => unknown(json::without_position(&error.to_string()).to_string(), self),
         }
     }
 }
 
 fn to_value(of: &impl Serialize) -> Value {
-    serde_json::to_value(of).expect("our types have string keys and serializers that cannot fail")
+    json::to_value(of).expect("our types have string keys and serializers that cannot fail")
 }
 
 impl From<&Entry> for StoredEntry {
@@ -223,7 +224,7 @@ impl From<StoredEntry> for Entry {
         let payload = match envelope.kind.as_str() {
             BLANK if known => Payload::Blank,
             MEMBERSHIP if known => {
-                let read = serde_json::from_value::<StoredMembership>(envelope.body.clone())
+                let read = json::from_value::<StoredMembership>(&envelope.body)
                     .map_err(|error| error.to_string())
                     .and_then(StoredMembership::into_raft);
                 match read {
@@ -315,8 +316,13 @@ impl<'de> Deserialize<'de> for SnapshotEnvelope {
         if version > SNAPSHOT_NEWEST || kind != RECORD {
             return Ok(Self::Unknown { version, kind, body });
         }
-        serde_json::from_value(body).map(|record| Self::Known(Arc::new(record))).map_err(D::Error::custom)
+        decode_record(&body).map(Self::Known).map_err(D::Error::custom)
     }
+}
+
+/// It is not generic, so this crate compiles the record's decoder, and every other crate reuses it.
+fn decode_record(body: &Value) -> serde_json::Result<Arc<Record>> {
+    json::from_value(body).map(Arc::new)
 }
 
 impl From<&Snapshot> for StoredSnapshot {

@@ -12,7 +12,7 @@ use serde_json::json;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::channel;
 
-#[path = "../../tests/support/medium.rs"]
+#[path = "../../tests/raft/support/medium.rs"]
 mod medium;
 
 const NODE: NodeId = NodeId::from_u128(1);

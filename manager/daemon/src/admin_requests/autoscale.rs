@@ -1,6 +1,7 @@
 //! Runs the rounds of the autoscaler on the controller, records their steps, and answers the API's requests about them.
 
 use super::node_backend::NodeBackend;
+use crate::tasks;
 use async_trait::async_trait;
 use pgstead_api::autoscale::AutoscaleService;
 use pgstead_api::backend::Rejected;
@@ -48,7 +49,7 @@ impl NodeBackend {
         };
         // A round over thousands of clusters must not hold up the tasks that renew leases.
         let decide = move || state.autoscaler().decide(&record, &view.observed, Tick::now(), WallTime::now());
-        tokio::task::spawn_blocking(decide).await.unwrap_or_default()
+        tasks::spawn_blocking(decide).await.unwrap_or_default()
     }
 
     async fn record_scaling(&self, round: ScalingRound) {

@@ -62,7 +62,7 @@ impl NodeBackend {
         };
         let late = |_| failed(format!("its node did not answer within {} s", NODE_TIME_MAX.as_secs()));
         let value = tokio::time::timeout(NODE_TIME_MAX, call).await.map_err(late)??;
-        serde_json::from_value(value).map_err(|error| Rejected::Internal { why: error.to_string() })
+        pgstead_types::json::from_value(&value).map_err(|error| Rejected::Internal { why: error.to_string() })
     }
 }
 

@@ -1,6 +1,7 @@
 //! Plans rebalancing for an operator, and takes one step at a time in the clusters' maintenance windows.
 
 use super::node_backend::NodeBackend;
+use crate::tasks;
 use pgstead_api::backend::Rejected;
 use pgstead_core::{BusyNodes, Rebalancer};
 use pgstead_types::rebalance::{RebalancePlan, RebalanceStep, Relief, ShareChange};
@@ -50,9 +51,8 @@ impl NodeBackend {
             let planning = move || {
                 Rebalancer { record: &record, observed: &observed, policy: &policy }.plan(busy.as_ref(), &known)
             };
-            plan = tokio::task::spawn_blocking(planning)
-                .await
-                .map_err(|error| Rejected::Internal { why: error.to_string() })?;
+            plan =
+                tasks::spawn_blocking(planning).await.map_err(|error| Rejected::Internal { why: error.to_string() })?;
             let checks: Vec<_> = plan.steps.iter().map(|step| self.harm_of(*step)).collect();
             let harms = futures::future::join_all(checks).await;
             let Some(first) = harms.iter().position(Option::is_some) else { break };

@@ -3,6 +3,7 @@
 use super::forking::Becomes;
 use super::node_backend::NodeBackend;
 use super::rollback::free_name;
+use crate::tasks;
 use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected};
 use pgstead_types::record::{Command, Record};
 use pgstead_types::spec::ClusterSpec;
@@ -77,7 +78,7 @@ impl NodeBackend {
             tasks.retain(|_, task| !task.is_finished());
             for upgrade in forking(&self.consensus.record()).filter(|_| self.controller.view().is_some()) {
                 let (backend, wanted) = (self.clone(), upgrade.clone());
-                tasks.entry(upgrade.operation).or_insert_with(|| tokio::spawn(backend.fork_or_abandon(wanted)));
+                tasks.entry(upgrade.operation).or_insert_with(|| tasks::spawn(backend.fork_or_abandon(wanted)));
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -2,6 +2,7 @@
 
 use super::outbox::Outbox;
 use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::tasks;
 use anyhow::{Context, ensure};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
@@ -35,7 +36,7 @@ pub(super) async fn run(consensus: &Consensus<TokioRuntime>, peers: &Peers, outb
         outbox.remove_oldest(count);
         let outbox = Arc::clone(outbox);
         // The task fails only if the daemon is stopping. The events are then delivered again, and the record leaves them out.
-        let _stopping = tokio::task::spawn_blocking(move || outbox.save()).await;
+        let _stopping = tasks::spawn_blocking(move || outbox.save()).await;
         tokio::time::sleep(PAUSE).await;
     }
 }

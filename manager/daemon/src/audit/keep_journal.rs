@@ -2,6 +2,7 @@
 
 use super::journal::{self, Journal};
 use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
 use pgstead_types::record::EventRecord;
@@ -85,7 +86,7 @@ impl Keeper {
         work: impl FnOnce(&Journal) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let journal = Arc::clone(&self.journal);
-        tokio::task::spawn_blocking(move || work(&journal)).await?
+        tasks::spawn_blocking(move || work(&journal)).await?
     }
 
     /// Takes each new event out of the record at once. In a burst, the record drops events faster than a disk syncs.

@@ -12,6 +12,7 @@ pub use keep_journal::JOURNAL_PATH;
 
 use crate::network::peers::Peers;
 use crate::stop_signal::stopped;
+use crate::tasks;
 use journal::Journal;
 use keep_journal::{Keeper, Unwritten};
 use outbox::Outbox;
@@ -60,7 +61,7 @@ impl Audit {
     /// Starts the task that writes the journal and delivers the waiting events.
     pub fn start(&self, stop: &watch::Receiver<bool>) {
         let (Self { consensus, peers, journal, unwritten, outbox, .. }, mut stop) = (self.clone(), stop.clone());
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let keeper = Keeper::new(consensus.clone(), peers.clone(), journal, unwritten);
             tokio::select! {
                 () = keeper.run() => {}
@@ -74,7 +75,7 @@ impl Audit {
     pub async fn defer(&self, event: DeferredEvent) {
         if self.outbox.add(event, Tick::now()) {
             let outbox = Arc::clone(&self.outbox);
-            let _late = tokio::time::timeout(SAVE_TIMEOUT, tokio::task::spawn_blocking(move || outbox.save())).await;
+            let _late = tokio::time::timeout(SAVE_TIMEOUT, tasks::spawn_blocking(move || outbox.save())).await;
         }
     }
 
@@ -96,7 +97,7 @@ impl Audit {
             return Ok(unwritten);
         }
         let journal = Arc::clone(&self.journal);
-        let written = tokio::task::spawn_blocking(move || journal.read(earlier, since)).await??;
+        let written = tasks::spawn_blocking(move || journal.read(earlier, since)).await??;
         Ok(if written.is_empty() { unwritten } else { written })
     }
 
@@ -119,7 +120,7 @@ impl Audit {
     /// The last events of the journal before this sequence number. See [`Journal::read_before`].
     pub async fn read_before(&self, before: u64) -> io::Result<Vec<EventRecord>> {
         let (journal, _turn) = (Arc::clone(&self.journal), self.client_reads.turn().await);
-        tokio::task::spawn_blocking(move || journal.read_before(before)).await?
+        tasks::spawn_blocking(move || journal.read_before(before)).await?
     }
 
     /// The last read of each password by each of these tokens, oldest first, from the journal and the record.

@@ -7,6 +7,7 @@ use super::raft_leader_death::ExitedDaemons;
 use super::state::{State, TICK};
 use crate::network::round_trips::RoundTrips;
 use crate::network::server::Closed;
+use crate::tasks;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{Policy, ProposalEnd};
 use pgstead_types::record::Command;
@@ -33,7 +34,7 @@ pub fn start(
     let state =
         Arc::new(State { consensus, policy, round_trips, ended, term: Mutex::new(None), turn_wanted, lease_wanted });
     let handle = ControllerHandle(state.clone());
-    tokio::spawn(async move {
+    tasks::spawn(async move {
         tokio::select! {
             biased;
             () = crate::stop_signal::stopped(&mut stop) => {}
@@ -74,7 +75,7 @@ fn take_turn(state: &Arc<State>, log: &mut FindingsLog) -> Option<Duration> {
     })?;
     log.write(state, &appeared);
     for (cluster, command) in proposals {
-        tokio::spawn(propose(state.clone(), number, cluster, command));
+        tasks::spawn(propose(state.clone(), number, cluster, command));
     }
     Some(planned.since(Tick::now()))
 }

@@ -16,6 +16,7 @@ use crate::network::server::{self, CloseListeners};
 use crate::network::tls::{self, NodeCertificate};
 use crate::node::{Removed, bind_port, lock};
 use crate::pki;
+use crate::tasks;
 use anyhow::Context;
 use saved_directory::SavedDirectory;
 use status::Status;
@@ -58,10 +59,10 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let listeners = CloseListeners { reports: mpsc::unbounded_channel().0, raft: mpsc::unbounded_channel().0 };
     let (_stopping, stop) = watch::channel(false);
     let router = health_routes::router(status.clone());
-    tokio::spawn(server::serve(listener, tls, peers.keys().clone(), router, listeners, stop.clone()));
-    tokio::spawn(lines.run(stop.clone()));
-    tokio::spawn(status.tell_nodes());
-    tokio::spawn(feed.run(stop));
+    tasks::spawn(server::serve(listener, tls, peers.keys().clone(), router, listeners, stop.clone()));
+    tasks::spawn(lines.run(stop.clone()));
+    tasks::spawn(status.tell_nodes());
+    tasks::spawn(feed.run(stop));
 
     // Without a service manager, this call does nothing.
     let _ = sd_notify::notify(&[sd_notify::NotifyState::Ready]);

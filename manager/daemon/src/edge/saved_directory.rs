@@ -3,6 +3,7 @@
 use crate::host::files;
 use crate::network::key_list::KeyList;
 use crate::network::lines::LineWatch;
+use crate::tasks;
 use anyhow::Context;
 use pgstead_types::network::directory::{Directory, DirectoryVersion, IssuedDirectory};
 use pgstead_types::{NodeId, Tick};
@@ -60,7 +61,7 @@ impl SavedDirectory {
                 let clusters = u32::try_from(newest.directory.clusters.len()).unwrap_or(u32::MAX);
                 save_at = Tick::now() + SAVE_PAUSE_PER_CLUSTER * clusters;
                 let (path, version) = (self.path.clone(), newest.version);
-                let written = tokio::task::spawn_blocking(move || files::write_json(&path, &*newest)).await;
+                let written = tasks::spawn_blocking(move || files::write_json(&path, &*newest)).await;
                 match written.unwrap_or_else(|ended| Err(ended.into())) {
                     Ok(()) => (self.on_disk, has_failed) = (version, false),
                     Err(error) if !has_failed => {

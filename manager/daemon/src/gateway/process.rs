@@ -10,6 +10,7 @@ use crate::host::config::GatewayConfig;
 use crate::host::files::Layout;
 use crate::network::lines::LineWatch;
 use crate::pki::validity::SigningClock;
+use crate::tasks;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -171,7 +172,7 @@ impl GatewayFeed {
                     let mut book = book;
                     (book.update(record, recovery, &offered, now), book)
                 };
-                let updated = if is_small { Ok(update()) } else { tokio::task::spawn_blocking(update).await };
+                let updated = if is_small { Ok(update()) } else { tasks::spawn_blocking(update).await };
                 (routes, book) = updated.unwrap_or_else(|_| (None, RouteBook::new(here.clone())));
             } else {
                 // After its join, an edge has only the addresses of the nodes.

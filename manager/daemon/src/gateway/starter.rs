@@ -5,6 +5,7 @@ use super::table::ProcessTable;
 use crate::host::command;
 use crate::host::config::GatewayConfig;
 use crate::host::files::{DirectoryLock, Layout};
+use crate::tasks;
 use pgstead_gateway::processes::{Slot, Stage};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::Finding;
@@ -154,7 +155,7 @@ impl Starter<'_> {
             let _ = child.start_kill();
         }
         // The process is this daemon's child, and must not stay as a zombie.
-        tokio::spawn(async move { child.wait().await });
+        tasks::spawn(async move { child.wait().await });
         if in_time { Ok(()) } else { Err(format!("it was not ready within {} s", TAKE_OVER_TIME.as_secs())) }
     }
 

@@ -1,6 +1,7 @@
 //! Puts one question to several nodes. A lost host is the usual reason to read the history, so a silent node must not hold up the answer.
 
 use super::handle::{History, SharedAnswers, TIME_MAX};
+use crate::tasks;
 use async_trait::async_trait;
 use pgstead_api::history::HistoryService;
 use pgstead_api::history::messages::{Answer, Question};
@@ -49,7 +50,7 @@ impl History {
         for node in nodes.iter().copied() {
             let (history, question, sender) = (self.clone(), question.clone(), sender.clone());
             // The task outlives this call, so a late answer still shows that the node is back.
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let answer = history.ask_one(node, question).await;
                 if answer.is_some() {
                     history.memory().late.remove(&node);

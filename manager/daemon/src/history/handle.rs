@@ -4,6 +4,7 @@ use super::ring::Sample;
 use super::store::Store;
 use crate::host::files::Layout;
 use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::tasks;
 use bytes::Bytes;
 use pgstead_api::history::messages::{Answer, Subject};
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -98,7 +99,7 @@ impl History {
         let (history, threads) = (self.clone(), threads.clone());
         let done = async move {
             let permit = threads.acquire_owned().await.map_err(io::Error::other)?;
-            let thread = tokio::task::spawn_blocking(move || {
+            let thread = tasks::spawn_blocking(move || {
                 let _permit = permit;
                 work(&history)
             });

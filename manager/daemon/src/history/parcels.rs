@@ -3,6 +3,7 @@
 use super::handle::History;
 use super::log_copy::NewLines;
 use super::ring::Sample;
+use crate::tasks;
 use pgstead_api::history::messages::{SessionSample, Subject};
 use pgstead_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
@@ -23,7 +24,7 @@ impl History {
     /// Does not wait for the delivery.
     pub(super) fn send(&self, node: NodeId, parcel: Parcel) {
         let history = self.clone();
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             if node == history.consensus.node() {
                 history.receive(parcel).await;
             } else if let Ok(body) = serde_json::to_vec(&parcel) {

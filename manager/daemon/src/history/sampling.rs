@@ -10,6 +10,7 @@ use super::server_log;
 use crate::gateway::health::GatewayHealth;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::tasks;
 use futures::StreamExt;
 use pgstead_api::history::grid::FINE_SECONDS;
 use pgstead_api::history::messages::{LogPart, SessionSample, Subject};
@@ -238,7 +239,7 @@ impl Turn {
             return Disk::default();
         }
         let config = instance.config();
-        let look = self.tracker.disk.insert(tokio::task::spawn_blocking(move || observe_disk(&config.data_dir)));
+        let look = self.tracker.disk.insert(tasks::spawn_blocking(move || observe_disk(&config.data_dir)));
         tokio::time::timeout(DISK_TIME_MAX, look).await.ok().and_then(Result::ok).unwrap_or_default()
     }
 

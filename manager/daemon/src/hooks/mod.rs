@@ -8,6 +8,7 @@ mod schedule;
 
 use crate::member_state::latest_reports::Reports;
 use crate::stop_signal::stopped;
+use crate::tasks;
 use files::HookFile;
 use input::{Hook, Input};
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -98,7 +99,7 @@ impl Hooks {
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             let directory = self.directory.clone();
-            let Ok(files) = tokio::task::spawn_blocking(move || observe_all(&directory)).await else { return };
+            let Ok(files) = tasks::spawn_blocking(move || observe_all(&directory)).await else { return };
             let mut state = self.state();
             if state.files != files {
                 let before = std::mem::replace(&mut state.files, files.clone());

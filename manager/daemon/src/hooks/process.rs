@@ -3,6 +3,7 @@
 
 use super::files::{HookFile, observe};
 use crate::host::command::{HookProcesses, spawn_hook};
+use crate::tasks;
 use std::path::PathBuf;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -42,7 +43,7 @@ async fn run_to_end(
     tail: &mut Vec<u8>,
 ) -> Result<(), String> {
     // The file may be on a file system that hangs.
-    let started = tokio::task::spawn_blocking(move || match observe(&path) {
+    let started = tasks::spawn_blocking(move || match observe(&path) {
         HookFile::Usable { .. } => {
             spawn_hook(&path, &environment).map_err(|error| format!("cannot be started: {error}"))
         }

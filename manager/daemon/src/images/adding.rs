@@ -5,6 +5,7 @@ use super::fetching::is_complete;
 use super::handle::{CancelOnDrop, Images};
 use super::inspection::inspect;
 use super::jobs::{Ended, Job};
+use crate::tasks;
 use anyhow::{Context, anyhow, bail, ensure};
 use pgstead_api::Rejected;
 use pgstead_api::images::{ImageSource, UploadedArchive};
@@ -123,7 +124,7 @@ impl Images {
         let step = CancelOnDrop(job.begin_step("unpacking"));
         let (store, progress, digest) = (self.store().clone(), step.0.clone(), contents.digest);
         let layers = Vec::from_iter(contents.layers.iter().map(|layer| layer.diff_id));
-        let root = tokio::task::spawn_blocking(move || store.ensure_root(digest, &layers, &progress)).await??;
+        let root = tasks::spawn_blocking(move || store.ensure_root(digest, &layers, &progress)).await??;
         if recorded.is_some() {
             return Ok(None);
         }
@@ -135,7 +136,7 @@ impl Images {
         match source {
             Source::Registry { reference, login, mut roots } => {
                 let step = CancelOnDrop(job.begin_step("pulling"));
-                let of_host = tokio::task::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+                let of_host = tasks::spawn_blocking(rustls_native_certs::load_native_certs).await?;
                 roots.add_parsable_certificates(of_host.certs);
                 ensure!(
                     !roots.is_empty(),
@@ -159,7 +160,7 @@ impl Images {
                 found.context(
                     "the controller does not have the upload, perhaps because it has changed; repeat the command",
                 )?;
-                Ok(tokio::task::spawn_blocking(move || import_archive(&store, &file, &progress)).await??)
+                Ok(tasks::spawn_blocking(move || import_archive(&store, &file, &progress)).await??)
             }
         }
     }

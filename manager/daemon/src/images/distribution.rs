@@ -6,6 +6,7 @@ use super::sweeping::{self, AGAIN_LATER, AGAIN_SOON};
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::network::peers::Peers;
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::Tick;
 use pgstead_types::images::Image;
@@ -79,7 +80,7 @@ impl Distribution {
         let (images, consensus) = (self.images.clone(), self.consensus.clone());
         let (notes, instances) = (self.notes.clone(), self.instances.clone());
         let sweep = move || sweeping::sweep(&images, || consensus.record(), consensus.node(), &notes, &instances);
-        let swept = tokio::task::spawn_blocking(sweep).await.map_err(anyhow::Error::from).flatten();
+        let swept = tasks::spawn_blocking(sweep).await.map_err(anyhow::Error::from).flatten();
         swept.unwrap_or_else(|error| {
             tracing::warn!(error = format!("{error:#}"), "cannot remove unused images");
             Some(AGAIN_LATER)

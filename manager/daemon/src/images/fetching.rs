@@ -5,6 +5,7 @@ use super::handle::{CancelOnDrop, Images};
 use super::serving::{LayerRequest, PATH};
 use crate::error_chain::chain;
 use crate::network::peers::{PeerAddress, Peers};
+use crate::tasks;
 use anyhow::anyhow;
 use bytes::{Buf, Bytes};
 use futures::StreamExt;
@@ -104,7 +105,7 @@ impl Fetch<'_> {
         }
         let (store, progress) = (store.clone(), work.0.clone());
         let layers = Vec::from_iter(layers.iter().map(|layer| layer.diff_id));
-        tokio::task::spawn_blocking(move || store.ensure_root(digest, &layers, &progress)).await??;
+        tasks::spawn_blocking(move || store.ensure_root(digest, &layers, &progress)).await??;
         Ok(Fetched::Complete)
     }
 
@@ -168,7 +169,7 @@ impl Fetch<'_> {
         }
         let (queue, pieces) = mpsc::channel(QUEUED_PIECES_MAX);
         let (store, progress, input) = (self.images.store().clone(), progress.clone(), Pieces(pieces, Bytes::new()));
-        let stored = tokio::task::spawn_blocking(move || store.receive_layer(&layer, base, input, &progress));
+        let stored = tasks::spawn_blocking(move || store.receive_layer(&layer, base, input, &progress));
         let (mut body, mut patience) = (answer.into_body().into_data_stream(), FIRST_PIECE_TIMEOUT);
         // After any failure of the stream, the store finds that the layer has ended early.
         while let Ok(Some(Ok(piece))) = tokio::time::timeout(patience, body.next()).await

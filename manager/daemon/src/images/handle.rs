@@ -4,6 +4,7 @@ use super::jobs::Jobs;
 use super::uploads::Uploads;
 use crate::host::files::Layout;
 use crate::runtimes::Runtimes;
+use crate::tasks;
 use pgstead_images::{Digest, Progress, Received, Store};
 use pgstead_types::images::ContainersSeen;
 use pgstead_types::record::Record;
@@ -82,7 +83,7 @@ impl Images {
     /// Appends a part to an upload. See [`Uploads::append`].
     pub async fn upload_part(&self, upload: &str, size_bytes: u64, offset: u64, data: Vec<u8>) -> anyhow::Result<u64> {
         let (images, upload) = (self.clone(), upload.to_string());
-        let received = tokio::task::spawn_blocking(move || images.uploads.append(&upload, size_bytes, offset, &data));
+        let received = tasks::spawn_blocking(move || images.uploads.append(&upload, size_bytes, offset, &data));
         let received = received.await?;
         if offset == 0 {
             // The sweep removes the upload if it is abandoned.

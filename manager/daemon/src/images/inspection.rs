@@ -3,6 +3,7 @@
 use super::installation::{self, Files};
 use crate::error_chain::chain;
 use crate::runtimes::{Runtimes, collation_libraries};
+use crate::tasks;
 use anyhow::{Context, anyhow, ensure};
 use pgstead_images::{Contents, postgres_directories};
 use pgstead_replication::container::ImageRoot;
@@ -36,7 +37,7 @@ pub async fn inspect(
     node: NodeId,
 ) -> anyhow::Result<Image> {
     let (directory, env) = (root.to_path_buf(), contents.env.clone());
-    let found = tokio::task::spawn_blocking(move || postgres_directories(&directory, &env)).await?;
+    let found = tasks::spawn_blocking(move || postgres_directories(&directory, &env)).await?;
     let bin_dir = found.into_iter().next().context(
         "the image has no Postgres: expected `postgres` and `initdb` on its PATH, in /usr/lib/postgresql/*/bin or in /usr/pgsql-*/bin",
     )?;
@@ -63,7 +64,7 @@ pub async fn inspect(
     shares.splice(..0, ask("--sharedir").await);
     libraries.splice(..0, ask("--pkglibdir").await);
     let directory = root.to_path_buf();
-    let installation = tokio::task::spawn_blocking(move || {
+    let installation = tasks::spawn_blocking(move || {
         let files = Files::OfImage(&directory);
         // Every installation has PL/pgSQL, because `initdb` creates that extension.
         let has = |directory: &Path, file: &str| files.list(directory).iter().any(|name| name == file);

@@ -1,5 +1,6 @@
 //! The images that this node is adding, by name. A request begins such a job or joins it, and asks again until it has ended.
 
+use crate::tasks;
 use pgstead_api::Rejected;
 use pgstead_api::images::AddingView;
 use pgstead_images::Progress;
@@ -98,8 +99,8 @@ impl Job {
         let step = Mutex::new(("starting", Progress::new()));
         let job = Arc::new(Self { source, step, cancel: Notify::new(), outcome: watch::Sender::new(None) });
         // The work has its own task, so that a panic ends the job too.
-        let (work, ending) = (tokio::spawn(work(job.clone())), job.clone());
-        tokio::spawn(async move {
+        let (work, ending) = (tasks::spawn(work(job.clone())), job.clone());
+        tasks::spawn(async move {
             let outcome = work.await.unwrap_or_else(|error| Err(Rejected::Internal { why: error.to_string() }));
             ending.outcome.send_replace(Some(outcome));
         });

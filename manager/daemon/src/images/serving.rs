@@ -2,6 +2,7 @@
 
 use super::handle::Images;
 use crate::error_chain::chain;
+use crate::tasks;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -36,7 +37,7 @@ impl Images {
             return StatusCode::TOO_MANY_REQUESTS.into_response();
         };
         let (images, (writer, mut written)) = (self.clone(), mpsc::channel(1));
-        tokio::task::spawn_blocking(move || {
+        tasks::spawn_blocking(move || {
             let _turn = turn;
             if let Err(SendError::Store(error)) = images.store().send_layer(layer, base, Pieces(writer)) {
                 tracing::warn!(error = chain(&error), "cannot send a layer of an image");
@@ -47,7 +48,7 @@ impl Images {
             }
         });
         let (queue, mut body) = mpsc::channel::<Bytes>(QUEUED_PIECES_MAX);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             while let Some(piece) = written.recv().await
                 && queue.send_timeout(piece, STALL_MAX).await.is_ok()
             {}

@@ -7,6 +7,7 @@ use super::traffic::Traffic;
 use crate::error_chain::chain;
 use crate::gateway::health::GatewayHealth;
 use crate::storage::Pools;
+use crate::tasks;
 use pgstead_agent::fair_shares::{Amounts, Host, Resource, Shares, Tenant};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::resources::{Figures, NodeUsage, Permille};
@@ -50,7 +51,7 @@ impl Divider {
             let total = Bytes(shares.grants.values().map(|grant| grant.protected_memory.0).sum());
             if total != protected {
                 let groups = self.groups.clone();
-                match tokio::task::spawn_blocking(move || groups.ensure_protected(total)).await {
+                match tasks::spawn_blocking(move || groups.ensure_protected(total)).await {
                     Ok(Ok(true)) => protected = total,
                     Ok(Err(error)) => {
                         tracing::debug!(error = %chain(&error), "the members' page cache is not protected")

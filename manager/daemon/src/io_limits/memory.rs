@@ -5,6 +5,7 @@ use super::cgroups::{GroupError, Groups};
 use super::memory_high::{self, Pressure};
 use crate::error_chain::chain;
 use crate::stop_signal::stopped;
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::AnyInstance;
 use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick};
@@ -92,7 +93,7 @@ impl MemoryKeeper {
             let (id, revision, limit) =
                 (self.cluster, cluster.revision, cluster.memory_limit_of(self.member).map(|size| size.0));
             let (groups, member) = (self.groups.clone(), self.member);
-            let checked = tokio::task::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
+            let checked = tasks::spawn_blocking(move || check_cgroup(&groups, member, limit)).await;
             let checked = checked.map_err(|error| error.to_string()).and_then(|done| done.map_err(|why| chain(&why)));
             self.status.note_cgroup(limit, checked, Tick::now());
             // The memory limit per session is set on processes that the kernel may throttle. So a separate task sets it, and
@@ -103,7 +104,7 @@ impl MemoryKeeper {
             }
             if !is_removed && sessions.is_none() {
                 let limiting = limit_sessions(self.instance.clone(), self.status.clone(), limit);
-                sessions = Some((limit, tokio::spawn(limiting)));
+                sessions = Some((limit, tasks::spawn(limiting)));
             }
             tokio::select! {
                 () = stopped(&mut stop) => return,

@@ -20,6 +20,7 @@ pub use memory::{MemoryKeeper, MemoryStatus};
 pub use share::Share;
 
 use crate::error_chain::chain;
+use crate::tasks;
 use cgroups::GroupError;
 use io_max::IoMax;
 use pgstead_replication::cgroup;
@@ -120,7 +121,7 @@ impl Limiter {
         // An attempt that has timed out before is only polled, so that it does not delay the member's task again.
         let (mut running, patience) = match self.running.take() {
             Some(running) => (running, Duration::ZERO),
-            None => (tokio::task::spawn_blocking(move || apply(&group, &wanted)), APPLY_TIMEOUT),
+            None => (tasks::spawn_blocking(move || apply(&group, &wanted)), APPLY_TIMEOUT),
         };
         match tokio::time::timeout(patience, &mut running).await {
             Ok(ended) => ended.unwrap_or_else(|stopped| Failures::both(stopped.to_string())),

@@ -15,6 +15,7 @@ use crate::pki::node_key::NodeSigner;
 use crate::pki::node_leaf::{self, Lifetime};
 use crate::pki::presented::PublicKey;
 use crate::pki::validity::SigningClock;
+use crate::tasks;
 use anyhow::{Context, bail};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
@@ -222,7 +223,7 @@ async fn exchange(
     let tls = tokio_rustls::TlsConnector::from(tls::pinned_client(ca_sha256)?);
     let tls = tls.connect(ServerName::try_from(host.clone())?, tcp).await?;
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(tls)).await?;
-    tokio::spawn(async move { drop(connection.await) });
+    tasks::spawn(async move { drop(connection.await) });
     let request = http::Request::post("/v1/join")
         .header(http::header::HOST, authority(&host, port))
         .header(http::header::CONTENT_TYPE, "application/json")

@@ -13,6 +13,7 @@ use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
 use crate::lease::{LeaseKeeper, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
+use crate::tasks;
 use anyhow::Context as _;
 use pgstead_replication::AnyInstance;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
@@ -51,7 +52,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                         peers: context.peers.clone(),
                         leases: context.leases.clone(),
                     };
-                    tokio::spawn(keeper.run(stop.clone()));
+                    tasks::spawn(keeper.run(stop.clone()));
                     let grower = Grower {
                         cluster: cluster.id,
                         member: member.id,
@@ -59,7 +60,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                         storage: context.storage.clone(),
                         growth: task.growth.clone(),
                     };
-                    tokio::spawn(grower.run(stop.clone()));
+                    tasks::spawn(grower.run(stop.clone()));
                     let memory = MemoryKeeper {
                         cluster: cluster.id,
                         member: member.id,
@@ -68,8 +69,8 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
                         instance: task.instance.clone(),
                         status: task.memory.clone(),
                     };
-                    tokio::spawn(memory.run(stop.clone()));
-                    tasks.insert(member.id, tokio::spawn(task.run(stop.clone())));
+                    tasks::spawn(memory.run(stop.clone()));
+                    tasks.insert(member.id, tasks::spawn(task.run(stop.clone())));
                 }
                 Err(error) => {
                     all_started = false;
@@ -91,7 +92,7 @@ pub async fn supervise(context: Arc<NodeContext>, reports: Reports, mut stop: wa
 async fn sweep(groups: &Groups, record: &Record, node: NodeId) {
     let (groups, known) = (groups.clone(), record.held_on(node).map(|(_, member)| member.id).collect());
     // Ignore errors in removing cgroups: they are the kernel's files, and an operator could not repair anything.
-    let _ = tokio::task::spawn_blocking(move || groups.sweep(&known)).await;
+    let _ = tasks::spawn_blocking(move || groups.sweep(&known)).await;
 }
 
 async fn task(

@@ -5,6 +5,7 @@
 
 use super::context::NodeContext;
 use crate::member_state::durable_notes::{FilesOwner, Noted, NotedEnvironment, NotedImage, Notes};
+use crate::tasks;
 use pgstead_replication::container::give_tree;
 use pgstead_replication::instance::NewVersion;
 use pgstead_replication::{AnyInstance, InstanceConfig, RunAs};
@@ -121,7 +122,7 @@ pub async fn ensure_owner(
         let is_postgres_user = |uid| runtimes.is_postgres_user(uid);
         config.own_directories().into_iter().try_for_each(|directory| give_tree(directory, owner, &is_postgres_user))
     };
-    let given = tokio::task::spawn_blocking(give).await.map_err(io::Error::other).flatten();
+    let given = tasks::spawn_blocking(give).await.map_err(io::Error::other).flatten();
     given
         .and_then(|()| notes.change(|noted| noted.owner = Some(FilesOwner::Uid(owner.uid))))
         .map_err(SurroundingsError::Owner)

@@ -17,6 +17,7 @@ use crate::lease;
 use crate::lease::{PendingRefusal, Refusing};
 use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
+use crate::tasks;
 use pgstead_agent::{Action, Next, decide, decide_while_serving};
 use pgstead_replication::{AnyInstance, GuardEvent, InstanceConfig};
 use pgstead_types::lease::RefusalAnswer;
@@ -228,7 +229,7 @@ impl MemberTask {
             && let Some(member) = cluster.held(self.member)
         {
             let (storage, id) = (self.context.storage.clone(), member.volume);
-            let begin = || tokio::spawn(async move { storage.open(id).await });
+            let begin = || tasks::spawn(async move { storage.open(id).await });
             let mut opening = self.opening.take().unwrap_or_else(begin);
             let opened = match tokio::time::timeout(context::VOLUME_OPEN_TIMEOUT, &mut opening).await {
                 Ok(opened) => match opened.map_err(VolumeError::Stopped).and_then(|opened| opened) {

@@ -2,6 +2,7 @@
 
 use super::served_copies::ServedCopies;
 use super::shared_answers::SharedAnswers;
+use crate::tasks;
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::{CloneProgress, WalNeeded};
 use pgstead_replication::proc::ProcessId;
@@ -111,7 +112,7 @@ impl Instances {
             bytes.truncate(count);
             Some(bytes)
         };
-        tokio::task::spawn_blocking(read).await.ok()?
+        tasks::spawn_blocking(read).await.ok()?
     }
     /// Reads one of the member's WAL segments.
     pub async fn segment(&self, member: MemberId, name: &str) -> Result<Vec<u8>, String> {

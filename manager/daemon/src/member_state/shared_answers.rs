@@ -1,5 +1,6 @@
 //! Lets all viewers of a member share one reading of its Postgres.
 
+use crate::tasks;
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use pgstead_types::MemberId;
@@ -30,7 +31,7 @@ impl<T: Clone + Send + Sync + 'static> SharedAnswers<T> {
             let reading = read.boxed().shared();
             // The task finishes the reading even if every viewer gives up, and then frees the answer.
             let (answers, own, watched) = (self.clone(), reading.clone(), reading.clone());
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 tokio::join!(watched, tokio::time::sleep(keep));
                 answers.lock().retain(|_, held| !held.ptr_eq(&own));
             });

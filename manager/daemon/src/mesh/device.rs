@@ -7,6 +7,7 @@ use super::plan::{IssuedPlan, Plan};
 use super::setup::{NFT_TABLE, Setup, Steering, calc_setup, device_name};
 use crate::host::command::{ToolError, network_tool};
 use crate::host::files;
+use crate::tasks;
 use anyhow::{Context, bail};
 use pgstead_types::NodeId;
 use serde::{Deserialize, Serialize};
@@ -97,7 +98,7 @@ impl Device {
     async fn save(&mut self, wanted: &Wanted) -> anyhow::Result<()> {
         if self.saved.as_ref() != Some(wanted) {
             let (file, copy) = (self.file.clone(), wanted.clone());
-            let written = tokio::task::spawn_blocking(move || files::write_json(&file, &copy)).await?;
+            let written = tasks::spawn_blocking(move || files::write_json(&file, &copy)).await?;
             written.with_context(|| format!("cannot write {}", self.file.display()))?;
             self.saved = Some(wanted.clone());
         }

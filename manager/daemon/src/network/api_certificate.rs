@@ -4,6 +4,7 @@
 use crate::host::config::NodeConfig;
 use crate::pki::supplied::{self, Supplied};
 use crate::pki::validity::SigningClock;
+use crate::tasks;
 use pgstead_types::trust::cluster::Remaining;
 use pgstead_types::trust::server_name::is_covered;
 use pgstead_types::{Finding, NodeId, Secret, WallTime};
@@ -53,7 +54,7 @@ impl ApiCertificate {
     /// Makes the server choose between this certificate and the node's, and starts the task that reads the files.
     pub fn serve(&self, tls: Arc<ServerConfig>, clock: SigningClock, stop: watch::Receiver<bool>) -> Arc<ServerConfig> {
         let Some(watched) = &self.0 else { return tls };
-        tokio::spawn(watched.clone().run(clock, stop));
+        tasks::spawn(watched.clone().run(clock, stop));
         let mut config = ServerConfig::clone(&tls);
         config.cert_resolver = Arc::new(ByName { watched: watched.clone(), node: tls.cert_resolver.clone() });
         Arc::new(config)
@@ -74,7 +75,7 @@ impl Watched {
         loop {
             let (watched, now) = (self.clone(), clock.now());
             let reload = async {
-                let _ = tokio::task::spawn_blocking(move || watched.reload(now)).await;
+                let _ = tasks::spawn_blocking(move || watched.reload(now)).await;
                 crate::host::pace::next_beat(READ_EVERY).await;
             };
             tokio::select! {

@@ -5,6 +5,7 @@ pub mod api_certificate;
 pub mod callers;
 pub mod credentials;
 pub mod join_token;
+pub mod json_body;
 pub mod keepers;
 pub mod key_list;
 pub mod lines;

@@ -12,6 +12,7 @@ use crate::host::identity::NodeIdentity;
 use crate::host::saved_keys::SavedKeys;
 use crate::pki::presented::{Presented, PublicKey};
 use crate::pki::validity::SigningClock;
+use crate::tasks;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http2::SendRequest;
@@ -240,7 +241,7 @@ impl Peers {
         let mut slots = self.slots.lock().expect("nothing panics while it holds the slots");
         let replaced: Vec<Slot> =
             slots.iter_mut().filter(|((to, _), _)| *to == node).map(|(_, slot)| std::mem::take(slot)).collect();
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             tokio::time::sleep(REPLACED_STAYS).await;
             drop(replaced);
         });
@@ -374,7 +375,7 @@ impl Peers {
         // Connect in a task that outlives the caller. On a slow link, connecting takes longer than a heartbeat's time limit, and the next
         // heartbeat uses the connection.
         let (peers, address) = (self.clone(), to.clone());
-        let attempt = tokio::spawn(async move {
+        let attempt = tasks::spawn(async move {
             let connected = peers.connect(&address).await;
             *slot = connected.as_ref().ok().cloned();
             connected
@@ -408,7 +409,7 @@ impl Peers {
             let presented = Arc::new(presented);
             let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
-            tokio::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));
+            tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));
             Ok(Link { sender, presented })
         };
         let limit = self.with_round_trips(CONNECT_TIMEOUT, 2, to.node);

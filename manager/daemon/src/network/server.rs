@@ -4,6 +4,7 @@
 use super::key_list::{KeyList, NotAPeer};
 use crate::pki::presented::Presented;
 use crate::stop_signal::stopped;
+use crate::tasks;
 use axum::Router;
 use axum::extract::DefaultBodyLimit;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -123,7 +124,7 @@ pub async fn serve(
         let Ok(handshake) = handshakes.clone().acquire_owned().await else { return };
         let (places, keys) = (places.clone(), keys.clone());
         let (acceptor, router, listeners, stop) = (acceptor.clone(), router.clone(), listeners.clone(), stop.clone());
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let Some(tls) = handshaken(tcp, acceptor).await else { return };
             drop(handshake);
             connection(tls, &keys, &places, router, listeners, stop).await;

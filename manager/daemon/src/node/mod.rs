@@ -12,6 +12,7 @@ use crate::host::config::NodeConfig;
 use crate::member_state::instances::Instances;
 use crate::mesh::Mesh;
 use crate::network::reachability::Reachability;
+use crate::tasks;
 use crate::workers::subscription::ExcerptTask;
 use anyhow::bail;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -54,7 +55,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 
     open_raft_store::found_deployment(&host, &consensus).await?;
-    tokio::spawn(excerpt.run(services.leases.clone(), stop.clone()));
+    tasks::spawn(excerpt.run(services.leases.clone(), stop.clone()));
     services.start_network_tasks(&stop);
     services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);

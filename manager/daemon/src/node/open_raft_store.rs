@@ -6,6 +6,7 @@ use crate::host::identity::Founding;
 use crate::host::{files, identity};
 use crate::network::peers::Peers;
 use crate::network::raft_transport::RaftTransport;
+use crate::tasks;
 use anyhow::{Context, bail};
 use backon::{ExponentialBuilder, Retryable};
 use pgstead_consensus::{
@@ -106,7 +107,7 @@ pub async fn found_deployment(host: &LocalHost, consensus: &Consensus<TokioRunti
 /// Starts a task that publishes the record's revision after every change, for API requests that wait for one.
 pub fn publish_revision(consensus: &Consensus<TokioRuntime>) -> watch::Receiver<u64> {
     let (sender, revision) = watch::channel(0);
-    tokio::spawn(send_revisions(consensus.clone(), sender));
+    tasks::spawn(send_revisions(consensus.clone(), sender));
     revision
 }
 

@@ -41,6 +41,7 @@ use crate::reporting::report::Reporter;
 use crate::reporting::software::Software;
 use crate::runtimes::Egress;
 use crate::storage::Pools;
+use crate::tasks;
 use crate::usage::{Measuring, Usage};
 use crate::workers::fan_out::FanOut;
 use crate::workers::pass_requests;
@@ -67,7 +68,7 @@ pub fn start_own_trust(
     let mut trust = OwnTrust::new(&host.config, &host.layout, &host.identity, &host.saved_keys, peers)?;
     trust.follow(&consensus.record());
     let certificate = trust.certificate.clone();
-    tokio::spawn(trust.run(consensus.clone(), stop.clone()));
+    tasks::spawn(trust.run(consensus.clone(), stop.clone()));
     Ok(certificate)
 }
 
@@ -82,7 +83,7 @@ pub fn start_controller(
     let (raft, raft_closed) = mpsc::unbounded_channel();
     let exited = ExitedDaemons::default();
     let round_trips = peers.round_trips();
-    tokio::spawn(raft_leader_death::run(
+    tasks::spawn(raft_leader_death::run(
         consensus.clone(),
         raft_closed,
         exited.clone(),
@@ -146,7 +147,7 @@ pub fn start_gateway(
         lines,
         health: gateway.clone(),
     };
-    tokio::spawn(feed.run(stop.clone()));
+    tasks::spawn(feed.run(stop.clone()));
     Ok(())
 }
 
@@ -285,7 +286,7 @@ impl<'a> Services<'a> {
         let router = router.merge(self.lines.router());
         let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
         let tls = self.api_certificate.serve(tls, self.peers.clock().clone(), stop.clone());
-        Ok(tokio::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
+        Ok(tasks::spawn(server::serve(listener, tls, self.peers.keys().clone(), router, close_listeners, stop.clone())))
     }
 
     /// Starts the tasks that announce this node's address, track the other nodes' reachability, and watch the lines.
@@ -298,69 +299,69 @@ impl<'a> Services<'a> {
             peers: self.peers.clone(),
             reachability: self.reachability.clone(),
         };
-        tokio::spawn(address.run(stop.clone()));
+        tasks::spawn(address.run(stop.clone()));
         let joined_by = self.host.identity.peers.iter();
         let joined_by = joined_by.map(|peer| PeerAddress { node: peer.node, host: peer.host.clone(), port: peer.port });
-        tokio::spawn(mesh::run(self.mesh.clone(), self.reachability.clone(), joined_by.collect(), stop.clone()));
-        tokio::spawn(self.reachability.clone().run(
+        tasks::spawn(mesh::run(self.mesh.clone(), self.reachability.clone(), joined_by.collect(), stop.clone()));
+        tasks::spawn(self.reachability.clone().run(
             self.consensus.clone(),
             self.peers.clone(),
             self.lines.clone(),
             stop.clone(),
         ));
-        tokio::spawn(own_directory::follow(self.consensus.clone(), self.lines.clone(), stop.clone()));
-        tokio::spawn(self.lines.clone().run(stop.clone()));
+        tasks::spawn(own_directory::follow(self.consensus.clone(), self.lines.clone(), stop.clone()));
+        tasks::spawn(self.lines.clone().run(stop.clone()));
     }
 
     /// Starts the tasks that record node keys, adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
     pub fn start_controller_tasks(&self, stop: &Stop) {
-        tokio::spawn(controller::record_format::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
-        tokio::spawn(controller::node_keys::run(
+        tasks::spawn(controller::record_format::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
+        tasks::spawn(controller::node_keys::run(
             self.consensus.clone(),
             self.controller.clone(),
             self.peers.clone(),
             stop.clone(),
         ));
-        tokio::spawn(raft_membership::run(
+        tasks::spawn(raft_membership::run(
             self.consensus.clone(),
             self.peers.clone(),
             self.lines.clone(),
             stop.clone(),
         ));
         let (handle, clock) = (self.controller.clone(), self.peers.clock().clone());
-        tokio::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
-        tokio::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
+        tasks::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
+        tasks::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
     }
 
     /// Starts the tasks for the audit, webhooks, node drains, restore drills, the rotation of CAs, backups and rollbacks.
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
         self.audit.start(stop);
         let sender = backend.webhook_sender.clone();
-        tokio::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
-        tokio::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
-        tokio::spawn(backend.clone().run_sources(stop.clone()));
-        tokio::spawn(backend.clone().drain(stop.clone()));
-        tokio::spawn(backend.clone().run_extra_standbys(stop.clone()));
-        tokio::spawn(backend.clone().run_prewarm(stop.clone()));
-        tokio::spawn(backend.clone().run_rebalancing(stop.clone()));
-        tokio::spawn(backend.clone().run_links(stop.clone()));
-        tokio::spawn(backend.clone().run_wakes(stop.clone()));
-        tokio::spawn(backend.clone().run_home_regions(stop.clone()));
-        tokio::spawn(backend.clone().run_minor_upgrades(stop.clone()));
-        tokio::spawn(backend.clone().keep_postgres_copies(stop.clone()));
-        tokio::spawn(backend.clone().run_drills(stop.clone()));
-        tokio::spawn(backend.clone().run_autoscaling(stop.clone()));
-        tokio::spawn(backend.clone().run_ca_schedule(stop.clone()));
-        tokio::spawn(backups::supervise(self.backups.clone(), stop.clone()));
-        tokio::spawn(backend.clone().run_upgrade_forks(stop.clone()));
-        tokio::spawn(backend.run_rollbacks(stop.clone()));
+        tasks::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
+        tasks::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
+        tasks::spawn(backend.clone().run_sources(stop.clone()));
+        tasks::spawn(backend.clone().drain(stop.clone()));
+        tasks::spawn(backend.clone().run_extra_standbys(stop.clone()));
+        tasks::spawn(backend.clone().run_prewarm(stop.clone()));
+        tasks::spawn(backend.clone().run_rebalancing(stop.clone()));
+        tasks::spawn(backend.clone().run_links(stop.clone()));
+        tasks::spawn(backend.clone().run_wakes(stop.clone()));
+        tasks::spawn(backend.clone().run_home_regions(stop.clone()));
+        tasks::spawn(backend.clone().run_minor_upgrades(stop.clone()));
+        tasks::spawn(backend.clone().keep_postgres_copies(stop.clone()));
+        tasks::spawn(backend.clone().run_drills(stop.clone()));
+        tasks::spawn(backend.clone().run_autoscaling(stop.clone()));
+        tasks::spawn(backend.clone().run_ca_schedule(stop.clone()));
+        tasks::spawn(backups::supervise(self.backups.clone(), stop.clone()));
+        tasks::spawn(backend.clone().run_upgrade_forks(stop.clone()));
+        tasks::spawn(backend.run_rollbacks(stop.clone()));
     }
 
     /// Starts the tasks that list the host's software and fetch the record's images.
     pub fn start_software_and_images(&self, stop: &Stop) {
         let (consensus, instances) = (self.consensus.clone(), self.instances.clone());
         let (postgres, images, reports) = (self.host.postgres.clone(), self.images.clone(), self.reports.clone());
-        tokio::spawn(self.software.clone().run(consensus, instances, postgres, images, reports, stop.clone()));
+        tasks::spawn(self.software.clone().run(consensus, instances, postgres, images, reports, stop.clone()));
         let distribution = Distribution {
             images: self.images.clone(),
             consensus: self.consensus.clone(),
@@ -369,7 +370,7 @@ impl<'a> Services<'a> {
             reports: self.reports.clone(),
             notes: self.host.layout.members(),
         };
-        tokio::spawn(distribution.run(stop.clone()));
+        tasks::spawn(distribution.run(stop.clone()));
     }
 
     /// Starts the pools' maintenance, the sampling, and the supervisor that starts a task for each member. Returns the supervisor's task.
@@ -398,8 +399,8 @@ impl<'a> Services<'a> {
             history: self.history.clone(),
             tried_sources: Default::default(),
         };
-        tokio::spawn(self.storage.clone().run(stop.clone()));
-        tokio::spawn(context.egress.clone().run(stop.clone()));
+        tasks::spawn(self.storage.clone().run(stop.clone()));
+        tasks::spawn(context.egress.clone().run(stop.clone()));
         let groups = context.groups.clone();
         let measuring = Measuring {
             usage: self.usage.clone(),
@@ -408,7 +409,7 @@ impl<'a> Services<'a> {
             group_of: Box::new(move |member| Some(groups.of(member).ok()?.path().to_path_buf())),
             peaks_directory: layout.peaks(),
         };
-        tokio::spawn(measuring.run(stop.clone()));
+        tasks::spawn(measuring.run(stop.clone()));
         let divider = Divider {
             consensus: self.consensus.clone(),
             usage: self.usage.watch(),
@@ -417,7 +418,7 @@ impl<'a> Services<'a> {
             groups: context.groups.clone(),
             shares,
         };
-        tokio::spawn(divider.run(stop.clone()));
+        tasks::spawn(divider.run(stop.clone()));
         let sampler = Sampler {
             usage: self.usage.clone(),
             history: self.history.clone(),
@@ -425,15 +426,15 @@ impl<'a> Services<'a> {
             reports: self.reports.clone(),
             gateway: self.gateway.clone(),
         };
-        tokio::spawn(sampler.run(stop.clone()));
-        Ok(tokio::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
+        tasks::spawn(sampler.run(stop.clone()));
+        Ok(tasks::spawn(supervise(Arc::new(context), self.reports.clone(), stop.clone())))
     }
 
     /// Starts the hooks' task, and the one that sends this node's reports to the controller. It consumes `self`, so that from here on only
     /// the running tasks hold handles to the daemon's services.
     pub fn start_reporter(self, session: u64, stop: &Stop) {
         let hooks = Hooks::new(&self.host.config.hooks.directory, self.host.identity.node);
-        tokio::spawn(hooks.clone().run(self.consensus.clone(), self.reports.clone(), stop.clone()));
+        tasks::spawn(hooks.clone().run(self.consensus.clone(), self.reports.clone(), stop.clone()));
         let reporter = Reporter {
             hooks,
             consensus: self.consensus,
@@ -454,6 +455,6 @@ impl<'a> Services<'a> {
             reachability: self.reachability,
             backups: self.backups,
         };
-        tokio::spawn(reporter.run(stop.clone()));
+        tasks::spawn(reporter.run(stop.clone()));
     }
 }

@@ -4,6 +4,7 @@ use crate::controller::{ControllerHandle, GRANT_TIME_MAX};
 use crate::lease::{HeldLease, Leases};
 use crate::network::peers::{Lane, NO_QUORUM, PeerAddress, Peers};
 use crate::network::reachability::Reachability;
+use crate::tasks;
 use http::StatusCode;
 use pgstead_agent::lease::renews_lease;
 use pgstead_types::lease::LeaseGrant;
@@ -81,7 +82,7 @@ impl Delivery {
             };
             self.encoder().on_accepted(sequence);
             if asks() {
-                tokio::spawn(async move { this.take(sent, this.controller.lease(receipt).await) });
+                tasks::spawn(async move { this.take(sent, this.controller.lease(receipt).await) });
             }
             return true;
         }
@@ -90,7 +91,7 @@ impl Delivery {
             // A lease grant waits for the Raft quorum. Send in the background, so that the next report is not delayed.
             request.path.push_str("?lease=true");
             request.limit += GRANT_TIME_MAX;
-            tokio::spawn(async move {
+            tasks::spawn(async move {
                 let answer = this.post(request).await;
                 this.take(sent, answer.as_ref().and_then(|body| serde_json::from_slice(body).ok()));
                 if answer.is_none() {
@@ -104,7 +105,7 @@ impl Delivery {
         }
         // A promise must not wait for the answer to the report before it. The controller ignores a report that a later one has overtaken.
         let permit = self.in_flight.clone().acquire_owned().await;
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             if this.post(request).await.is_none() {
                 this.retry().await;
             }

@@ -7,6 +7,7 @@ use crate::images::installation::{self, Files};
 use crate::member::settings_check::memory_of_host;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::software::SoftwareSeen;
@@ -65,7 +66,7 @@ impl Software {
         let mut news = images.watch_news();
         loop {
             let installed = postgres.clone();
-            let mut seen = tokio::task::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
+            let mut seen = tasks::spawn_blocking(move || list_installed(&installed)).await.unwrap_or_default();
             seen.containers = Some(images.observe().await);
             let record = consensus.record();
             seen.used = self.held().seen.used.clone();

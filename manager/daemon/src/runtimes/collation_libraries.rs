@@ -1,5 +1,6 @@
 //! Finds the versions of the libraries with which an installation of Postgres sorts text.
 
+use crate::tasks;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::images::CollationLibraries;
 use std::path::Path;
@@ -14,7 +15,7 @@ pub async fn observe(programs: &PostgresPrograms) -> CollationLibraries {
     let root = programs.image_directory().unwrap_or(Path::new("/")).to_path_buf();
     let server = programs.path_of(Program::Postgres);
     let read = move || icu_of(&pgstead_images::read_in_root(&root, server.to_str()?, PROGRAM_BYTES_MAX).ok()?);
-    CollationLibraries { libc, icu: tokio::task::spawn_blocking(read).await.ok().flatten() }
+    CollationLibraries { libc, icu: tasks::spawn_blocking(read).await.ok().flatten() }
 }
 
 /// A program names the libraries that it is linked with, and ICU's names end in its major version.

@@ -5,6 +5,7 @@ use super::metadata_backups::Contents;
 use super::orphans::orphans;
 use super::snapshots::{due, expired, to_seen};
 use super::{Copying, Seen, Storage, trouble_before_first_check};
+use crate::tasks;
 use pgstead_types::record::Record;
 use pgstead_types::report::PostgresSeen;
 use pgstead_types::storage::{
@@ -122,13 +123,13 @@ impl Storage {
                     if !due.is_empty() && !takes && Tick::now() >= take_from {
                         take_from = Tick::now() + TAKE_AGAIN;
                         let storage = self.clone();
-                        taking = Some(tokio::spawn(async move { storage.take_scheduled(due, now).await }));
+                        taking = Some(tasks::spawn(async move { storage.take_scheduled(due, now).await }));
                     }
                     if !(orphans.is_empty() && expired.is_empty())
                         && clearing.as_ref().is_none_or(JoinHandle::is_finished)
                     {
                         let storage = self.clone();
-                        clearing = Some(tokio::spawn(async move { storage.clear_all(orphans, expired).await }));
+                        clearing = Some(tasks::spawn(async move { storage.clear_all(orphans, expired).await }));
                     }
                     true
                 }

@@ -3,6 +3,7 @@
 
 use crate::error_chain::chain;
 use crate::host::config::Pool;
+use crate::tasks;
 use async_trait::async_trait;
 use pgstead_types::{Bytes, SnapshotId, Tick, VolumeId};
 use pgstead_volumes::{
@@ -58,9 +59,9 @@ impl OpeningDriver {
 
     fn attempt(&self, opening: impl Future<Output = anyhow::Result<Arc<dyn VolumeDriver>>> + Send + 'static) {
         let late = self.clone();
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             // Open the pool in a nested task, so that a panic while opening counts as a failed attempt.
-            let why = match tokio::spawn(opening).await {
+            let why = match tasks::spawn(opening).await {
                 Ok(Ok(opened)) => {
                     tracing::info!(pool = %late.name, "the pool is open");
                     late.opened.get_or_init(|| opened);

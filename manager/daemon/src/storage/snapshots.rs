@@ -2,6 +2,7 @@
 //! running Postgres is copied. Snapshots of a data volume and its WAL volume are kept only if the WAL covers the data.
 
 use super::{Copying, Storage, orphans};
+use crate::tasks;
 use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord, Record};
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::storage::{PoolState, SnapshotSeen, SnapshotWhy, StorageSeen};
@@ -68,7 +69,7 @@ impl Storage {
         let new = NewSnapshot { id, of, why: SnapshotWhy::Rewind, expires };
         // Spawn the work, because the member's task may be cancelled, which would leave half a snapshot.
         let (storage, whose) = (self.clone(), member.id);
-        let taken = tokio::spawn(async move { storage.take_with_matching_wal(new, whose).await });
+        let taken = tasks::spawn(async move { storage.take_with_matching_wal(new, whose).await });
         match taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))?? {
             Snapshotted::Made(snapshot) | Snapshotted::AlreadyThere(snapshot) => {
                 tracing::info!(snapshot = %id, volume = %of, "took a snapshot before a rewind");
@@ -170,7 +171,7 @@ impl Storage {
         let expires = asked.keep_s.map(|keep| WallTime::now().plus(Duration::from_secs(keep)));
         let new = NewSnapshot { id: asked.id, of, why: SnapshotWhy::Asked, expires };
         let storage = self.clone();
-        let taken = tokio::spawn(async move {
+        let taken = tasks::spawn(async move {
             let _turn = storage.copy_turn().await;
             storage.take_at_rest(new, tags).await
         });
@@ -217,7 +218,7 @@ impl Storage {
     /// Takes a snapshot on its own task, so that it completes even if the caller drops the future.
     async fn taken(&self, new: NewSnapshot, member: MemberId) -> Result<SnapshotSeen, SnapshotError> {
         let storage = self.clone();
-        let taken = tokio::spawn(async move {
+        let taken = tasks::spawn(async move {
             let (id, turn) = (new.id, storage.copy_turn().await);
             // If copying the data for this snapshot id has already failed, return that error. A caller that missed the error and repeats
             // its request must not start the copy again.

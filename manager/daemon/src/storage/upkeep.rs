@@ -3,6 +3,7 @@
 use super::Storage;
 use super::key_rotation::{ERRORS_REPORTED_MAX, ROUNDS_MAX, Seen};
 use super::metadata_backups::Contents;
+use crate::tasks;
 use pgstead_types::Tick;
 use pgstead_volumes::BackedUp;
 use tokio::task::JoinHandle;
@@ -12,7 +13,7 @@ impl Storage {
         let runs = task.as_ref().is_some_and(|task| !task.is_finished());
         if !runs && self.state().backups.is_due(&contents, Tick::now()) {
             let storage = self.clone();
-            *task = Some(tokio::spawn(async move { storage.back_up(contents).await }));
+            *task = Some(tasks::spawn(async move { storage.back_up(contents).await }));
         }
     }
 
@@ -36,7 +37,7 @@ impl Storage {
         if !runs && self.state().keys.is_due(Tick::now()) {
             self.state().keys.tried = Some(Tick::now());
             let storage = self.clone();
-            *task = Some(tokio::spawn(async move { storage.maintain_keys().await }));
+            *task = Some(tasks::spawn(async move { storage.maintain_keys().await }));
         }
     }
 

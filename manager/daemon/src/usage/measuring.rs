@@ -6,6 +6,7 @@ use super::host::HostMeter;
 use super::member::{Measured, MemberMeter, Target};
 use super::peaks::Peaks;
 use crate::member_state::instances::Instances;
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::resources::{Averages, Cpus, Figures, HalfHour, MemberUsage, NodeUsage, Peak};
@@ -71,7 +72,7 @@ impl Measuring {
         loop {
             let targets = self.targets(&meters).await;
             // A read in `/proc` can wait for a process that the kernel throttles.
-            let work = tokio::task::spawn_blocking(move || {
+            let work = tasks::spawn_blocking(move || {
                 let began = Tick::now();
                 let round = meters.measure(targets);
                 let took_us = Tick::now().since(began).as_micros();

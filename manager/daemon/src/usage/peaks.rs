@@ -3,6 +3,7 @@
 
 use super::averages::LONG;
 use crate::host::files::ensure_dir;
+use crate::tasks;
 use futures::FutureExt;
 use pgstead_types::resources::{HalfHour, Peak};
 use pgstead_types::{ClusterId, Tick, WallTime};
@@ -93,7 +94,7 @@ impl Peaks {
         }
         self.last = Some((tick, now, wanted.clone()));
         let (directory, unsaved) = (self.directory.clone(), std::mem::take(&mut self.unsaved));
-        self.access = Some(tokio::task::spawn_blocking(move || {
+        self.access = Some(tasks::spawn_blocking(move || {
             let saved = unsaved.into_iter().try_for_each(|(cluster, peak)| save(&directory, cluster, peak));
             if let Err(error) = saved.and(prune(&directory, now)) {
                 tracing::warn!(%error, directory = %directory.display(), "cannot save the peaks; forecasts will lack them");

@@ -1,6 +1,7 @@
 //! Resolves a webhook's host at each attempt, and checks every address. The caller connects only to the returned addresses, so a name
 //! that changes its address after the check gains nothing.
 
+use crate::tasks;
 use futures::StreamExt;
 use pgstead_types::Tick;
 use pgstead_types::record::Record;
@@ -82,7 +83,7 @@ async fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Option<T> {
     let permit = threads.acquire().await.ok()?;
-    let thread = tokio::task::spawn_blocking(move || {
+    let thread = tasks::spawn_blocking(move || {
         let _permit = permit;
         work()
     });

@@ -2,6 +2,7 @@
 
 use super::addresses::Resolver;
 use super::message::Message;
+use crate::tasks;
 use bytes::Bytes;
 use http::{Request, StatusCode, header};
 use http_body_util::Full;
@@ -97,7 +98,7 @@ impl Sender {
             roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
             roots
         };
-        let roots = tokio::task::spawn_blocking(load).await.ok().filter(|roots| !roots.is_empty());
+        let roots = tasks::spawn_blocking(load).await.ok().filter(|roots| !roots.is_empty());
         let roots = roots.ok_or("the controller's host has no CA certificates; install the package ca-certificates")?;
         Ok(held.insert((now, trusting(roots))).1.clone())
     }

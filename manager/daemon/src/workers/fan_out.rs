@@ -3,8 +3,9 @@
 //! A change of a worker's own clusters goes out at once. A broadcast costs one write for each worker, so it waits a moment for more
 //! changes, unless it announces a new leader.
 
+use crate::network::json_body::Json;
 use crate::network::peers::PeerAddress;
-use axum::Json;
+use crate::tasks;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
@@ -61,7 +62,7 @@ impl FanOut {
     pub fn start(consensus: &Consensus<TokioRuntime>, mut stop: watch::Receiver<bool>) -> Self {
         let (waiting, arrivals) = mpsc::channel(WAITING_MAX);
         let running = run(consensus.clone(), arrivals);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             tokio::select! {
                 () = crate::stop_signal::stopped(&mut stop) => {}
                 _ = running => {}
@@ -159,7 +160,7 @@ async fn run(consensus: Consensus<TokioRuntime>, mut arrivals: mpsc::Receiver<Wa
                 if !waiting.is_empty() {
                     let new = std::mem::take(&mut waiting);
                     // Encoding the whole common part would hold up Raft's tasks.
-                    streams = tokio::task::spawn_blocking(move || streams.admit(new, &mark)).await.ok()?;
+                    streams = tasks::spawn_blocking(move || streams.admit(new, &mark)).await.ok()?;
                 }
                 due = Some(streams.broadcast_due());
             }

@@ -9,6 +9,7 @@ use crate::host::identity::NodeIdentity;
 use crate::lease::Leases;
 use crate::network::keepers;
 use crate::network::peers::{PeerAddress, Peers};
+use crate::tasks;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt};
@@ -226,7 +227,7 @@ impl ExcerptTask {
             return Ok(held);
         }
         let mut saved = self.saved.clone();
-        let (next, saved) = tokio::task::spawn_blocking(move || (saved.advance(&held, &updates), saved)).await?;
+        let (next, saved) = tasks::spawn_blocking(move || (saved.advance(&held, &updates), saved)).await?;
         self.saved = saved;
         self.needs_whole = next.as_ref().is_err_and(|error| error.downcast_ref() == Some(&UnusableUpdate::Mismatch));
         next.map(Arc::new).with_context(|| format!("cannot update {}", self.saved.path.display()))

@@ -19,7 +19,7 @@ pub const REFUSED: &str = "refused";
 
 /// A temporary directory that the server's user owns.
 fn server_dir() -> tempfile::TempDir {
-    let dir = tempfile::Builder::new().prefix("gw").tempdir_in("/tmp").unwrap();
+    let dir = tempfile::Builder::new().prefix("gw").tempdir().unwrap();
     give(dir.path(), 0o700);
     dir
 }

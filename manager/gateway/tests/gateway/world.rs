@@ -137,7 +137,7 @@ impl World {
     }
 
     pub async fn with(certificates: Certificates, adjust: impl FnOnce(&mut GatewayOptions)) -> Self {
-        let dir = tempfile::Builder::new().prefix("gw").tempdir_in("/tmp").unwrap();
+        let dir = tempfile::Builder::new().prefix("gw").tempdir().unwrap();
         let mut options = GatewayOptions::new(dir.path().join("routes.sock"), dir.path().join("state"));
         adjust(&mut options);
         std::fs::write(dir.path().join("ca.pem"), &certificates.ca_pem).unwrap();

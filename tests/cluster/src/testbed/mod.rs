@@ -111,6 +111,14 @@ impl Testbed {
         Ok(bed)
     }
 
+    /// Starts nodes of another `pgstead` binary than the one under test.
+    pub async fn start_of(binary: &Path, setup: Setup) -> anyhow::Result<Self> {
+        let mut bed = Self::prepare(Place::fresh(setup.nodes)?, setup)?;
+        bed.use_binary(binary);
+        bed.found_and_join().await?;
+        Ok(bed)
+    }
+
     /// Starts all nodes of a prepared testbed, and waits until they have joined.
     pub async fn found_and_join(&mut self) -> anyhow::Result<()> {
         self.found().await?;
@@ -288,12 +296,6 @@ impl Testbed {
     pub async fn pgstead_with(&self, args: &[&str], input: &str) -> anyhow::Result<Said> {
         let profile = self.profile().display().to_string();
         command::run_with(&self.binary, args, &[("PGSTEAD_PROFILE", &profile)], input).await
-    }
-
-    /// Runs `pgstead` with the operator's profile, and calls `line` for each line of output as it is printed.
-    pub async fn pgstead_showing(&self, args: &[&str], line: impl FnMut(&str)) -> anyhow::Result<Option<i32>> {
-        let profile = self.profile().display().to_string();
-        command::run_showing(&self.binary, args, &[("PGSTEAD_PROFILE", &profile)], line).await
     }
 
     /// Runs `pgstead` as a node's user.

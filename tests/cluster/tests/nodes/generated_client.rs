@@ -14,7 +14,7 @@ async fn a_generated_python_client_tours_the_api() -> anyhow::Result<()> {
     let in_bed = |name: &str| bed.folder().join(name).display().to_string();
     // Turn off the generator's default hooks, which only format the generated code.
     std::fs::write(in_bed("generator.json"), r#"{"post_hooks": []}"#)?;
-    std::fs::write(in_bed("openapi.json"), pgstead_api::openapi::text())?;
+    std::fs::write(in_bed("openapi.json"), pgstead_api::openapi::TEXT)?;
     let (description, config, package) = (in_bed("openapi.json"), in_bed("generator.json"), in_bed("generated"));
     let generate = ["-m", "openapi_python_client", "generate", "--meta", "none", "--fail-on-warning"];
     let paths = ["--path", &description, "--config", &config, "--output-path", &package];

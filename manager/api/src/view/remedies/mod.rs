@@ -1,9 +1,9 @@
 //! The title and the remedy of each finding, from `table.txt`, with the names of the finding's subjects filled in.
 
+use crate::schema::ToSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
-use utoipa::ToSchema;
 
 /// What an operator can do about a finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -1,5 +1,6 @@
 //! The answer of `GET /v1/status`: everything that a status page needs, in one piece of bounded size.
 
+use crate::schema::ToSchema;
 use crate::view::{
     FindingView, Health, NodeRef, NodeServiceView, PoolView, ProtectionView, RegionLineView, Role, RpoState,
 };
@@ -7,7 +8,6 @@ use pgstead_types::record::EpochReason;
 use pgstead_types::survival::LossEffect;
 use pgstead_types::{ClusterId, Epoch, MemberId, NodeId};
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
 
 /// The state of the deployment, as far as the token's scope reaches.
 ///

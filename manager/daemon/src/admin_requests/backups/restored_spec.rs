@@ -28,7 +28,7 @@ pub fn newest_spec(live: Option<&ClusterRecord>, stored: Option<Value>, catalog:
 }
 
 pub fn parse(spec: Value) -> Result<ClusterSpec, Rejected> {
-    serde_json::from_value(spec).map_err(|why| Rejected::Conflict {
+    pgstead_types::json::from_value(&spec).map_err(|why| Rejected::Conflict {
         why: format!("this backup was taken by a newer pgstead ({why}); upgrade pgstead"),
     })
 }

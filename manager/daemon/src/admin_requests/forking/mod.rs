@@ -7,6 +7,7 @@ mod seeds;
 use super::in_progress::forks::{Begun, FORK_TIME_MAX};
 use super::node_backend::{NODES_AGAIN, NodeBackend, internal, node_of};
 use crate::storage::SnapshotRequest;
+use crate::tasks;
 use futures::FutureExt;
 use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};
 use pgstead_core::{PlacementRequest, place};
@@ -168,7 +169,7 @@ impl NodeBackend {
         };
         // Spawn the work, so that it continues if the client disconnects. A snapshot may be a long copy.
         let make = pgstead_api::audit::context::carried(make);
-        let begun = async { tokio::spawn(make).await.map_err(internal).and_then(|recorded| recorded) };
+        let begun = async { tasks::spawn(make).await.map_err(internal).and_then(|recorded| recorded) };
         match id {
             Some(id) => self.outcome(id, &name, self.forks.first(id, begun.boxed().shared())).await,
             None => begun.await,

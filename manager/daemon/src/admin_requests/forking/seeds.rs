@@ -4,6 +4,7 @@
 use crate::admin_requests::in_progress::forks::FORK_TIME_MAX;
 use crate::admin_requests::node_backend::{NODES_AGAIN, NodeBackend};
 use crate::storage::SnapshotRequest;
+use crate::tasks;
 use futures::future::join_all;
 use pgstead_api::backend::Rejected;
 use pgstead_core::Observed;
@@ -117,7 +118,7 @@ impl NodeBackend {
     /// Removes a seed whose request timed out but that may still appear. Repeating the request returns the same snapshot.
     fn discard_late(&self, node: NodeId, asked: SnapshotRequest) {
         let (backend, begun) = (self.clone(), Tick::now());
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             while Tick::now().since(begun) < LATE_MAX {
                 match backend.ask_snapshot(node, asked).await {
                     Err(Rejected::Unknown { .. }) => tokio::time::sleep(NODES_AGAIN).await,

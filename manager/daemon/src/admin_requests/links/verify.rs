@@ -3,6 +3,7 @@
 use super::on_member::Asked;
 use super::sides::Route;
 use crate::admin_requests::node_backend::NodeBackend;
+use crate::tasks;
 use pgstead_api::links::{DifferingTableView, Verifiable, VerificationView};
 use pgstead_replication::link::{Compared, LinkError, Sides, Table, tables_of_server};
 use pgstead_types::links::{Link, LinkChange, Purpose};
@@ -38,7 +39,7 @@ impl NodeBackend {
             all.insert(key, running.clone().unwrap_or_else(|| new.clone()));
         });
         running.unwrap_or_else(|| {
-            tokio::spawn(
+            tasks::spawn(
                 Verification { backend: self.clone(), key, begun: Tick::now(), view: new.clone() }.run(subject),
             );
             new

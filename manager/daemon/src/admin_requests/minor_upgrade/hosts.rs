@@ -2,6 +2,7 @@
 
 use crate::admin_requests::node_backend::{NodeBackend, internal};
 use crate::error_chain::chain;
+use crate::tasks;
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::Record;
 use pgstead_types::{MemberId, NodeId};
@@ -37,7 +38,7 @@ impl NodeBackend {
         match question {
             Question::Versions { major } => {
                 let kept = self.kept_postgres.clone();
-                tokio::task::spawn_blocking(move || json!(kept.versions(major))).await.map_err(|error| chain(&error))
+                tasks::spawn_blocking(move || json!(kept.versions(major))).await.map_err(|error| chain(&error))
             }
             Question::Check(member) => match self.instances.get(member)?.check_version_fits().await {
                 Ok(warnings) => Ok(json!(warnings)),
@@ -59,7 +60,7 @@ impl NodeBackend {
             let (used, copied) = (majors(&record), majors(&record));
             let copy =
                 move || copied.iter().map(|major| kept.ensure_copy(*major, &needed).err()).fold(None, Option::or);
-            let failure = tokio::task::spawn_blocking(copy).await.ok().flatten().map(|why| format!("{why:#}"));
+            let failure = tasks::spawn_blocking(copy).await.ok().flatten().map(|why| format!("{why:#}"));
             if let Some(error) = failure.as_ref().filter(|_| failure != last_failure) {
                 tracing::warn!(%error, "cannot keep a copy of Postgres, so a minor upgrade could not be undone");
             }

@@ -3,6 +3,7 @@
 use super::hosts::Question;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::node_backend::{NodeBackend, node_of};
+use crate::tasks;
 use pgstead_api::backend::{ForkAsked, ForkOf, Rejected};
 use pgstead_core::{MinorStep, decide_minor};
 use pgstead_types::record::minor_version::{MinorChange, MinorUpgrade};
@@ -35,7 +36,7 @@ impl NodeBackend {
                 let Some(step) = decide_minor(&record, cluster, &view.observed, &self.policy) else { continue };
                 // A fork may be a long copy, which must not hold up other clusters.
                 busy.entry(cluster.id)
-                    .or_insert_with(|| tokio::spawn(self.clone().take_minor_step(cluster.clone(), step)));
+                    .or_insert_with(|| tasks::spawn(self.clone().take_minor_step(cluster.clone(), step)));
             }
         }
     }

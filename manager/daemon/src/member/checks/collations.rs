@@ -1,6 +1,7 @@
 //! Checks periodically on every member that the host's collation versions (glibc, ICU) match those that built the indexes.
 
 use crate::member::is_steady;
+use crate::tasks;
 use pgstead_replication::instance::CollationScan;
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::MemberReport;
@@ -47,7 +48,7 @@ impl CollationWatch {
         }
         let instance = Arc::clone(instance);
         self.checked_at = Some(now);
-        self.check = Some(tokio::spawn(async move { instance.changed_collations(scan).await }));
+        self.check = Some(tasks::spawn(async move { instance.changed_collations(scan).await }));
     }
 
     pub fn finding(&self, member: &str) -> Option<Finding> {

@@ -2,6 +2,7 @@
 //! loop, a hung Postgres, checksum failures, and storage that accepts no writes.
 
 use crate::member_state::durable_notes::Notes;
+use crate::tasks;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
@@ -240,7 +241,7 @@ impl UpstreamWalCheck {
         {
             let instance = Arc::clone(instance);
             self.asked = Some(now);
-            self.question = Some(tokio::spawn(async move { instance.stream_refusal(&source, position).await }));
+            self.question = Some(tasks::spawn(async move { instance.stream_refusal(&source, position).await }));
         }
     }
 }
@@ -265,7 +266,7 @@ impl Storage {
             None if self.last.is_none_or(|at| now.since(at) >= STORAGE_EVERY) => {
                 let instance = instance.clone();
                 // Write in a background task, so that a hanging write cannot block the member's task.
-                self.check = Some((tokio::spawn(async move { instance.check_storage().await }), now));
+                self.check = Some((tasks::spawn(async move { instance.check_storage().await }), now));
             }
             Some((_, begun)) if now.since(*begun) >= STORAGE_STUCK => {
                 let why = "a write does not return; is the device suspended (`dmsetup info`), or does its disk hang?"

@@ -1,6 +1,7 @@
 //! Checks on the leader that an application can log in. pgstead's own sessions use another database and ignore the settings
 //! that can break a login, so the probe would not notice.
 
+use crate::tasks;
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LoginResult;
 use pgstead_types::record::ClusterRecord;
@@ -83,7 +84,7 @@ impl LoginWatch {
         let tries_owner = admits_owner(&cluster.spec, &host)
             && !password.expose().is_empty()
             && self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let as_owner =
                 if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
             match as_owner {

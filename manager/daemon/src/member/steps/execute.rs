@@ -107,7 +107,8 @@ impl Executor<'_> {
     pub async fn execute(&mut self, action: &Action) -> Result<(), ExecuteError> {
         let step = action.step();
         self.pass(When::Before, step);
-        self.run(action).await?;
+        // Every member's task would otherwise hold room for the largest step, also at rest.
+        Box::pin(self.run(action)).await?;
         let last = if matches!(action, Action::Promote { .. }) { Step::Promote } else { step };
         self.pass(When::After, last);
         Ok(())

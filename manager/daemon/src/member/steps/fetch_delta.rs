@@ -3,12 +3,12 @@
 use super::execute::Executor;
 use crate::member_state::instances::Instances;
 use crate::network::peers::{Lane, PeerAddress};
+use crate::tasks::spawn_blocking;
 use anyhow::{Context, ensure};
 use pgstead_types::{Bytes, ClusterId, MemberId};
 use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::time::Duration;
-use tokio::task::spawn_blocking;
 
 pub const PATH: &str = "/internal/delta";
 /// The delta of a few thousand tables fits into one part.

@@ -4,6 +4,7 @@
 use super::execute::Executor;
 use crate::member_state::instances::Instances;
 use crate::network::peers::{Lane, PeerAddress};
+use crate::tasks;
 use http::StatusCode;
 use pgstead_replication::instance::{StartOffer, TimelineStart};
 use pgstead_types::record::{Leadership, Record};
@@ -39,7 +40,7 @@ impl Executor<'_> {
         }
         for to in self.cluster.members.keys().filter_map(|other| self.far_node_of(*other)) {
             let peers = self.context.peers.clone();
-            tokio::spawn(async move { peers.ping(&to, Lane::Wal).await });
+            tasks::spawn(async move { peers.ping(&to, Lane::Wal).await });
         }
     }
 

@@ -2,6 +2,7 @@
 
 use crate::member::context::NodeContext;
 use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::tasks;
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::followers::{FollowersSeen, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
@@ -66,7 +67,7 @@ impl FollowerWatch {
             self.began = Some((now, names));
             // The usual follower of a standby cluster is its own source, which connects only after the promotion.
             let released = cluster.source().and(seen.as_standby()).map(|standby| standby.replayed).unwrap_or_default();
-            self.round = Some(tokio::spawn(tend(context.clone(), instance.clone(), cluster.clone(), released)));
+            self.round = Some(tasks::spawn(tend(context.clone(), instance.clone(), cluster.clone(), released)));
         }
         if let Some(to) =
             cluster.demoted_to().filter(|_| self.successor_streams && cluster.leadership.head() == Some(seen.member))

@@ -7,6 +7,7 @@ use crate::member::instance_config::{self, SetupError};
 use crate::member::is_steady;
 use crate::member_state::durable_notes::Notes;
 use crate::pki::sha256_hex;
+use crate::tasks;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Consumer;
@@ -228,7 +229,7 @@ impl SlotWatch {
         let of = Upstream { relay: cluster.relay_of(member), ..Upstream::of(leader, cluster.epoch) };
         let source = instance_config::upstream(context, cluster, own, of)?;
         let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
-        self.moving = Some(tokio::spawn(async move {
+        self.moving = Some(tasks::spawn(async move {
             if let Err(error) = instance.sync_slot_copies(&source).await {
                 tracing::warn!(cluster = %name, %member, %error, "cannot maintain its copies of logical slots");
             }

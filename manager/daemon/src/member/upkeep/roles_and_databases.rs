@@ -3,6 +3,7 @@
 
 use super::recreated_objects::Recreated;
 use crate::member::is_steady;
+use crate::tasks;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::objects::ObjectsSeen;
@@ -92,7 +93,7 @@ impl ObjectsWatch {
         let mut passwords = std::mem::take(&mut self.passwords);
         let named = wanted.names();
         let expected = self.recreated.expected(cluster, &named);
-        tokio::spawn(async move {
+        tasks::spawn(async move {
             let mut recreated = Vec::new();
             let seen = instance.ensure_objects(&wanted, &mut passwords, &mut recreated, revision).await;
             recreated.retain(|object| expected.contains(object));

@@ -4,6 +4,7 @@
 use crate::error_chain::chain;
 use crate::stop_signal::stopped;
 use crate::storage::Pools;
+use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::autoscale::Trend;
 use pgstead_types::record::MemberRecord;
@@ -269,7 +270,7 @@ type Measuring = Option<JoinHandle<std::io::Result<StatVfs>>>;
 async fn measured(path: PathBuf, measuring: &mut Measuring) -> Option<Bytes> {
     let mut asked = match measuring.take() {
         Some(asked) => asked,
-        None => tokio::task::spawn_blocking(move || pgstead_nofollow::statvfs(&path)),
+        None => tasks::spawn_blocking(move || pgstead_nofollow::statvfs(&path)),
     };
     let Ok(answer) = tokio::time::timeout(LOOK, &mut asked).await else {
         *measuring = Some(asked);

@@ -3,10 +3,11 @@
 use super::handle::LineWatch;
 use super::messages::{DIRECTORY_PATH, PING_BYTES_MAX, PING_PATH, Ping};
 use crate::network::callers::{Caller, nodes_and_edges};
+use crate::network::json_body::Json;
 use axum::extract::{DefaultBodyLimit, State};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use axum::{Extension, Json, Router};
+use axum::{Extension, Router};
 use pgstead_types::Tick;
 
 impl LineWatch {

@@ -8,6 +8,7 @@ use super::wireguard::{self, DeviceChanges};
 use crate::error_chain::chain;
 use crate::host::command::{self, ToolError};
 use crate::host::files;
+use crate::tasks;
 use futures::future::OptionFuture;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::Record;
@@ -133,7 +134,7 @@ impl Egress {
         if loaded.saved != loaded.known {
             let (file, known) = (self.file.clone(), loaded.known.clone());
             // The next load tries again after a failure.
-            if let Ok(Ok(())) = tokio::task::spawn_blocking(move || files::write_json(&file, &known)).await {
+            if let Ok(Ok(())) = tasks::spawn_blocking(move || files::write_json(&file, &known)).await {
                 loaded.saved = loaded.known.clone();
             }
         }

@@ -1,5 +1,6 @@
 //! Tests `pgstead drill` through `ci/drill.sh`, as a CI pipeline runs it. This file has the helpers that those tests share.
 
+mod demo;
 mod distant_regions;
 mod existing_cluster;
 mod failed_expectations;

@@ -1,0 +1,32 @@
+//! Checks what the demo needs before it starts a node: Postgres and disk space.
+
+use crate::stage::versions;
+use anyhow::{Context, ensure};
+use std::path::{Path, PathBuf};
+
+/// Two clusters of three members with their WAL take less than half of it. The demo must not fill the disk for other programs.
+const DISK_FREE_GB: u64 = 2;
+
+pub fn check_postgres(postgres_bin: &[PathBuf]) -> Result<(), String> {
+    match postgres_bin.iter().find(|directory| !directory.join("postgres").is_file()) {
+        Some(directory) => {
+            Err(format!("{} has no program postgres; --postgres-bin expects the bin directory of a server", directory.display()))
+        }
+        None if postgres_bin.is_empty() && versions::count_packaged() == 0 => {
+            Err("there is no Postgres server under /usr/lib/postgresql; install the package postgresql, or name a bin directory \
+                 with --postgres-bin".to_string())
+        }
+        None => Ok(()),
+    }
+}
+
+pub fn check_disk(directory: &Path) -> anyhow::Result<()> {
+    let within = directory.parent().unwrap_or(directory).display();
+    let disk = rustix::fs::statvfs(directory).with_context(|| format!("cannot read the free space of {within}"))?;
+    let free_mb = disk.f_bavail * disk.f_frsize / 1024 / 1024;
+    ensure!(
+        free_mb / 1024 >= DISK_FREE_GB,
+        "{within} has {free_mb} MB free, and the demo needs {DISK_FREE_GB} GB; free some space, or set TMPDIR to another directory"
+    );
+    Ok(())
+}

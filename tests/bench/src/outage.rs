@@ -1,0 +1,221 @@
+//! Injects one fault under a load of writers, and measures how long their writes stop. The benchmarks do this in turn to a pgstead cluster
+//! and to a plain pair of Postgres servers.
+
+use anyhow::{Context, bail};
+use pgstead_api::SwitchoverBody;
+use pgstead_cluster_tests::Reference;
+use pgstead_cluster_tests::Testbed;
+use pgstead_cluster_tests::{Load, Writers, Written, check};
+use pgstead_drills::load::Target;
+use pgstead_types::Tick;
+use serde::Serialize;
+use std::fmt;
+use std::time::Duration;
+
+pub const CLUSTER: &str = "app";
+pub const PATIENCE: Duration = Duration::from_secs(120);
+/// How long the clients write before the fault (`BEFORE`) and after they have recovered (`AFTER`).
+pub const BEFORE: Duration = Duration::from_millis(1000);
+const AFTER: Duration = Duration::from_millis(300);
+/// Number of acknowledged writes that shows that clients have resumed after a fault.
+const ENOUGH: usize = 100;
+/// How many times the benchmark tries to inject a fault while the controller runs on the leader's node. One try may not suffice, because
+/// the controller moves away from that node automatically.
+pub const ATTEMPTS: usize = 10;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Fault {
+    PostmasterKilled,
+    NodeKilled,
+    /// The leader's node is killed while it also runs the controller, which leads Raft.
+    ControllerNodeKilled,
+    /// Every process of the leader's node gets SIGSTOP, so its connections stay open but never answer.
+    NodeFrozen,
+    Switchover,
+}
+
+impl Fault {
+    pub const ALL: [Fault; 5] =
+        [Fault::PostmasterKilled, Fault::NodeKilled, Fault::ControllerNodeKilled, Fault::NodeFrozen, Fault::Switchover];
+
+    /// Parses a fault by the name that it has in the JSON report.
+    pub fn parse(name: &str) -> anyhow::Result<Fault> {
+        let faults = || Fault::ALL.iter().map(|fault| serde_json::to_value(fault).unwrap_or_default());
+        let at = faults().position(|known| known == name);
+        at.and_then(|at| Fault::ALL.get(at).copied()).with_context(|| {
+            let known: Vec<String> = faults().filter_map(|known| known.as_str().map(str::to_string)).collect();
+            format!("FAULTS names {name:?}; known are {}", known.join(","))
+        })
+    }
+}
+
+impl fmt::Display for Fault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(match self {
+            Fault::PostmasterKilled => "postmaster killed",
+            Fault::NodeKilled => "whole node killed",
+            Fault::ControllerNodeKilled => "controller's node",
+            Fault::NodeFrozen => "whole node frozen",
+            Fault::Switchover => "switchover",
+        })
+    }
+}
+
+/// The writers' view of one fault.
+#[derive(Clone, Copy, Debug)]
+pub struct Outage {
+    /// The longest time in which no client had a write acknowledged.
+    pub gap: Duration,
+    /// The longest time that any single client went without an acknowledged write.
+    pub client_gap: Duration,
+    pub acknowledged: usize,
+    pub lost: usize,
+    /// Failed statements, summed over all clients.
+    pub failures: usize,
+}
+
+/// Returns the node of the cluster's leader, and whether the controller runs on that node too.
+async fn leader_and_controller(bed: &Testbed) -> anyhow::Result<(usize, bool)> {
+    let leader = bed.leader_node(CLUSTER).await?;
+    let name = &bed.node(leader).name;
+    Ok((leader, bed.client()?.nodes().await?.iter().any(|node| node.controller && node.name == *name)))
+}
+
+/// Prepares a fault. If the fault is to kill both the leader and the controller, moves the leader to the controller's node. For any other
+/// fault, waits until the controller has left the leader's node.
+async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
+    bed.wait_healthy(CLUSTER, PATIENCE).await?;
+    match fault {
+        Fault::ControllerNodeKilled => {
+            let controller = bed.client()?.nodes().await?.into_iter().find(|node| node.controller);
+            let controller = controller.context("no node is the controller")?.name;
+            let (leader, there) = leader_and_controller(bed).await?;
+            if !there {
+                let members = bed.client()?.cluster_members(CLUSTER).await?;
+                let target = members.iter().find(|member| member.node.name == controller).context("no member there")?;
+                bed.client()?
+                    .switchover(CLUSTER, &SwitchoverBody { to: Some(target.name.clone()), ..Default::default() }, None)
+                    .await?;
+                bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
+                bed.wait_healthy(CLUSTER, PATIENCE).await?;
+            }
+            Ok(())
+        }
+        _ => {
+            let away = async || match leader_and_controller(bed).await {
+                Ok((_, false)) => Ok(()),
+                Ok((_, true)) => Err("the controller is on the leader's node".to_string()),
+                Err(error) => Err(format!("{error:#}")),
+            };
+            bed.wait_for("the controller leaves the leader's node", PATIENCE, away).await
+        }
+    }
+}
+
+/// Injects one fault into the pgstead cluster and measures the outage. Returns `None` if the controller was on the wrong node for this
+/// fault in every attempt. That can happen because the controller moves away from a leader's node as soon as it can.
+pub async fn measure_pgstead(
+    bed: &mut Testbed,
+    fault: Fault,
+    load: Load,
+    first_id: i64,
+) -> anyhow::Result<Option<Outage>> {
+    for attempt in 0..ATTEMPTS {
+        arrange(bed, fault).await?;
+        let target = bed.read_write(CLUSTER).await?;
+        let writers = warm_up(&target, load, first_id + (attempt * 10_000) as i64).await?;
+        let (leader, controller_there) = leader_and_controller(bed).await?;
+        if controller_there != (fault == Fault::ControllerNodeKilled) {
+            writers.stop().await;
+            continue;
+        }
+        let postmaster = bed.postmaster(CLUSTER, leader).await?;
+        let at = Tick::now();
+        match fault {
+            Fault::PostmasterKilled => {
+                if !postmaster.signal(rustix::process::Signal::KILL) {
+                    bail!("{postmaster} had ended by itself");
+                }
+            }
+            Fault::NodeKilled | Fault::ControllerNodeKilled => {
+                bed.kill_node(leader)?;
+            }
+            Fault::NodeFrozen => {
+                bed.freeze_node(leader);
+            }
+            Fault::Switchover => {
+                bed.client()?.switchover(CLUSTER, &SwitchoverBody::default(), None).await?;
+            }
+        }
+        bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
+        if fault == Fault::NodeFrozen {
+            // Clients of the frozen node's gateway hang until the thaw. Clients of the other gateways must resume before that.
+            let since = Tick::now();
+            let gone_on = async || match writers.acknowledged_since(since) {
+                0..ENOUGH => Err("they do not".to_string()),
+                _ => Ok(()),
+            };
+            bed.wait_for("clients of the other gateways write", PATIENCE, gone_on).await?;
+            bed.thaw_node(leader);
+        }
+        let written = wind_down(writers).await;
+        if matches!(fault, Fault::NodeKilled | Fault::ControllerNodeKilled) {
+            bed.start_daemon(leader)?;
+        }
+        return judge(&target, &written?, at).await.map(Some);
+    }
+    Ok(None)
+}
+
+/// Injects the same fault into the plain pair, and rebuilds its standby afterwards.
+pub async fn measure_reference(
+    reference: &mut Reference,
+    fault: Fault,
+    load: Load,
+    first_id: i64,
+) -> anyhow::Result<Outage> {
+    let target = reference.read_write();
+    let writers = warm_up(&target, load, first_id).await?;
+    let standby = reference.standby_session().await?;
+    let at = Tick::now();
+    match fault {
+        Fault::PostmasterKilled => reference.kill_postmaster_and_promote(&standby).await?,
+        // In the baseline, a plain Postgres pair, the primary is killed instead of frozen. The promotion would be just as quick after a
+        // freeze, but the clients would not notice that the primary is frozen.
+        Fault::NodeKilled | Fault::ControllerNodeKilled | Fault::NodeFrozen => {
+            reference.kill_all_and_promote(&standby).await?;
+        }
+        Fault::Switchover => reference.switch_over(&standby).await?,
+    }
+    let written = wind_down(writers).await?;
+    let result = judge(&target, &written, at).await;
+    reference.rebuild_standby().await?;
+    result
+}
+
+/// Starts the writers, and returns them after each has written for a while.
+pub async fn warm_up(target: &Target, load: Load, first_id: i64) -> anyhow::Result<Writers> {
+    let writers = Writers::start_at(target, load, first_id).await?;
+    writers.all_write_again(Tick::now(), PATIENCE).await?;
+    tokio::time::sleep(BEFORE).await;
+    Ok(writers)
+}
+
+/// Waits until every writer has resumed, and then stops the writers.
+pub async fn wind_down(writers: Writers) -> anyhow::Result<Written> {
+    writers.all_write_again(Tick::now(), PATIENCE).await?;
+    tokio::time::sleep(AFTER).await;
+    Ok(writers.stop().await)
+}
+
+async fn judge(target: &Target, written: &Written, at: Tick) -> anyhow::Result<Outage> {
+    let checked = check(target, &written.acknowledged).await?;
+    Ok(Outage {
+        gap: written.longest_gap(at).length,
+        client_gap: written.longest_gap_of_a_client(at).length,
+        acknowledged: checked.acknowledged,
+        lost: checked.lost.len(),
+        failures: written.failures,
+    })
+}

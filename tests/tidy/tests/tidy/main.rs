@@ -1,0 +1,9 @@
+//! Checks of the repository itself, one file per subject.
+
+mod arrows;
+mod documents;
+mod findings;
+mod layers;
+mod links;
+mod postgres_programs;
+mod sources;
