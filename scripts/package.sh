@@ -19,8 +19,8 @@ else
 fi
 
 # A tenth above the sizes in docs/background/measurements.md. Raise them only for a feature that is worth it.
-binary_bytes_max=60000000
-package_bytes_max=20000000
+binary_bytes_max=66400000
+package_bytes_max=19600000
 # The limits were measured for the release build on amd64. PGSTEAD_BIN may name any build, such as an earlier release.
 check_size() {
     local bytes

@@ -49,7 +49,7 @@ pub struct DemoArgs {
     /// End the nodes after the last step, also in a terminal
     #[arg(long)]
     pub no_keep: bool,
-    /// The directory with Postgres' programs [default: those under /usr/lib/postgresql]
+    /// The directory with Postgres' programs [default: the newest version under /usr/lib/postgresql]
     #[arg(long, value_name = "DIRECTORY")]
     pub postgres_bin: Vec<PathBuf>,
 }

@@ -7,10 +7,11 @@ use std::path::{Path, PathBuf};
 /// Two clusters of three members with their WAL take less than half of it. The demo must not fill the disk for other programs.
 const DISK_FREE_GB: u64 = 2;
 
+/// The first node checks the programs themselves.
 pub fn check_postgres(postgres_bin: &[PathBuf]) -> Result<(), String> {
-    match postgres_bin.iter().find(|directory| !directory.join("postgres").is_file()) {
+    match postgres_bin.iter().find(|directory| !directory.is_dir()) {
         Some(directory) => {
-            Err(format!("{} has no program postgres; --postgres-bin expects the bin directory of a server", directory.display()))
+            Err(format!("{} is no directory; --postgres-bin expects the bin directory of a server", directory.display()))
         }
         None if postgres_bin.is_empty() && versions::count_packaged() == 0 => {
             Err("there is no Postgres server under /usr/lib/postgresql; install the package postgresql, or name a bin directory \

@@ -121,13 +121,29 @@ impl Drop for Daemon {
     }
 }
 
+/// A gateway's temporary directory.
+pub struct Directory(tempfile::TempDir);
+
+impl Directory {
+    pub fn path(&self) -> &std::path::Path {
+        self.0.path()
+    }
+}
+
+impl Drop for Directory {
+    /// A thread of the gateway may still save the routes, and its new file makes one removal fail. Each save creates one file.
+    fn drop(&mut self) {
+        let _ = (0..10).find(|_| std::fs::remove_dir_all(self.path()).is_ok());
+    }
+}
+
 /// One gateway with one cluster named `app`.
 pub struct World {
     pub gateway: Option<Gateway>,
     pub daemon: Option<Daemon>,
     pub certificates: Certificates,
     pub routes: Routes,
-    pub dir: tempfile::TempDir,
+    pub dir: Directory,
     pub options: GatewayOptions,
 }
 
@@ -137,7 +153,7 @@ impl World {
     }
 
     pub async fn with(certificates: Certificates, adjust: impl FnOnce(&mut GatewayOptions)) -> Self {
-        let dir = tempfile::Builder::new().prefix("gw").tempdir().unwrap();
+        let dir = Directory(tempfile::Builder::new().prefix("gw").tempdir().unwrap());
         let mut options = GatewayOptions::new(dir.path().join("routes.sock"), dir.path().join("state"));
         adjust(&mut options);
         std::fs::write(dir.path().join("ca.pem"), &certificates.ca_pem).unwrap();

@@ -1,5 +1,6 @@
 //! Nodes of one process for the tests of this crate: a wire between them that can be cut, and commands to propose.
 
+#[expect(dead_code, reason = "the unit tests and the simulation use the rest of it")]
 pub mod medium;
 
 use futures::future::{BoxFuture, FutureExt};

@@ -3,7 +3,7 @@
 mod large_deployments;
 
 use crate::support::medium::{Medium, Survives};
-use crate::support::{Wire, address, found, id, open, options, token};
+use crate::support::{self, Wire, address, found, id, open, options, token};
 use pgstead_consensus::{
     Ballot, Consensus, Flush, InitializeError, LogPolicy, MembershipError, OpenError, ProposeError, RaftAddress,
     RaftCall, RaftReply, RaftRpc, RecoveryError, StoreAt, StoreError, Timing, TokioRuntime, check_lost, inspect,

@@ -94,7 +94,7 @@ async fn a_demo_that_is_interrupted_or_killed_leaves_nothing() -> anyhow::Result
 async fn the_demo_refuses_what_it_cannot_do_before_it_starts_a_node() -> anyhow::Result<()> {
     let binary = pgstead_cluster_tests::pgstead_binary()?;
     for (option, status, remedy) in
-        [("--postgres-bin=/nonexistent", 4, "/nonexistent has no program postgres"), ("--output=json", 2, "drill run")]
+        [("--postgres-bin=/nonexistent", 4, "/nonexistent is no directory"), ("--output=json", 2, "drill run")]
     {
         let said = run(&binary, &["demo", option], &[]).await?;
         ensure!(said.code == Some(status) && said.stderr.contains(remedy) && said.stdout.is_empty(), "{said:?}");
