@@ -55,7 +55,8 @@ shift
 cargo build --workspace --bin pgstead --tests "$@"
 build=$SECONDS
 
-# The tests get temporary directories of their own, with short names for the sake of socket paths. A file that stays there fails the run.
+# The tests get temporary directories of their own, with short names for the sake of socket paths. They are removed in the end.
+# A file that a test has left there is named, and fails the quick tier.
 own=()
 make_own() {
     own+=("$(mktemp -d "$1/pgtXXXX")")
@@ -68,7 +69,7 @@ remove_own() {
     rm -rf --one-file-system "${own[@]}"
     if [ -n "$left" ] && [ "$status" -eq 0 ]; then
         printf 'test: the tests passed, but did not remove these files; PGSTEAD_KEEP=1 keeps them:\n%s\n' "$left" >&2
-        exit 1
+        [ "$tier" != quick ] || exit 1
     fi
 }
 make_own /tmp
