@@ -14,6 +14,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
+# A killed Postgres leaves its shared memory behind. As root, the run gets a /dev/shm and System V memory of its own, which end with it.
+if [ -z "${PGSTEAD_KEEP-}${PGSTEAD_HAS_OWN_MEMORY-}" ] && unshare --mount --ipc mount -t tmpfs tmpfs /dev/shm 2>/dev/null; then
+    export PGSTEAD_HAS_OWN_MEMORY=1
+    exec unshare --mount --ipc --propagation slave sh -c 'mount -t tmpfs tmpfs /dev/shm && exec scripts/test.sh "$@"' sh "$@"
+fi
+
 slow_names=(slow:: drills::library:: newer_postgres)
 mapfile -t wide_names < <(grep -v -e '^#' -e '^$' tests/wide.txt)
 tier=${1-}

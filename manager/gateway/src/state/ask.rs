@@ -197,9 +197,23 @@ pub fn hex_list<'a>(values: impl Iterator<Item = &'a [u8]>) -> String {
     list
 }
 
+/// A plain loop, because a value can have megabytes and the gateway serves no other session meanwhile.
 fn read_hex(hex: &str) -> Option<Vec<u8>> {
-    let digit = |byte: &u8| u8::try_from(char::from(*byte).to_digit(16)?).ok();
-    hex.as_bytes().chunks(2).map(|pair| Some((digit(pair.first()?)? << 4) | digit(pair.get(1)?)?)).collect()
+    let digit = |byte: u8| match byte {
+        b'0'..=b'9' => byte - b'0',
+        b'a'..=b'f' => byte - b'a' + 10,
+        _ => u8::MAX,
+    };
+    let (mut rest, mut bytes) = (hex.as_bytes(), Vec::with_capacity(hex.len() / 2));
+    while let [high, low, tail @ ..] = rest {
+        let (high, low) = (digit(*high), digit(*low));
+        if high | low > 15 {
+            return None;
+        }
+        bytes.push((high << 4) | low);
+        rest = tail;
+    }
+    rest.is_empty().then_some(bytes)
 }
 
 fn read_row(row: &[u8]) -> Option<Row> {

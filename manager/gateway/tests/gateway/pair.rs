@@ -5,17 +5,21 @@
 use crate::own_leaves::{Authority, Connected, OwnLeaves};
 use crate::postgres::{PASSWORD, Postgres};
 use crate::raw::Raw;
-use crate::world::{World, eventually};
+use crate::world::{World, eventually, soon};
 use pgstead_gateway::GatewayOptions;
 use pgstead_types::Epoch;
 use pgstead_types::position::Timeline;
 use pgstead_types::routes::ClusterRoute;
 use pgstead_types::routes::sessions::{Continuity, LeaderPhase, ParkReport, PlannedChange};
 use rustix::process::Signal;
+use std::time::Duration;
 use tokio_postgres::SimpleQueryMessage;
 
 /// Small servers start and stop sooner. Autovacuum would take transaction ids at random moments.
 const SETTINGS: [&str; 3] = ["shared_buffers=16MB", "autovacuum=off", "wal_keep_size=128MB"];
+
+/// Less than the gateway's longest hold, so that the sessions are still held when the next phase begins.
+const PARKING_PATIENCE: Duration = Duration::from_millis(1500);
 
 pub struct Pair {
     pub world: World,
@@ -122,10 +126,24 @@ impl Pair {
             .await;
     }
 
-    /// Returns when all sessions are parked. The gateway holds them for 2 s at most.
+    /// Returns when all sessions are parked. The gateway holds them for 2 s at most, and their probes can take longer on a loaded machine.
+    /// Like the controller, this then goes back to the announcement.
     pub async fn park(&mut self) -> ParkReport {
-        self.set_phase(Some(LeaderPhase::Parking), |_| {}).await;
-        self.until_report("all sessions are parked", |report| report.unparked == 0).await
+        let attempts = async {
+            loop {
+                self.set_phase(Some(LeaderPhase::Parking), |_| {}).await;
+                match self.try_await_parked().await {
+                    Some(report) => return report,
+                    None => self.announce().await,
+                }
+            }
+        };
+        soon("all sessions are parked", attempts).await
+    }
+
+    async fn try_await_parked(&self) -> Option<ParkReport> {
+        let parked = self.until_report("all sessions are parked", |report| report.unparked == 0);
+        tokio::time::timeout(PARKING_PATIENCE, parked).await.ok()
     }
 
     /// Takes the leader out of the routes. If there are listeners, it waits until the gateway has closed its idle backends.
@@ -215,11 +233,20 @@ impl Pair {
 
     /// Waits until every idle session on the leader is probed, as it would be after a second or two without a request.
     pub async fn probe_idle_sessions(&mut self) {
-        self.step += 1;
-        let change = PlannedChange { step: self.step, leader: Some(LeaderPhase::Parking), leaving: Default::default() };
-        self.world.push(|route| route.sessions.change = Some(change)).await;
-        self.until_report("all sessions are probed", |report| report.unparked == 0).await;
-        self.world.push(|route| route.sessions.change = None).await;
+        let attempts = async {
+            loop {
+                self.step += 1;
+                let (step, leader) = (self.step, Some(LeaderPhase::Parking));
+                let change = PlannedChange { step, leader, leaving: Default::default() };
+                self.world.push(|route| route.sessions.change = Some(change)).await;
+                let parked = self.try_await_parked().await;
+                self.world.push(|route| route.sessions.change = None).await;
+                if parked.is_some() {
+                    return;
+                }
+            }
+        };
+        soon("all sessions are probed", attempts).await;
     }
 }
 

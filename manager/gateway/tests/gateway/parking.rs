@@ -54,6 +54,21 @@ async fn parking_holds_requests_and_new_connections_for_two_seconds_if_the_route
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_parking_that_outlasts_the_hold_succeeds_at_a_later_attempt() {
+    let mut pair = Pair::start().await;
+    let mut slow = pair.raw().await;
+    pair.announce().await;
+    slow.say(&[(b'Q', b"select pg_sleep(3)\0")]).await;
+    let is_running = "select count(*) from pg_stat_activity where query = 'select pg_sleep(3)'";
+    eventually("the request runs", async || pair.leader.sql(is_running).await == "1").await;
+    let parked = pair.park().await;
+    assert!(slow.hear_until_ready().await.iter().any(|message| message.kind == b'D'));
+    pair.drain(parked).await;
+    pair.publish(parked).await;
+    assert_eq!(slow.value("select 1").await, "1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_held_request_can_be_cancelled_and_gets_its_backend_before_the_idle_sessions() {
     let mut pair = Pair::start().await;
     let mut idle = Vec::new();

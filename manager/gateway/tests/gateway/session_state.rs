@@ -120,6 +120,15 @@ async fn settings_roles_and_custom_settings_move() {
     assert_eq!(admin.value(users).await, "app clerk replica");
 }
 
+/// A debug build needs a good part of a second for this probe, which would delay the probes of other sessions.
+#[tokio::test(flavor = "multi_thread")]
+async fn state_above_one_mebibyte_ends_the_session() {
+    let mut pair = Pair::start().await;
+    let raw = session_after(&pair, &["select set_config('app.big', repeat('x', 1100000), false) is null"]).await;
+    pair.move_sessions().await;
+    assert_ends(raw, Obstacle::UnknownState, "a large setting").await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn state_that_cannot_be_restored_ends_the_session() {
     let mut pair = Pair::start().await;
@@ -133,7 +142,7 @@ async fn state_that_cannot_be_restored_ends_the_session() {
              create function quiet() returns void language sql security definer as 'set session_replication_role = replica'",
         )
         .await;
-    let cases: [(&[&str], Obstacle); 13] = [
+    let cases: [(&[&str], Obstacle); 12] = [
         (&["create temporary table t ()"], Obstacle::TemporaryObjects),
         (&["create function pg_temp.f() returns int return 1"], Obstacle::TemporaryObjects),
         (&["create type pg_temp.e as enum ()"], Obstacle::TemporaryObjects),
@@ -143,7 +152,6 @@ async fn state_that_cannot_be_restored_ends_the_session() {
         (&["select deal()"], Obstacle::RandomSeed),
         (&["select dblink_connect('')"], Obstacle::RemoteConnection),
         (&["select set_config('app.' || 'k', '1', false)"], Obstacle::ComputedSetting),
-        (&["select set_config('app.big', repeat('x', 1100000), false) is null"], Obstacle::UnknownState),
         (&["prepare p as select date '1/2/2020'", "set datestyle = dmy"], Obstacle::UnknownState),
         (&["set search_path = other", "prepare p as table items", "reset search_path"], Obstacle::UnknownState),
         (&["select quiet()"], Obstacle::RestoreFailed),
