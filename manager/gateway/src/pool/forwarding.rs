@@ -5,9 +5,9 @@ use super::words::is_for_leader;
 use crate::protocol::messages::{each_message, take_text};
 use crate::relay::{Answer, Reply, Tap};
 
-/// Judges the request at the start of `held`. `would_pin` says whether a text may leave state on its backend.
+/// Judges the request at the start of `held`. `needs_leader` judges each text that is not plainly a write.
 /// A standby grants advisory locks that exclude no client of the leader, so any doubt is for the leader.
-pub fn goes_to_leader(held: &[u8], names: &Names, would_pin: impl Fn(&[u8]) -> bool) -> bool {
+pub fn goes_to_leader(held: &[u8], names: &Names, needs_leader: impl Fn(&[u8]) -> bool) -> bool {
     let mut parsed = Vec::new();
     for (kind, mut body) in each_message(held) {
         let (first, second) = (take_text(&mut body).unwrap_or_default(), take_text(&mut body).unwrap_or_default());
@@ -22,7 +22,7 @@ pub fn goes_to_leader(held: &[u8], names: &Names, would_pin: impl Fn(&[u8]) -> b
             b'F' => return true,
             _ => None,
         };
-        if sql.is_some_and(|sql| is_for_leader(sql) || would_pin(sql)) {
+        if sql.is_some_and(|sql| is_for_leader(sql) || needs_leader(sql)) {
             return true;
         }
         if matches!(kind, b'Q' | b'S' | b'H') {
@@ -32,7 +32,8 @@ pub fn goes_to_leader(held: &[u8], names: &Names, would_pin: impl Fn(&[u8]) -> b
     true
 }
 
-/// Takes a recorded request back when a standby refuses it. A standby commits nothing, so the leader runs it for the first time.
+/// Takes a recorded request back when a standby refuses it. A standby commits nothing, and gets no `VOLATILE` routine of a user, so the
+/// request has had no effect.
 pub struct ReplayWrites;
 
 impl Tap for ReplayWrites {

@@ -19,21 +19,24 @@ const OPENING: [(&str, &str); 4] = [
     ("pgstead_role", "RESET ROLE"),
     ("pgstead_sequences", "DISCARD SEQUENCES"),
 ];
+const PLANS: (&str, &str) = ("pgstead_plans", "DISCARD PLANS");
 const COMMIT: (&str, &str) = ("pgstead_commit", "COMMIT");
 
 struct Script {
     prepare: Vec<u8>,
     opening: Vec<u8>,
+    plans: Vec<u8>,
     commit: Vec<u8>,
 }
 
 static SCRIPT: LazyLock<Script> = LazyLock::new(|| {
     let prepare = |name, sql, types| [messages::close_statement(name), messages::parse(name, sql, types)].concat();
     let run = |(name, _)| [messages::bind(name, &[]), messages::execute()].concat();
-    let utilities = OPENING.into_iter().chain([COMMIT]).flat_map(|(name, sql)| prepare(name, sql, &[]));
+    let utilities = OPENING.into_iter().chain([PLANS, COMMIT]).flat_map(|(name, sql)| prepare(name, sql, &[]));
     Script {
         prepare: utilities.chain(prepare(SET, "SELECT pg_catalog.set_config($1, $2, false)", &[TEXT, TEXT])).collect(),
         opening: OPENING.into_iter().flat_map(run).collect(),
+        plans: run(PLANS),
         commit: run(COMMIT),
     }
 });
@@ -43,6 +46,7 @@ pub struct Due {
     pub setup: Arc<Setup>,
     /// Set if the backend has logged in with another `application_name`.
     pub rename_to: Option<Arc<Identity>>,
+    pub discards_plans: bool,
     pub is_prepared: bool,
 }
 
@@ -65,11 +69,12 @@ impl Reset {
             return;
         }
         let prepare = if due.is_prepared { &[][..] } else { &SCRIPT.prepare };
+        let plans = if due.discards_plans { &SCRIPT.plans[..] } else { &[] };
         let (naming, settings) =
             (due.rename_to.as_ref().map(|client| client.naming.as_slice()), due.setup.quick.as_deref());
         let mut commit = RequestId::default();
         for mut rest in
-            [prepare, &SCRIPT.opening, naming.unwrap_or_default(), settings.unwrap_or_default(), &SCRIPT.commit]
+            [prepare, &SCRIPT.opening, naming.unwrap_or_default(), settings.unwrap_or_default(), plans, &SCRIPT.commit]
         {
             while let Some((_, _, tail)) = split_message(rest) {
                 commit = edit.insert(&rest[..rest.len() - tail.len()]);

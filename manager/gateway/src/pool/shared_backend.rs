@@ -2,7 +2,7 @@
 
 use super::queue::{ClientId, Kind};
 use super::reset::{Due, Reset};
-use super::setup::{APPLICATION_NAME, IDLE_TIMEOUT, LoginUsers, Setup};
+use super::setup::{APPLICATION_NAME, Folding, IDLE_TIMEOUT, LoginUsers, Setup};
 use super::statements::Shelf;
 use super::tenant::{Identity, Tenant, next_serial};
 use crate::backend::Backend;
@@ -82,6 +82,8 @@ pub struct SharedBackend {
     at_login: Arc<Setup>,
     /// The last client, and its settings. `None` if a request was taken back, which may have left anything.
     last: Option<(Arc<Identity>, Arc<Setup>)>,
+    /// The last client has had other settings on this backend before, and some plans are from then.
+    has_changed_settings: bool,
     is_new: bool,
     users: Users,
     opened_at: Tick,
@@ -112,6 +114,7 @@ impl SharedBackend {
             at_login: Arc::new(Setup::new(settings, &login_users)),
             login_users,
             last: None,
+            has_changed_settings: false,
             is_new: true,
             users: Users::None,
             opened_at: now,
@@ -150,7 +153,7 @@ impl SharedBackend {
 
     /// The reset that must precede the tenant's request. `None` if it must be awaited, because it may fail, or because it changes
     /// parameters that the client has been `told`.
-    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters) -> Option<Reset> {
+    pub fn plan_reset(&mut self, tenant: &Tenant, told: &Parameters, folding: Folding) -> Option<Reset> {
         // An older backend of the same client would show it an older `currval`.
         if tenant.last_backend == Some(self.serial) && self.last_client_id() == Some(tenant.identity.id) {
             return Some(Reset::Done);
@@ -160,7 +163,13 @@ impl SharedBackend {
         let is_quick_to_clear = self.last.as_ref().map_or(self.is_new, |(_, setup)| setup.quick.is_some());
         (is_quick_to_clear && setup.quick.is_some() && reports_the_same(&self.backend.parameters, told)).then(|| {
             let rename_to = self.needs_name_of(tenant).then(|| tenant.identity.clone());
-            Reset::Due(Due { setup, rename_to, is_prepared: std::mem::replace(&mut self.shelf.has_reset, true) })
+            let discards_plans = self.has_tainted_plans(tenant, folding);
+            Reset::Due(Due {
+                setup,
+                rename_to,
+                discards_plans,
+                is_prepared: std::mem::replace(&mut self.shelf.has_reset, true),
+            })
         })
     }
 
@@ -183,13 +192,24 @@ impl SharedBackend {
         (self.backend, self.shelf)
     }
 
+    fn has_tainted_plans(&self, tenant: &Tenant, folding: Folding) -> bool {
+        let is_tainted = |(client, setup): &(Arc<Identity>, Arc<Setup>)| {
+            client.id != tenant.identity.id
+                && (self.has_changed_settings || setup.taints_plans_for(self.setup_of(tenant), folding))
+        };
+        self.last.as_ref().map_or(!self.is_new, is_tainted)
+    }
+
     fn needs_name_of(&self, tenant: &Tenant) -> bool {
         self.opener.application != tenant.identity.application && !self.setup_of(tenant).has_application_name
     }
 
     /// Resets the backend for the tenant, and waits for the result.
-    pub async fn reset(&mut self, tenant: &mut Tenant) -> Result<(), ResetError> {
+    pub async fn reset(&mut self, tenant: &mut Tenant, folding: Folding) -> Result<(), ResetError> {
         let mut messages = Settings::reset_messages();
+        if self.has_tainted_plans(tenant, folding) {
+            messages.extend(own_statement("DISCARD PLANS", &[]));
+        }
         if self.needs_name_of(tenant) {
             let values = [APPLICATION_NAME, tenant.identity.application.as_slice()];
             messages.extend(own_statement("SELECT pg_catalog.set_config($1, $2, false)", &values));
@@ -224,10 +244,18 @@ impl SharedBackend {
             Users::One | Users::Several => Users::Several,
         };
         if !is_same || tenant.last_backend != Some(self.serial) {
-            self.last = Some((tenant.identity.clone(), self.setup_of(tenant).clone()));
+            self.has_changed_settings &= is_same;
+            self.set_last(tenant, self.setup_of(tenant).clone());
         }
         tenant.users.has_role = self.login_users.has_role;
         (self.is_new, tenant.last_backend) = (false, Some(self.serial));
+    }
+
+    fn set_last(&mut self, tenant: &Tenant, setup: Arc<Setup>) {
+        let earlier = self.last.as_ref().filter(|(client, _)| client.id == tenant.identity.id);
+        self.has_changed_settings |=
+            earlier.is_some_and(|(_, earlier)| earlier.taints_plans_for(&setup, Folding::OfSessions));
+        self.last = Some((tenant.identity.clone(), setup));
     }
 
     /// A request was taken back. It may have changed settings that the client's next transaction must not find.
@@ -262,17 +290,17 @@ impl SharedBackend {
     /// A probe after the tenant's transaction has found these settings.
     pub fn adopt(&mut self, tenant: &mut Tenant, setup: Setup) {
         let setup = Arc::new(setup);
-        self.last = Some((tenant.identity.clone(), setup.clone()));
+        self.set_last(tenant, setup.clone());
         // After a `RESET`, the backend has its opener's name. The next reset puts that right.
         if !setup.has_application_name && self.opener.application != tenant.identity.application {
             tenant.last_backend = None;
         }
-        tenant.setup = Some(setup);
+        (tenant.setup, tenant.shown) = (Some(setup), None);
     }
 }
 
 /// Postgres reports a parameter only if it differs from its last report, which another client may have received.
-fn reports_the_same(backend: &Parameters, told: &Parameters) -> bool {
+pub fn reports_the_same(backend: &Parameters, told: &Parameters) -> bool {
     let matters = |(name, _): &(&[u8], &[u8])| *name != APPLICATION_NAME;
     backend == told || backend.iter().filter(matters).eq(told.iter().filter(matters))
 }

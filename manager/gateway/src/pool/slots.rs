@@ -17,6 +17,8 @@ use tokio::sync::{Notify, watch};
 
 /// The cluster, the role and the database.
 pub type PoolName = (ClusterId, String, String);
+/// For each slot of a pool, this many backends may be pinned beside it. Further ones keep their slots.
+const PINNED_PER_SLOT_MAX: usize = 4;
 type Queues = BTreeMap<MemberId, Queue<Box<SharedBackend>>>;
 
 pub struct Pool {
@@ -24,6 +26,10 @@ pub struct Pool {
     queues: Mutex<Queues>,
     size: AtomicUsize,
     is_suspect: AtomicBool,
+    /// A client has set something for one transaction.
+    pub has_local_settings: AtomicBool,
+    /// The pinned backends that have left their slots.
+    pinned: AtomicUsize,
     suspects: watch::Sender<BTreeSet<PoolName>>,
     /// Wakes the caretaker, when the pool gets its first backend or is dropped.
     pub(super) stirred: Arc<Notify>,
@@ -31,8 +37,8 @@ pub struct Pool {
 
 impl Pool {
     pub(super) fn new(name: PoolName, suspects: watch::Sender<BTreeSet<PoolName>>) -> Self {
-        let (queues, size, is_suspect, stirred) = Default::default();
-        Self { name, queues, size, is_suspect, suspects, stirred }
+        let (queues, size, is_suspect, has_local_settings, pinned, stirred) = Default::default();
+        Self { name, queues, size, is_suspect, has_local_settings, pinned, suspects, stirred }
     }
 
     pub(super) fn queues(&self) -> MutexGuard<'_, Queues> {
@@ -148,7 +154,29 @@ pub struct Slot {
     is_held: bool,
 }
 
+/// Counts a pinned backend until it is dropped.
+pub struct Pinned {
+    pool: Arc<Pool>,
+    slot: Option<Slot>,
+}
+
+impl Drop for Pinned {
+    fn drop(&mut self) {
+        if self.slot.is_none() {
+            self.pool.pinned.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
 impl Slot {
+    /// Frees the slot of a backend that one client keeps, unless the pool has too many of those.
+    pub fn pin(self) -> Pinned {
+        let (pool, most) = (self.pool.clone(), PINNED_PER_SLOT_MAX * self.pool.size.load(Ordering::Relaxed));
+        let has_room =
+            pool.pinned.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |count| (count < most).then_some(count + 1));
+        Pinned { pool, slot: has_room.is_err().then_some(self) }
+    }
+
     /// Gives back a backend that may have the tenant's settings. Its `idle_session_timeout` must not end another client's request.
     pub fn give_back_from(self, tenant: &mut Tenant, mut backend: Box<SharedBackend>, since: Tick) {
         if !backend.setup_of(tenant).has_idle_timeout {

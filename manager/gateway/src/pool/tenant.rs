@@ -34,6 +34,8 @@ pub struct Tenant {
     pub identity: Arc<Identity>,
     /// `None` until the first probe. The client then has the settings of a new login.
     pub setup: Option<Arc<Setup>>,
+    /// Postgres' answer when it was asked for the values of those settings, just after their probe.
+    pub shown: Option<Vec<u8>>,
     pub users: LoginUsers,
     /// The serial number of the backend that ran the client's last transaction.
     pub last_backend: Option<u64>,
@@ -46,7 +48,7 @@ impl Tenant {
         let naming = setup::set(APPLICATION_NAME, &application);
         let identity = Identity { id: ClientId(next_serial()), application, naming, has_lost_state: false.into() };
         let users = LoginUsers { session_user: startup.user.as_str().into(), has_role: false };
-        Self { identity: Arc::new(identity), setup: None, users, last_backend: None }
+        Self { identity: Arc::new(identity), setup: None, shown: None, users, last_backend: None }
     }
 }
 

@@ -28,6 +28,9 @@ pub struct Flow {
     pub has_client_closed: bool,
     /// The session must end if the ledger gives up.
     pub needs_safe_points: bool,
+    /// The process ids of the present backend, and of the client's cancel key.
+    pub backend_pid: u32,
+    pub client_pid: u32,
     ledger: Ledger,
     request: Rest,
     answer: Rest,

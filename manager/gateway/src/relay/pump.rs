@@ -78,6 +78,11 @@ impl Relay {
         }
     }
 
+    /// The client's own notifications get this process id.
+    pub fn set_client_pid(&mut self, pid: u32) {
+        self.flow.client_pid = pid;
+    }
+
     /// Counts this session's bytes for its cluster, and holds it to the cluster's byte rate.
     pub fn set_meter(&mut self, meter: Meter) {
         self.meter = meter;
@@ -173,7 +178,7 @@ impl Relay {
         if backend.is_calling() {
             return Halt::Protocol(Violation::OutOfStep);
         }
-        self.is_resuming = true;
+        (self.is_resuming, self.flow.backend_pid) = (true, backend.key.pid);
         poll_fn(|context| {
             let Backend { stream, unread, parameters, target, key, .. } = &mut *backend;
             let connect_for_cancel = || cancel::connect(target.member.clone(), key.clone());

@@ -12,6 +12,7 @@ use crate::login::credential::Credential;
 use crate::login::oids::Oids;
 use crate::login::visitor::{Cleared, Visitor};
 use crate::pool::{RateLimit, Turn};
+use crate::protocol::wire::Fatal;
 use crate::registry::{Entry, Standing};
 use crate::relay::{self, Relay, Signal, Signals, Waited};
 use crate::replicas::Need;
@@ -121,7 +122,7 @@ impl Session {
     /// The session reads its routes and the order to stop again at its first [`Self::take_signals`], so it misses no change.
     pub fn new(
         login: Login,
-        (stream, relay, signals): (ClientStream, Relay, Arc<Signals>),
+        (stream, mut relay, signals): (ClientStream, Relay, Arc<Signals>),
         id: u32,
         cluster: Arc<Cluster>,
         choices: Choices,
@@ -144,6 +145,7 @@ impl Session {
             moves: 0,
         };
         let entry = login.shared.registry.enter(login.cluster, signals.clone(), seen);
+        relay.set_client_pid(id);
         signals.raise(Signal::Routes);
         signals.raise(Signal::Stop);
         Self {
@@ -377,6 +379,10 @@ impl Session {
             }
             let last_words = match &ending {
                 Ending::MemberLeft(last_words) => last_words.clone(),
+                // At a safe point, the client gets the answer to every request that was sent.
+                Ending::Unmoved(unmoved) if is_safe => {
+                    Some(Fatal { hint: None, ..unmoved.error(&cluster.route.name) }.encode())
+                }
                 _ => ending.error(&cluster.route.name).map(|error| error.encode()),
             };
             // Never into the middle of a message.

@@ -14,6 +14,9 @@ const QUERY_TO_XML: Oid = 2924;
 pub const SET_CONFIG: Oid = 2078;
 /// A probe gives up on a locked table after this time. Postgres shows the value in this form.
 const LOCK_TIMEOUT: &[u8] = b"100ms";
+const CANCELLED: &str = "57014";
+/// A query that the session's `statement_timeout` has cancelled runs again without it. The statement that lifts it can be cancelled too.
+const LIFTS_MAX: usize = 5;
 /// A serializable transaction can wait for a snapshot without end, and a standby refuses it.
 pub const READ_COMMITTED: &str = "SET transaction_isolation = 'read committed'";
 
@@ -82,13 +85,22 @@ impl<'a> Asker<'a> {
                 return read_xml(xml).ok_or(ProbeError::Unknown);
             }
         }
-        let answer = self.in_transaction(&own_statement(&sql, &[]).concat()).await?;
+        let query = own_statement(&sql, &[]).concat();
+        let mut answer = self.in_transaction(&query).await?;
+        for _ in 0..LIFTS_MAX {
+            if answer.error().is_none_or(|error| error.code() != CANCELLED) {
+                break;
+            }
+            let lift = own_statement(one_line(include_str!("sql/lift_timeout.sql")), &[]).concat();
+            answer = self.in_transaction(&[lift.as_slice(), &query].concat()).await?;
+        }
         if let Some(error) = answer.error() {
             tracing::debug!(code = error.code(), "a query about a session has failed");
             return Err(ProbeError::Unknown);
         }
         self.way = Way::Statement;
-        answer.rows().map(|row| read_row((*row.first()?)?)).collect::<Option<_>>().ok_or(ProbeError::Unknown)
+        let rows = answer.rows().map(|row| read_row((*row.first()?)?)).collect::<Option<_>>();
+        rows.map(with_own_timeout).ok_or(ProbeError::Unknown)
     }
 
     /// Sends these messages in one transaction. The gateway's statement is gone afterwards, even after an error.
@@ -110,6 +122,26 @@ impl<'a> Asker<'a> {
         let set = set_lock_timeout(Some(LOCK_TIMEOUT));
         self.call(&[set.as_slice(), request, SYNC, &set_lock_timeout(own_timeout)].concat(), 3).await
     }
+}
+
+/// Sends FunctionCalls, and returns their whole answer.
+pub async fn ask_quickly(
+    backend: &mut Backend,
+    calls: &[Vec<u8>],
+    to_client: &mut Vec<u8>,
+) -> Result<Vec<u8>, ProbeError> {
+    let answer = Asker::new(backend, to_client, Duration::from_secs(1)).call(&calls.concat(), calls.len()).await?;
+    if answer.error().is_some() { Err(ProbeError::Unknown) } else { Ok(answer.messages) }
+}
+
+/// A query that has run without the session's `statement_timeout` shows 0 for it. The first row then has the true value.
+fn with_own_timeout(mut rows: Vec<Row>) -> Vec<Row> {
+    if rows.first().is_some_and(|first| first.kind == "timeout_ms") {
+        let own = rows.remove(0).text;
+        let shown = rows.iter_mut().find(|row| row.kind == "setting" && row.name == b"statement_timeout");
+        shown.into_iter().for_each(|row| row.value = own.clone().into_bytes());
+    }
+    rows
 }
 
 /// Waits for the end of a slow or dropped probe. After `Ok` the session can go on with this backend.

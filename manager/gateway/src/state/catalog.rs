@@ -3,7 +3,8 @@
 use super::effects::{Effects, Scope};
 use super::scanner::scan_routine;
 use super::words::{SeenWords, WordHash};
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::{PoisonError, RwLock};
 
 /// Each name adds about a microsecond and 50 bytes to every probe.
 const NAMES_MAX: usize = 512;
@@ -11,6 +12,10 @@ const NAMES_MAX: usize = 512;
 const EXAMPLES_MAX: usize = 5;
 /// The most pairs of a routine and a word in it. That is 64 MiB while the catalog is read.
 const USES_MAX: usize = 4 << 20;
+/// Beyond this many called names, a new one no longer causes a check of the catalog.
+const CALLS_MAX: usize = 16 * 1024;
+/// With this text in its body, a routine's author says that it sets no custom setting under a computed name.
+const NO_COMPUTED_NAMES: &[u8] = b"pgstead: no computed settings";
 
 #[derive(Default)]
 pub struct Catalog {
@@ -22,9 +27,22 @@ pub struct Catalog {
     pub(super) computing: Vec<String>,
     /// Only the routines, views and tables whose use may leave state.
     effects: HashMap<WordHash, Effects>,
+    /// A user's routine is `IMMUTABLE`. Postgres puts its result into plans, even if it reads a setting.
+    pub(super) has_immutable: bool,
+    /// The names that clients have called before a check that found this catalog current. Any other may be that of a newer routine.
+    checked_calls: RwLock<HashSet<WordHash>>,
 }
 
 impl Catalog {
+    pub(super) fn has_checked(&self, call: WordHash) -> bool {
+        let checked = self.checked_calls.read().unwrap_or_else(PoisonError::into_inner);
+        checked.len() >= CALLS_MAX || checked.contains(&call)
+    }
+
+    pub(super) fn note_checked(&self, calls: &[WordHash]) {
+        self.checked_calls.write().unwrap_or_else(PoisonError::into_inner).extend(calls);
+    }
+
     pub(super) fn effects_of(&self, word: WordHash) -> Effects {
         self.effects.get(&word).copied().unwrap_or_default()
     }
@@ -40,13 +58,15 @@ impl Catalog {
 pub enum Language {
     /// SQL and PL/pgSQL.
     Sql,
+    /// SQL that runs only when its table is written, such as a trigger.
+    SqlOfWrites,
     Other,
 }
 
 #[derive(Default)]
 pub struct CatalogBuilder {
     catalog: Catalog,
-    /// A word, and the object whose text has it.
+    /// A word, and the object whose text has it. That object is marked as a call if only writes run the text.
     uses: Vec<(WordHash, WordHash)>,
 }
 
@@ -56,7 +76,7 @@ impl CatalogBuilder {
         let (object, mut words) = (WordHash::of(name), Vec::new());
         let mut on_word = |word| words.push(word);
         let found = match language {
-            Language::Sql => scan_routine(body, &mut on_word),
+            Language::Sql | Language::SqlOfWrites => scan_routine(body, &mut on_word),
             // Any string may be SQL, and its quotes follow other rules. So each quote starts a new statement.
             Language::Other => {
                 let flat = body.iter().map(|byte| if b"'\"`".contains(byte) { b';' } else { *byte });
@@ -65,9 +85,14 @@ impl CatalogBuilder {
         };
         words.sort_unstable();
         words.dedup();
-        self.uses.extend(words.into_iter().map(|word| (word, object)));
+        let user = if language == Language::SqlOfWrites { object.as_call() } else { object };
+        self.uses.extend(words.into_iter().map(|word| (word, user)));
 
-        let mut effects = found.effects.only(Effects::REPEATED);
+        let mut effects = inherited(user, found.effects.only(Effects::REPEATED | Effects::NEEDS_LEADER));
+        if effects.has(Effects::COMPUTED) && body.windows(NO_COMPUTED_NAMES.len()).any(|text| text == NO_COMPUTED_NAMES)
+        {
+            effects = effects.without(Effects::COMPUTED);
+        }
         for (setting, scope) in found.names {
             let room = if scope == Scope::Session { NAMES_MAX } else { NAMES_MAX / 2 };
             if self.catalog.names.len() < room {
@@ -87,6 +112,18 @@ impl CatalogBuilder {
         }
     }
 
+    pub fn add_volatile(&mut self, routine: &[u8]) {
+        *self.catalog.effects.entry(WordHash::of(routine).as_call()).or_default() |= Effects::NEEDS_LEADER;
+    }
+
+    pub fn add_immutable(&mut self) {
+        self.catalog.has_immutable = true;
+    }
+
+    pub fn add_unlogged(&mut self, relation: &[u8]) {
+        *self.catalog.effects.entry(WordHash::of(relation)).or_default() |= Effects::UNLOGGED;
+    }
+
     pub fn is_too_large(&self) -> bool {
         self.uses.len() > USES_MAX
     }
@@ -100,10 +137,11 @@ impl CatalogBuilder {
             let effects = catalog.effects_of(callee);
             let first = uses.partition_point(|(word, _)| *word < callee);
             for (_, caller) in uses[first..].iter().take_while(|(word, _)| *word == callee) {
-                let known = catalog.effects.entry(*caller).or_default();
+                let (known, effects) =
+                    (catalog.effects.entry(caller.as_name()).or_default(), inherited(*caller, effects));
                 if *known | effects != *known {
                     *known |= effects;
-                    changed.push(*caller);
+                    changed.push(caller.as_name());
                 }
             }
         }
@@ -114,6 +152,11 @@ impl CatalogBuilder {
         }
         Catalog { versions, ..catalog }
     }
+}
+
+/// A table's triggers and defaults are no reason to send its readers to the leader.
+fn inherited(user: WordHash, effects: Effects) -> Effects {
+    if user.is_call() { effects.without(Effects::NEEDS_LEADER) } else { effects }
 }
 
 #[cfg(test)]
@@ -142,6 +185,12 @@ mod tests {
         assert_eq!(catalog.effects_of(WordHash::of(b"plain")), Effects::NONE);
         assert_eq!(catalog.names, BTreeSet::from([b"app.user".to_vec()]));
         assert!(catalog.computing.is_empty());
+    }
+
+    #[test]
+    fn a_routine_can_be_cleared_of_computed_names() {
+        let cleared = "-- pgstead: no computed settings\nselect 'Set ' || title from menus";
+        assert_eq!(catalog(&[("a", cleared), ("b", "select 'Set ' || title from menus")], None).computing, ["b"]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// After this time, one query checks whether a catalog has changed.
-const AGE_MAX: Duration = Duration::from_secs(10);
+const AGE_MAX: Duration = Duration::from_secs(1);
 /// The sessions of a database cannot move if its routines take longer to read.
 pub const READ_LIMIT: Duration = Duration::from_secs(5);
 /// Per cluster. One more drops the catalog that was checked longest ago.
@@ -20,6 +20,8 @@ const DATABASES_MAX: usize = 1024;
 /// A system catalog that holds the user's code.
 struct Source {
     catalog: &'static str,
+    /// The column by which the rows are paged.
+    id: &'static str,
     /// The columns of `page.sql`'s source, and the rows to read.
     columns: &'static str,
     filter: &'static str,
@@ -28,29 +30,34 @@ struct Source {
 }
 
 /// Each probe before a move checks the first two, because they hold nearly all names of settings.
-const SOURCES: [Source; 5] = [
+const SOURCES: [Source; 8] = [
     Source {
         catalog: "pg_proc",
-        columns: "tableoid, oid, proname, (SELECT CASE WHEN lanname OPERATOR(pg_catalog.~) '^(sql|plpgsql|c|internal)$' \
-                  THEN 'sql' ELSE 'other' END FROM pg_catalog.pg_language WHERE oid OPERATOR(pg_catalog.=) prolang), \
+        id: "oid",
+        columns: "tableoid, oid, proname, (SELECT pg_catalog.concat(provolatile, CASE WHEN lanname OPERATOR(pg_catalog.~) '^(sql|plpgsql|c|internal)$' \
+                  THEN 'sql' ELSE 'other' END) FROM pg_catalog.pg_language WHERE oid OPERATOR(pg_catalog.=) prolang), \
                   prosrc, prosqlbody::pg_catalog.text",
         filter: "true",
         print: "pg_catalog.pg_get_function_sqlbody(id)",
     },
     Source {
         catalog: "pg_rewrite",
-        columns: "%TABLE%, ev_class, %NAME% ev_class), 'sql', '', pg_catalog.concat(ev_qual, ev_action)",
+        id: "oid",
+        columns: "%TABLE%, ev_class, %NAME% ev_class), \
+                  CASE WHEN ev_type OPERATOR(pg_catalog.=) '1' THEN 'sql' ELSE 'write' END, '', pg_catalog.concat(ev_qual, ev_action)",
         filter: "true",
         print: "pg_catalog.pg_get_ruledef(id)",
     },
     Source {
         catalog: "pg_trigger",
-        columns: "tableoid, oid, %NAME% tgrelid), 'sql', '', pg_catalog.concat(':funcid ', tgfoid, ' ', tgqual)",
+        id: "oid",
+        columns: "tableoid, oid, %NAME% tgrelid), 'write', '', pg_catalog.concat(':funcid ', tgfoid, ' ', tgqual)",
         filter: "NOT tgisinternal",
         print: "pg_catalog.pg_get_triggerdef(id)",
     },
     Source {
         catalog: "pg_policy",
+        id: "oid",
         columns: "%TABLE%, polrelid, %NAME% polrelid), 'sql', '', pg_catalog.concat(polqual, polwithcheck)",
         filter: "true",
         print: "(SELECT pg_catalog.concat(pg_catalog.pg_get_expr(polqual, polrelid), ' ', \
@@ -58,9 +65,32 @@ const SOURCES: [Source; 5] = [
     },
     Source {
         catalog: "pg_attrdef",
-        columns: "%TABLE%, adrelid, %NAME% adrelid), 'sql', '', adbin::pg_catalog.text",
+        id: "oid",
+        columns: "%TABLE%, adrelid, %NAME% adrelid), 'write', '', adbin::pg_catalog.text",
         filter: "adbin::pg_catalog.text OPERATOR(pg_catalog.~~) '%:funcid %'",
         print: "(SELECT pg_catalog.pg_get_expr(adbin, adrelid) FROM pg_catalog.pg_attrdef WHERE oid OPERATOR(pg_catalog.=) id)",
+    },
+    // A write to a table also reaches its partitions and children, and the tables that its foreign keys cascade to.
+    Source {
+        catalog: "pg_inherits",
+        id: "inhrelid",
+        columns: "tableoid, inhrelid, %NAME% inhparent), 'sql', pg_catalog.quote_ident(%NAME% inhrelid)), NULL::pg_catalog.text",
+        filter: "true",
+        print: "NULL",
+    },
+    Source {
+        catalog: "pg_constraint",
+        id: "oid",
+        columns: "tableoid, oid, %NAME% confrelid), 'write', pg_catalog.quote_ident(%NAME% conrelid)), NULL::pg_catalog.text",
+        filter: "pg_catalog.concat(confdeltype, confupdtype) OPERATOR(pg_catalog.~) '[cnd]'",
+        print: "NULL",
+    },
+    Source {
+        catalog: "pg_class",
+        id: "oid",
+        columns: "tableoid, oid, relname, 'unlogged', '', NULL::pg_catalog.text",
+        filter: "relpersistence OPERATOR(pg_catalog.=) 'u' AND relkind OPERATOR(pg_catalog.<>) 'i'",
+        print: "NULL",
     },
 ];
 
@@ -73,7 +103,7 @@ impl Source {
         one_line(include_str!("sql/page.sql"))
             .replace(
                 "%SOURCE%",
-                &format!("SELECT oid, {columns} FROM pg_catalog.{} WHERE {}", self.catalog, self.filter),
+                &format!("SELECT {}, {columns} FROM pg_catalog.{} WHERE {}", self.id, self.catalog, self.filter),
             )
             .replace("%PRINT%", self.print)
             .replace("%AFTER%", &after.to_string())
@@ -82,7 +112,10 @@ impl Source {
 
 fn versions_sql(sources: &[Source]) -> String {
     let sql = one_line(include_str!("sql/version.sql"));
-    sources.iter().map(|source| sql.replace("%CATALOG%", source.catalog)).collect::<Vec<_>>().join(" UNION ALL ")
+    let of = |source: &Source| {
+        sql.replace("%CATALOG%", source.catalog).replace("%ID%", source.id).replace("%FILTER%", source.filter)
+    };
+    sources.iter().map(of).collect::<Vec<_>>().join(" UNION ALL ")
 }
 
 /// The query for the versions of the routines and views.
@@ -129,7 +162,7 @@ impl Catalogs {
         entry.catalog.clone().filter(|_| is_fresh)
     }
 
-    /// The catalog, checked within the last 10 s and after the last DDL. `backend` must be idle and in that database.
+    /// The catalog, checked within the last second and after the last DDL. `backend` must be idle and in that database.
     pub async fn current(
         &self,
         backend: &mut Backend,
@@ -211,6 +244,22 @@ impl Catalogs {
     }
 }
 
+/// The kind of a routine begins with its `provolatile`. A member of an extension has no text.
+fn add_row(builder: &mut CatalogBuilder, row: &Row) {
+    let language = match row.kind.as_str() {
+        "unlogged" => return builder.add_unlogged(&row.name),
+        "write" => Language::SqlOfWrites,
+        kind if kind.ends_with("sql") => Language::Sql,
+        _ => Language::Other,
+    };
+    match row.kind.as_bytes().first() {
+        Some(b'v') => builder.add_volatile(&row.name),
+        Some(b'i') if !row.value.is_empty() => builder.add_immutable(),
+        _ => {}
+    }
+    builder.add(&row.name, language, &row.value);
+}
+
 async fn read_sources(asker: &mut Asker<'_>, versions: &[String]) -> Result<CatalogBuilder, ProbeError> {
     if versions.len() != SOURCES.len() {
         return Err(ProbeError::Unknown);
@@ -223,7 +272,7 @@ async fn read_sources(asker: &mut Asker<'_>, versions: &[String]) -> Result<Cata
             let mut rows = asker.rows(&source.page_sql(after)).await?;
             rows.retain(|row| row.kind != "timeout");
             for row in &rows {
-                builder.add(&row.name, if row.kind == "sql" { Language::Sql } else { Language::Other }, &row.value);
+                add_row(&mut builder, row);
                 after = after.max(row.text.parse().map_err(|_| ProbeError::Unknown)?);
             }
             if builder.is_too_large() {

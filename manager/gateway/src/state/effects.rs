@@ -9,7 +9,7 @@ const NAME_BYTES_MAX: usize = 128;
 
 /// A set of flags.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Effects(u16);
+pub struct Effects(u32);
 
 impl Effects {
     pub const NONE: Self = Self(0);
@@ -39,6 +39,14 @@ impl Effects {
     pub const RESET: Self = Self(1 << 14);
     /// A replication origin or a base backup lives in the backend's memory.
     pub const UNSEEN: Self = Self(1 << 15);
+    /// A standby must not begin this, because it may act outside the database or lock something. The leader would run that part again.
+    pub const NEEDS_LEADER: Self = Self(1 << 16);
+    /// An unlogged table or sequence is used.
+    pub const UNLOGGED: Self = Self(1 << 17);
+    /// The role or `search_path` changes for one transaction. A statement may work only in such a transaction.
+    pub const LOCAL_CONTEXT: Self = Self(1 << 18);
+    /// The text ends with `SET` and a name. That name is computed if the text is continued.
+    pub const OPEN_NAME: Self = Self(1 << 19);
 
     /// The effects that no probe can see or rule out. They hold for the rest of the session.
     pub const LASTING: Self = Self(
@@ -49,6 +57,8 @@ impl Effects {
             | Self::UNSEEN.0
             | Self::COMPUTED.0
             | Self::COMPUTED_IN_ROUTINE.0
+            | Self::UNLOGGED.0
+            | Self::LOCAL_CONTEXT.0
             | Self::WEAK_COMMIT.0,
     );
     /// The effects that each call of a routine, or each use of a prepared statement, has again.
@@ -136,7 +146,10 @@ impl Findings {
         };
         self.effects |= match name.as_slice() {
             b"seed" => Effects::SEED | Effects::CHANGES,
-            b"role" | b"authorization" | b"session_authorization" | b"search_path" | b"schema" => Effects::CONTEXT,
+            b"role" | b"authorization" | b"session_authorization" | b"search_path" | b"schema" => match scope {
+                Scope::Session => Effects::CONTEXT,
+                Scope::Transaction => Effects::CONTEXT | Effects::LOCAL_CONTEXT,
+            },
             b"synchronous_commit" if !value.is_some_and(is_synchronous) => Effects::WEAK_COMMIT,
             // `pg_settings` hides these from most roles, even from a role that has set them.
             b"dynamic_library_path"

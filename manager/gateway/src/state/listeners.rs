@@ -4,10 +4,13 @@
 use super::ask::{Asker, one_line};
 use crate::backend::Backend;
 use crate::protocol::messages::SYNC;
+use pgstead_types::Tick;
 use pgstead_types::routes::session_list::Obstacle;
 use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(1);
+/// The leader's stop waits for the listeners, and clients of the members' port keep their temporary objects until then.
+const EXITS_TIME_MAX: Duration = Duration::from_millis(200);
 /// With more transactions in between, one has surely committed.
 const TRANSACTIONS_MAX: usize = 10_000;
 /// A committing backend signals the listeners just after its transaction becomes visible. No view shows that moment.
@@ -34,6 +37,12 @@ impl Snapshot {
 /// The listener's last step on the old leader. `to_client` collects the notifications of all transactions that the snapshot sees.
 pub async fn last_snapshot(backend: &mut Backend, to_client: &mut Vec<u8>) -> Result<Snapshot, Obstacle> {
     let mut asker = Asker::new(backend, to_client, LIMIT);
+    // A session with temporary objects ends now, and its exit commits their removal. That commit would pass for a missed notification.
+    let temporary = one_line(include_str!("sql/temporary.sql"));
+    let began = Tick::now();
+    while Tick::now().since(began) < EXITS_TIME_MAX && asker.rows(&temporary).await.is_ok_and(|rows| !rows.is_empty()) {
+        tokio::time::sleep(Duration::from_millis(2)).await;
+    }
     let sql = "SELECT 'snapshot', pg_catalog.textsend(pg_catalog.concat(pg_catalog.pg_current_snapshot())), \
                NULL::pg_catalog.bytea, NULL::pg_catalog.text";
     let rows = asker.rows(sql).await.map_err(|_| Obstacle::Listening)?;

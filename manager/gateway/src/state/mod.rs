@@ -22,7 +22,7 @@ mod watched;
 mod words;
 mod write_guard;
 
-pub use ask::{ProbeError, own_statement, settle};
+pub use ask::{ProbeError, ask_quickly, own_statement, settle};
 pub use catalogs::Catalogs;
 pub use oids::read_oids;
 pub use probe::{Depth, Probing, probe};

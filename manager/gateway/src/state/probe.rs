@@ -23,6 +23,8 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 static SESSION_SQL: LazyLock<String> = LazyLock::new(|| one_line(include_str!("sql/session.sql")));
 static POOL_SQL: LazyLock<String> = LazyLock::new(|| one_line(include_str!("sql/for_pool.sql")));
+static CHECKING_POOL_SQL: LazyLock<String> =
+    LazyLock::new(|| format!("{} UNION ALL {}", *POOL_SQL, routine_versions_sql()));
 static MOVE_SQL: LazyLock<String> =
     LazyLock::new(|| format!("{} UNION ALL {}", one_line(include_str!("sql/for_move.sql")), routine_versions_sql()));
 
@@ -70,11 +72,18 @@ pub async fn probe(
         tracker.way = asker.way;
     }
 
+    if depth == Depth::Pool {
+        // Another client's local setting leaves an empty value on a shared backend. An extension may later refuse that value.
+        rows.retain(|row| row.kind != "custom" || !row.value.is_empty() || tracker.has_set(&row.name));
+    }
     let mut state = SessionState::from_rows(&rows).ok_or(ProbeError::Unknown)?;
     let mut computes_names = tracker.effects.has(Effects::COMPUTED_IN_ROUTINE);
     let mut called = Effects::NONE;
-    // A pool's tracker has the catalog, and so has seen each call of a routine.
-    if depth == Depth::Move {
+    if depth == Depth::Pool {
+        // A pool's tracker has a catalog, and so has seen each call of a routine, unless that routine is newer.
+        tracker.settle_calls(catalog);
+        computes_names |= tracker.effects.has(Effects::COMPUTED_IN_ROUTINE);
+    } else {
         called = catalog.effects_among(&tracker.words);
         tracker.effects |= called.only(Effects::LASTING.without(Effects::SEQUENCE | Effects::COMPUTED_IN_ROUTINE));
         tracker.has_met_computed_names |= !catalog.computing.is_empty();
@@ -84,13 +93,16 @@ pub async fn probe(
     state.obstacles.extend((computes_names && listed.is_empty()).then_some(Obstacle::ComputedSetting));
     state.pins.extend(&state.obstacles);
     state.pins.extend(tracker.uses_sequence_values().then_some(Obstacle::SequenceValue));
+    let is_on_leader = !asker.backend.parameters.is_standby();
+    state.obstacles.extend((is_on_leader && tracker.uses_unlogged_data()).then_some(Obstacle::UnloggedData));
     state.weak_commits |= tracker.effects.has(Effects::WEAK_COMMIT);
 
     if depth == Depth::Move && state.obstacles.is_empty() {
         if state.statements.is_empty() {
             tracker.doubts.on_no_statements();
         }
-        state.needs_every_statement = tracker.doubts.context || called.has(Effects::CONTEXT);
+        state.needs_every_statement |=
+            tracker.doubts.context || called.has(Effects::CONTEXT) || tracker.effects.has(Effects::LOCAL_CONTEXT);
         let obstacle = complete_statements(&mut asker, tracker, &mut state).await?;
         state.obstacles.extend(obstacle);
     }
@@ -101,7 +113,7 @@ pub async fn probe(
     state.parameters = asker.backend.parameters.clone();
     // A reload of the configuration may have taken effect during the probe.
     tracker.dialect = Dialect::of(&state.parameters);
-    tracker.effects = tracker.effects.without(Effects::CHANGES);
+    tracker.on_probed();
     Ok(state)
 }
 
@@ -113,9 +125,14 @@ async fn ask_state(
     depth: Depth,
 ) -> Result<Vec<Row>, ProbeError> {
     let listed: Vec<Vec<u8>> = listed.iter().map(|name| name.as_bytes().to_ascii_lowercase()).collect();
-    let names: BTreeSet<&[u8]> = tracker.names.iter().chain(&catalog.names).chain(&listed).map(Vec::as_slice).collect();
+    let names: BTreeSet<&[u8]> =
+        tracker.names.iter().map(|(name, _)| name).chain(&catalog.names).chain(&listed).map(Vec::as_slice).collect();
     let names = hex_list(names.into_iter().filter(|name| is_setting_name(name) && name.contains(&b'.')));
-    let more = if depth == Depth::Move { MOVE_SQL.as_str() } else { POOL_SQL.as_str() };
+    let more = match depth {
+        Depth::Move => MOVE_SQL.as_str(),
+        Depth::Pool if tracker.has_new_calls() => CHECKING_POOL_SQL.as_str(),
+        Depth::Pool => POOL_SQL.as_str(),
+    };
     asker.until = Tick::now() + LIMIT;
     asker.rows(&format!("{} UNION ALL {more}", SESSION_SQL.replace("%NAMES%", &names))).await
 }

@@ -12,7 +12,7 @@ const OPEN_CALLS_MAX: usize = 8;
 pub const BOUND_CALLS_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
 
-/// Receives every word and identifier.
+/// Receives every word and identifier. One that a parenthesis follows comes a second time, [as a call](WordHash::as_call).
 pub type OnWord<'a> = dyn FnMut(WordHash) + 'a;
 
 /// Scans one text of a client, piece by piece.
@@ -82,6 +82,8 @@ enum Command {
     Grant,
     Prepare,
     Raise,
+    /// Its words name only a savepoint, a cursor or a statement. Some clients use a new name each time.
+    OfOwnNames,
 }
 
 /// What the last token means for the next one.
@@ -100,6 +102,10 @@ enum After {
     /// The name of a function that has these effects when it is called.
     Function(Effects),
     SetConfig,
+    /// `nextval`, and then its parenthesis. The string after that names a sequence.
+    Nextval,
+    /// A string that ends with `SET` and a name.
+    OpenName,
     /// `SET`, or a dot in the setting's name.
     NameStart,
     NamePart,
@@ -123,6 +129,10 @@ struct Matcher {
     command: Command,
     after: After,
     has_update: bool,
+    /// An earlier string of this statement has begun an `UPDATE`.
+    has_update_in_string: bool,
+    /// The last token, if it was a word.
+    last_word: Option<WordHash>,
     /// The name and scope in the current `SET`.
     name: Vec<u8>,
     scope: Scope,
@@ -138,6 +148,8 @@ impl Matcher {
             command: Command::Other,
             after: After::Start,
             has_update: false,
+            has_update_in_string: false,
+            last_word: None,
             name: Vec::new(),
             scope: Scope::Session,
             calls: Vec::new(),
@@ -169,27 +181,39 @@ impl Matcher {
             }
         }
         let after = std::mem::replace(&mut self.after, After::Other);
+        let last_word = self.last_word.take();
+        if let Token::Word(word) | Token::Quoted(word) = token
+            && self.command != Command::OfOwnNames
+        {
+            on_word(*self.last_word.insert(WordHash::of(word)));
+        }
         match token {
-            Token::Word(word) => {
-                on_word(WordHash::of(word));
-                self.after = self.on_word(word, after);
-            }
+            Token::Word(word) => self.after = self.on_word(word, after),
             Token::Quoted(name) => {
-                on_word(WordHash::of(name));
                 self.after = self.on_identifier(name);
             }
             Token::Literal { text, is_exact } => self.on_literal(text, is_exact, after, on_word),
-            Token::Sign(b'(') => match after {
-                After::Function(effects) => self.changes(effects),
-                After::SetConfig if self.command != Command::Grant => self.open_call(),
-                _ => {}
-            },
-            Token::Sign(b'|') => self.after = After::Concatenation,
+            Token::Sign(b'(') => {
+                last_word.into_iter().for_each(|word| on_word(word.as_call()));
+                match after {
+                    After::Function(effects) => self.changes(effects),
+                    After::SetConfig if self.command != Command::Grant => self.open_call(),
+                    After::Nextval => self.after = after,
+                    _ => {}
+                }
+            }
+            Token::Sign(b'|') => {
+                if after == After::OpenName {
+                    self.on_effects_of_string(Effects::COMPUTED | Effects::WEAK_COMMIT | Effects::CONTEXT);
+                }
+                self.after = After::Concatenation;
+            }
             Token::Sign(b';') | Token::End => {
                 while !self.calls.is_empty() {
                     self.close_call();
                 }
                 (self.command, self.after, self.has_update) = (Command::Other, After::Start, false);
+                self.has_update_in_string = false;
             }
             Token::Obscure => self.changes(Effects::COMPUTED),
             Token::Sign(_) | Token::Number | Token::Parameter(_) => {}
@@ -204,6 +228,7 @@ impl Matcher {
                 }
             }
             After::Create if matches!(word, b"temp" | b"temporary") => self.changes(Effects::PINS),
+            After::Create if word == b"unlogged" => self.findings.effects |= Effects::UNLOGGED,
             After::With if word == b"hold" => self.changes(Effects::PINS),
             After::Language => self.on_language(word),
             _ => {}
@@ -248,8 +273,15 @@ impl Matcher {
             }
             b"listen" => self.changes(Effects::PINS),
             b"reset" => self.changes(Effects::RESET),
-            b"discard" | b"unlisten" | b"deallocate" => self.changes(Effects::NONE),
-            b"close" if self.depth == 0 => self.changes(Effects::NONE),
+            b"discard" | b"unlisten" => self.changes(Effects::NONE),
+            b"deallocate" | b"close" if self.depth == 0 => {
+                self.changes(Effects::NONE);
+                self.command = Command::OfOwnNames;
+            }
+            b"deallocate" => self.changes(Effects::NONE),
+            b"savepoint" | b"release" | b"rollback" | b"fetch" | b"move" if self.depth == 0 => {
+                self.command = Command::OfOwnNames
+            }
             b"grant" | b"revoke" => self.command = Command::Grant,
             b"raise" => self.command = Command::Raise,
             _ => {}
@@ -271,6 +303,11 @@ impl Matcher {
             | b"pg_advisory_unlock"
             | b"pg_advisory_unlock_shared" => return After::Function(Effects::PINS),
             b"pg_advisory_unlock_all" | b"set_limit" => return After::Function(Effects::NONE),
+            b"nextval" => return After::Nextval,
+            b"pg_advisory_xact_lock"
+            | b"pg_advisory_xact_lock_shared"
+            | b"pg_try_advisory_xact_lock"
+            | b"pg_try_advisory_xact_lock_shared" => self.findings.effects |= Effects::NEEDS_LEADER,
             b"pg_temp" => self.changes(Effects::PINS),
             // A rule turns the update into `set_config`. It reaches only the settings that a probe sees.
             b"pg_settings" if self.has_update => self.changes(Effects::WEAK_COMMIT | Effects::CONTEXT),
@@ -290,6 +327,7 @@ impl Matcher {
         match after {
             After::Load => return self.changes(Effects::LOAD),
             After::Language => return self.on_language(text),
+            After::Nextval => return drop(scan_code(text, Matcher::new(self.dialect, DEPTH_MAX), on_word)),
             _ => {}
         }
         if self.expects_code() {
@@ -315,18 +353,32 @@ impl Matcher {
         if self.depth < DEPTH_MAX {
             let mut matcher = Matcher::new(self.dialect, self.depth + 1);
             // The second part of a dynamic UPDATE starts with SET too, and 'SET' alone is mostly a value.
-            if after == After::Concatenation || (code.len() == 3 && after != After::Execute) {
+            if after == After::Concatenation
+                || self.has_update_in_string
+                || (code.len() == 3 && after != After::Execute)
+            {
                 matcher.after = After::Other;
             }
             let inner = scan_code(code, matcher, on_word);
-            found.effects |= inner.effects.without(Effects::EXECUTE);
+            found.effects |= inner.effects.without(Effects::EXECUTE | Effects::OPEN_NAME);
             found.names = inner.names;
+            if inner.effects.has(Effects::OPEN_NAME) {
+                self.after = After::OpenName;
+            }
+            let last = code.rsplit(|byte| *byte == b';').next().unwrap_or_default().trim_ascii_start();
+            let is_same_statement = last.len() == code.trim_ascii_start().len();
+            self.has_update_in_string =
+                starts_with(last, b"update ") || (self.has_update_in_string && is_same_statement);
         }
-        if self.command == Command::CreateRoutine && found.effects.has(Effects::COMPUTED) {
-            found.effects = found.effects.without(Effects::COMPUTED) | Effects::COMPUTED_IN_ROUTINE;
-        }
-        self.findings.effects |= found.effects;
+        self.on_effects_of_string(found.effects);
         found.names.into_iter().for_each(|(name, scope)| self.findings.note_name(name, scope));
+    }
+
+    fn on_effects_of_string(&mut self, effects: Effects) {
+        self.findings.effects |= match self.command == Command::CreateRoutine && effects.has(Effects::COMPUTED) {
+            true => effects.without(Effects::COMPUTED) | Effects::COMPUTED_IN_ROUTINE,
+            false => effects,
+        };
     }
 
     /// Takes a token of `SET [LOCAL | SESSION] name {= | TO} value`. `After::Other` ends the match.
@@ -353,6 +405,13 @@ impl Matcher {
                 self.findings.note_setting(Some(&self.name), Some(value), self.scope);
             }
             (After::NamePart, _) if matches!(self.name.as_slice(), b"transaction" | b"constraints") => {}
+            // A string such as 'SET NULL' is complete. A probe finds a built-in setting without its name.
+            (After::NamePart, Token::End | Token::Sign(b';'))
+                if self.depth > 0 && self.is_name_open() && !self.name.contains(&b'.') =>
+            {
+                let is_open = token == Token::End && self.scope == Scope::Session;
+                self.changes(if is_open { Effects::OPEN_NAME } else { Effects::NONE });
+            }
             // In dynamic SQL the rest of the name is added at run time. In the client's own text this is a syntax error.
             (_, Token::End | Token::Sign(b';' | b'%' | b'{' | b'$')) if self.is_name_open() => {
                 if self.depth > 0 {

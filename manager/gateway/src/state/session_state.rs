@@ -62,6 +62,8 @@ impl SessionState {
                 "locks" => state.obstacles.push(Obstacle::AdvisoryLocks),
                 "cursors" => state.obstacles.push(Obstacle::HeldCursors),
                 "temporary" => state.obstacles.push(Obstacle::TemporaryObjects),
+                // A statement may name a table that exists only inside the session's transactions.
+                "had_temporary" => state.needs_every_statement = true,
                 "unknown" => state.obstacles.push(Obstacle::UnknownState),
                 "prepares" => state.pins.push(Obstacle::SqlPrepare),
                 "statement" if row.name == OWN_NAME => {}

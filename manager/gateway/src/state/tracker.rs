@@ -19,6 +19,9 @@ const SETSEED: Oid = 1599;
 const CURRVAL: Oid = 1575;
 const LASTVAL: Oid = 2559;
 const FIRST_USER_OID: Oid = 16384;
+const UNDEFINED_FUNCTION: &[u8] = b"42883";
+/// Further new calls of one transaction are checked in a later one.
+const NEW_CALLS_MAX: usize = 64;
 
 /// What has happened since the session's named statements were prepared.
 #[derive(Clone, Copy, Default)]
@@ -62,9 +65,17 @@ pub struct Tracker {
     /// The lasting effects, and the others since the last probe.
     pub(super) effects: Effects,
     /// The custom settings that the session has named, in the server's encoding.
-    pub(super) names: Vec<Vec<u8>>,
+    pub(super) names: Vec<(Vec<u8>, Scope)>,
     pub(super) words: SeenWords,
     catalog: Option<Arc<Catalog>>,
+    /// The prepared statements have their effects from an earlier catalog.
+    is_catalog_new: bool,
+    /// The names that the session has called since the last probe, and that the catalog may not know yet.
+    new_calls: Vec<WordHash>,
+    /// One of them may not exist yet, so a later call must be checked again.
+    has_missed_routine: bool,
+    /// The last probe has failed, so the next request counts as a change.
+    is_probe_owed: bool,
     watched: Watched,
     /// `None` if a pool keeps the statements.
     pub(super) unnamed: Option<Unnamed>,
@@ -93,6 +104,10 @@ impl Tracker {
             names: Vec::new(),
             words: SeenWords::default(),
             catalog: None,
+            is_catalog_new: false,
+            new_calls: Vec::new(),
+            has_missed_routine: false,
+            is_probe_owed: false,
             watched: Watched::default(),
             unnamed: None,
             reading: None,
@@ -106,6 +121,41 @@ impl Tracker {
     /// Whether a statement since the last probe may have left or removed state.
     pub fn may_have_changed(&self) -> bool {
         self.effects.has(Effects::CHANGES)
+    }
+
+    /// Makes a probe necessary, for a reason that no word has given.
+    pub fn note_change(&mut self) {
+        self.effects |= Effects::CHANGES;
+    }
+
+    pub(super) fn on_probed(&mut self) {
+        (self.effects, self.is_probe_owed) = (self.effects.without(Effects::CHANGES), false);
+    }
+
+    /// Puts a failed probe off until after the next request.
+    pub fn owe_probe(&mut self) {
+        (self.effects, self.is_probe_owed) = (self.effects.without(Effects::CHANGES), true);
+    }
+
+    pub fn uses_unlogged_data(&self) -> bool {
+        self.effects.has(Effects::UNLOGGED)
+    }
+
+    /// Whether the database has a routine whose result Postgres puts into plans. An unknown catalog may have one.
+    pub fn has_immutable_routines(&self) -> bool {
+        self.catalog.as_ref().is_none_or(|catalog| catalog.has_immutable)
+    }
+
+    /// Whether a transaction of this session may run with a custom setting, a role or a `search_path` that it has set for itself.
+    pub fn may_set_locally(&self) -> bool {
+        self.names.iter().any(|(_, scope)| *scope == Scope::Transaction)
+            || self.effects.has(Effects::LOCAL_CONTEXT)
+            || self.catalog.as_ref().is_some_and(|catalog| !catalog.names.is_empty())
+    }
+
+    /// Whether the session itself has set this custom setting beyond a transaction.
+    pub(super) fn has_set(&self, name: &[u8]) -> bool {
+        self.names.iter().any(|(known, scope)| known == name && *scope == Scope::Session)
     }
 
     /// Whether the session has ever used `currval` or `lastval`.
@@ -125,7 +175,34 @@ impl Tracker {
 
     /// From now on, the name of a routine, view or table has the effects that the catalog gives it.
     pub fn set_catalog(&mut self, catalog: Arc<Catalog>) {
+        self.is_catalog_new |= self.catalog.as_ref().is_none_or(|earlier| !Arc::ptr_eq(earlier, &catalog));
         self.catalog = Some(catalog);
+    }
+
+    /// Gives the prepared statements, each a name and a text, their effects again if the catalog has changed.
+    pub fn follow_catalog<'a>(&mut self, statements: impl Iterator<Item = (&'a [u8], &'a [u8])>) {
+        if std::mem::take(&mut self.is_catalog_new) {
+            for (name, text) in statements {
+                let effects = self.preview(text).0.only(Effects::REPEATED);
+                self.watched.add(Key::of(name), effects, Vec::new());
+            }
+        }
+    }
+
+    pub(super) fn has_new_calls(&self) -> bool {
+        !self.new_calls.is_empty()
+    }
+
+    /// Takes a catalog that a probe has just found current, and gives the new calls their effects from it.
+    pub(super) fn settle_calls(&mut self, catalog: Arc<Catalog>) {
+        let calls = std::mem::take(&mut self.new_calls);
+        for call in &calls {
+            self.effects |= catalog.effects_of(call.as_name()).only(Effects::LASTING);
+        }
+        if !std::mem::take(&mut self.has_missed_routine) && !calls.is_empty() {
+            catalog.note_checked(&calls);
+        }
+        self.set_catalog(catalog);
     }
 
     /// Whether the session has sent DDL since the last call.
@@ -135,22 +212,39 @@ impl Tracker {
         had_ddl
     }
 
-    /// Whether this SQL may tie the session to the backend that runs it.
-    pub fn would_pin(&self, sql: &[u8]) -> bool {
-        let mut called = Effects::NONE;
-        let mut on_word = |word| called |= self.catalog.as_ref().map_or(Effects::NONE, |known| known.effects_of(word));
+    /// Whether a standby must not begin this SQL. It may tie the session to its backend, or act outside the transaction.
+    pub fn needs_leader(&self, sql: &[u8]) -> bool {
+        let ties = Effects::LASTING.without(Effects::WEAK_COMMIT | Effects::LOCAL_CONTEXT);
+        self.preview(sql).0.has(Effects::PINS | Effects::NEEDS_LEADER | ties)
+    }
+
+    /// Whether this SQL may call a routine that is newer than the catalog.
+    pub fn would_call_new_name(&self, sql: &[u8]) -> bool {
+        self.preview(sql).1
+    }
+
+    /// The effects of a text that has not been sent, and whether it has a new call.
+    fn preview(&self, sql: &[u8]) -> (Effects, bool) {
+        let (mut called, mut has_new_call) = (Effects::NONE, false);
+        let mut on_word = |word: WordHash| {
+            if let Some(catalog) = &self.catalog {
+                called |= catalog.effects_of(word);
+                has_new_call |= word.is_call() && !catalog.has_checked(word);
+            }
+        };
         let found = scan(sql, self.dialect, &mut on_word);
-        (found.effects | called).has(Effects::PINS | Effects::LASTING.without(Effects::WEAK_COMMIT))
+        (found.effects | called, has_new_call)
     }
 
     /// Takes a name in the server's encoding.
     pub(super) fn note_name(&mut self, name: Vec<u8>, scope: Scope) {
         let room = if scope == Scope::Session { NAMES_MAX } else { NAMES_MAX / 2 };
-        if self.names.contains(&name) {
+        let entry = (name, scope);
+        if self.names.contains(&entry) {
             return;
         }
         if self.names.len() < room {
-            self.names.push(name);
+            self.names.push(entry);
         } else if scope == Scope::Session {
             self.effects |= Effects::COMPUTED;
         }
@@ -182,10 +276,19 @@ impl Tracker {
             unnamed.push(text);
         }
         let (words, catalog, called) = (&mut self.words, self.catalog.as_deref(), &mut reading.called);
+        let new_calls = &mut self.new_calls;
         let mut on_word = |word: WordHash| {
-            words.insert(word);
-            if let Some(catalog) = catalog {
-                *called |= catalog.effects_of(word);
+            if !word.is_call() {
+                words.insert(word);
+            }
+            let Some(catalog) = catalog else { return };
+            *called |= catalog.effects_of(word);
+            if word.is_call()
+                && new_calls.len() < NEW_CALLS_MAX
+                && !catalog.has_checked(word)
+                && !new_calls.contains(&word)
+            {
+                new_calls.push(word);
             }
         };
         reading.scanner.feed(text, &mut on_word);
@@ -193,6 +296,9 @@ impl Tracker {
             let mut found = reading.scanner.finish(&mut on_word);
             found.effects |= reading.called;
             self.on_text(reading.statement, found);
+            if self.has_new_calls() {
+                self.note_change();
+            }
         }
         end.is_some()
     }
@@ -218,6 +324,9 @@ impl Tracker {
     fn on_message(&mut self, request: &Request<'_>) {
         let mut body = request.head;
         self.reading = None;
+        if self.is_probe_owed {
+            self.note_change();
+        }
         match request.kind {
             b'Q' => {
                 self.forget_statement(Key::Unnamed);
@@ -313,6 +422,7 @@ impl Tap for Tracker {
         {
             self.on_parameter(name, value);
         }
+        self.has_missed_routine |= answer.error_field(b'C') == Some(UNDEFINED_FUNCTION);
         Reply::Pass
     }
 

@@ -84,6 +84,28 @@ async fn a_listener_hears_a_direct_client_until_the_drain_and_ends_if_it_has_mis
     assert!(listener.hear_end().await.contains(Obstacle::Listening.explain()));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_exit_of_a_session_with_temporary_tables_ends_no_listener() {
+    let mut pair = Pair::start().await;
+    let (mut listener, mut doomed) = (pair.raw().await, pair.raw().await);
+    listener.value("listen news").await;
+    doomed.value(&(0..30).map(|n| format!("create temp table t{n} (body text);")).collect::<String>()).await;
+    pair.move_sessions().await;
+    pair.leader.sql("notify news, 'after'").await;
+    assert_eq!(next_payload(&mut listener).await, "after");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_clients_own_notification_has_the_process_id_of_its_login() {
+    let pair = Pair::start().await;
+    let (mut own, mut other) = (pair.raw().await, pair.raw().await);
+    own.value("listen news").await;
+    let heard = own.query("notify news").await;
+    assert_eq!(heard.iter().find(|message| message.kind == b'A').unwrap().body[..4], own.key[..4]);
+    other.value("notify news").await;
+    assert_ne!(own.hear().await.unwrap().body[..4], own.key[..4]);
+}
+
 mod long {
     #[tokio::test(flavor = "multi_thread")]
     #[ignore = "takes a few minutes"]

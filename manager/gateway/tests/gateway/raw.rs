@@ -42,7 +42,7 @@ pub struct Raw {
     stream: TlsStream<TcpStream>,
     address: String,
     /// The process number and the secret for cancels.
-    key: Vec<u8>,
+    pub key: Vec<u8>,
 }
 
 impl Raw {

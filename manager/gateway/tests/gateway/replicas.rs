@@ -55,11 +55,21 @@ async fn a_limit_on_lag_gives_no_stale_read() {
     eventually("a reader holds a lock on the standby", async || value(&locking, lock_on_standby).await.unwrap() == "1")
         .await;
 
+    // asyncpg prepares a statement without a Sync.
+    let mut preparing = pair.raw_at(&pair.world.read_only(), "-c pgstead.max_lag=0").await;
+    eventually("the reader is on the standby", async || preparing.value("select pg_is_in_recovery()").await == "t")
+        .await;
+    preparing.say(&[(b'P', format!("s\0{ROWS}\0\0\0").as_bytes()), (b'H', b"")]).await;
+    assert_eq!(preparing.hear().await.unwrap().kind, b'1');
+
     pair.standby.sql("select pg_wal_replay_pause()").await;
     let state = "select pg_get_wal_replay_pause_state()";
     eventually("replay is paused", async || pair.standby.sql(state).await == "paused").await;
     writer.batch_execute("commit").await.unwrap();
     let committed = Tick::now();
+    preparing.say(&[(b'B', b"\0s\0\0\0\0\0\0\0"), (b'E', &[0; 5]), (b'S', b"")]).await;
+    assert_eq!(preparing.hear_until_ready().await.iter().find(|row| row.kind == b'D').unwrap().first_value(), "11");
+    drop(preparing);
     assert_eq!(value(&exact, ROWS).await.unwrap(), "11");
     eventually("the bounded reader sees the commit", async || {
         let age = Tick::now().since(committed);

@@ -262,3 +262,60 @@ async fn a_probe_leaves_no_trace_and_waits_for_no_lock() {
     assert_eq!(run(&mut raw, "", &[]).await.first_value(), "1");
     assert_eq!(raw.value("select count(*) from pg_prepared_statements").await, "0");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_that_has_used_unlogged_data_ends() {
+    let mut pair = Pair::start().await;
+    let schema = "set role app; create unlogged table staging (id int); create unlogged sequence counter; create table orders (id int);
+        create function load() returns void language sql as 'insert into staging values (1)'";
+    pair.leader.sql(schema).await;
+    let (mut doomed, mut kept) = (Vec::new(), Vec::new());
+    for options in ["", "-c pgstead.pool=transaction"] {
+        for sql in
+            ["insert into staging values (1)", "select load()", "select nextval('public.counter')", "table orders"]
+        {
+            let mut raw = pair.raw_at(&pair.world.read_write(), options).await;
+            raw.value(sql).await;
+            if sql == "table orders" { kept.push(raw) } else { doomed.push((raw, sql)) }
+        }
+    }
+    pair.move_sessions().await;
+    for (raw, case) in doomed {
+        assert_ends(raw, Obstacle::UnloggedData, case).await;
+    }
+    for mut raw in kept {
+        raw.value("table orders").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_statement_that_works_only_inside_its_transaction_ends_the_session() {
+    let mut pair = Pair::start().await;
+    pair.leader
+        .sql(
+            "create schema other authorization app; create table other.batch (id int); grant all on other.batch to app",
+        )
+        .await;
+    let mut doomed = Vec::new();
+    for opening in ["create temp table batch (id int) on commit drop", "set local search_path = other"] {
+        let mut raw = session_after(&pair, &["begin", opening]).await;
+        prepare(&mut raw, "fill", "insert into batch values (1)").await;
+        raw.value("commit").await;
+        doomed.push((raw, opening));
+    }
+    pair.move_sessions().await;
+    for (mut raw, case) in doomed {
+        let end = raw.hear_until_ready().await.pop().unwrap();
+        assert!(end.is_error("57P01") && end.field(b'H').is_empty(), "no commit was under way: {case}: {end:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn many_different_names_tie_no_session_to_a_routine_that_it_has_not_called() {
+    let mut pair = Pair::start().await;
+    pair.leader.sql("create function shuffle() returns void language sql as 'select setseed(0.5)'").await;
+    let names: String = (0..3000).map(|n| format!("savepoint s{n}; select 1 as c{n}; release s{n};")).collect();
+    let mut raw = session_after(&pair, &[&format!("begin; {names} commit")]).await;
+    pair.move_sessions().await;
+    assert_eq!(raw.value("select 1").await, "1");
+}

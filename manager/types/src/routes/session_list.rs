@@ -38,6 +38,8 @@ pub enum Obstacle {
     UnknownState,
     /// The new leader may lack commits that the session has seen.
     CommitsMayBeLost,
+    /// The session has named an unlogged table or sequence, and a new leader has it empty.
+    UnloggedData,
     /// The new member refused the login.
     LoginRefused,
     /// The new member refused a part of the session's state.
@@ -69,6 +71,9 @@ impl Obstacle {
             Self::CutByChoice => "sessions is set to cut",
             Self::UnknownState => "the gateway could not read the session's state",
             Self::CommitsMayBeLost => "the new leader may lack commits of the session",
+            Self::UnloggedData => {
+                "the session has used an unlogged table or sequence, which a change of leader empties"
+            }
             Self::LoginRefused => "the new member refused the login",
             Self::RestoreFailed => "the new member refused the session's state",
             Self::NoMember => "no member took the session in time",

@@ -95,6 +95,12 @@ impl Names {
         }
     }
 
+    /// The name and text of each statement that any backend can prepare.
+    pub fn texts(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let names = self.named.keys().map(|name| &**name).chain([&[][..]]);
+        names.filter_map(|name| Some((name, self.text(name)?)))
+    }
+
     pub fn has_room(&self, text_bytes: usize) -> bool {
         self.bytes + text_bytes <= BYTES_MAX
     }

@@ -4,7 +4,7 @@ use super::{Flow, HEADER_BYTES, Rest, header};
 use crate::checks::commit_watch::NoticeScan;
 use crate::protocol::buffer;
 use crate::protocol::messages::Parameters;
-use crate::protocol::wire::error_field;
+use crate::protocol::wire::{encode_message, error_field};
 use crate::relay::halt::{Halt, Violation};
 use crate::relay::tap::{Answer, HEAD_BYTES, Reply, Sent, Tap, WHOLE_BYTES_MAX};
 use pgstead_types::Tick;
@@ -90,6 +90,13 @@ impl Flow {
         *used += arrived.len();
         let can_replay = self.recording.as_ref().is_some_and(|recording| !recording.request.is_empty());
         let reply = if streams { Reply::Pass } else { tap.on_answer(&Answer { kind, body, to, can_replay }) };
+        // Drivers know their own notifications by the process id that they got at the login.
+        let reply = match body.strip_prefix(&self.backend_pid.to_be_bytes()).filter(|_| kind == b'A' && is_whole) {
+            Some(rest) if !self.is_taking_back() => {
+                Reply::Replace(encode_message(b'A', &[&self.client_pid.to_be_bytes(), rest]))
+            }
+            _ => reply,
+        };
         let halts = matches!(reply, Reply::Halt);
         let is_dropped = !self.reply(arrived, to, reply, can_replay);
         self.answer = Rest { bytes: total - arrived.len(), is_dropped };

@@ -187,8 +187,10 @@ impl Flow {
 
     /// Sends the messages of our own that a safe point or a replay needs.
     fn finish_requests(&mut self, until: Until, tap: &mut impl Tap) {
-        let wants_safe_point =
-            matches!(until, Until::SafePoint | Until::Drained | Until::Hold) && self.from_client.is_empty();
+        // A driver may prepare a statement without a Sync. A limit must still see the Bind that comes later.
+        let is_checked = until == Until::NextRequest && self.needs_safe_points;
+        let wants_safe_point = (is_checked || matches!(until, Until::SafePoint | Until::Drained | Until::Hold))
+            && self.from_client.is_empty();
         if self.ledger.has_only_doubts() {
             self.send_hidden(CLOSE_NOTHING, tap);
             self.send_hidden(SYNC, tap);

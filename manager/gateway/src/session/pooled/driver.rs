@@ -166,6 +166,9 @@ impl Driver {
             self.checked = Arc::downgrade(&session.cluster);
             self.check_routes(session)?;
         }
+        if self.tracker.uses_unlogged_data() {
+            session.answer_list(None, &[Obstacle::UnloggedData]);
+        }
         stand_aside(session);
         if self.tenant.identity.has_lost_state() {
             return Err(hidden_state_lost());
@@ -198,6 +201,11 @@ impl Driver {
             Keeping::Barred(obstacle) => Err(Cause::dropped(dropped).ends(obstacle)),
             Keeping::On if self.past.is_some_and(is_lost) => {
                 Err(Cause::dropped(dropped).ends(Obstacle::CommitsMayBeLost))
+            }
+            Keeping::On
+                if self.tracker.uses_unlogged_data() && dropped.leads.is_some() && !cluster.route.sessions.sleeps =>
+            {
+                Err(Cause::dropped(dropped).ends(Obstacle::UnloggedData))
             }
             Keeping::On => Ok(()),
         }

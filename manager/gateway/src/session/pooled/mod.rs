@@ -10,13 +10,16 @@ mod transaction;
 use super::client::{Session, Start, Woken};
 use super::ending::Ending;
 use crate::backend::Backend;
-use crate::pool::{Reset, ResetError, SharedBackend, goes_to_leader};
+use crate::pool::{Folding, Reset, ResetError, SharedBackend, goes_to_leader, reports_the_same};
 use crate::protocol::messages::Parameters;
 use crate::routing_table::Access;
+use crate::state::Tracker;
 use driver::Driver;
 use leasing::{Lease, Search};
 use pgstead_types::Tick;
 use pgstead_types::routes::session_list::Obstacle;
+use probing::Lost;
+use std::sync::atomic::Ordering;
 use transaction::{Ran, not_prepared};
 
 /// A request gives up after this many backends that could not be prepared for it. A member that fails them all is broken.
@@ -114,11 +117,20 @@ impl Driver {
 
     /// The members that may serve the held request.
     fn access_for(&self, session: &Session) -> Access {
-        let would_pin = |sql: &[u8]| self.tracker.would_pin(sql);
-        if session.choices.forward && goes_to_leader(session.relay.held_bytes(), &self.statements.names, would_pin) {
-            return Access::ReadWrite;
+        if self.forwards(session, Tracker::needs_leader) { Access::ReadWrite } else { session.login.access }
+    }
+
+    fn forwards(&self, session: &Session, if_text: fn(&Tracker, &[u8]) -> bool) -> bool {
+        session.choices.forward
+            && goes_to_leader(session.relay.held_bytes(), &self.statements.names, |sql| if_text(&self.tracker, sql))
+    }
+
+    fn folding(&self) -> Folding {
+        match (self.tracker.has_immutable_routines(), self.pool.has_local_settings.load(Ordering::Relaxed)) {
+            (false, _) => Folding::None,
+            (true, false) => Folding::OfSessions,
+            (true, true) => Folding::OfTransactions,
         }
-        session.login.access
     }
 
     /// Returns the reset that must travel with the request. It awaits nothing, unless the catalog is due or the reset is unusual.
@@ -131,20 +143,27 @@ impl Driver {
         if self.is_catalog_due(session, now) {
             Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
         }
+        // A standby must not begin a routine that the catalog lacks, because it may be one for the leader.
+        if shared.backend.target.leads.is_none() && self.forwards(session, Tracker::would_call_new_name) {
+            session.login.shared.catalogs.expire(session.login.cluster, &session.login.visitor.startup.database);
+            Box::pin(self.read_catalog(session, &mut shared.backend)).await.map_err(|_| ResetError::Lost)?;
+        }
+        self.tracker.follow_catalog(self.statements.names.texts());
         // A forwarding session changes members all the time. Its client need not hear of that.
         if session.choices.forward && self.told.is_standby() != shared.backend.parameters.is_standby() {
             self.told.set(b"in_hot_standby", if self.told.is_standby() { b"off" } else { b"on" });
         }
-        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told) {
+        if let Some(reset) = shared.plan_reset(&self.tenant, &self.told, self.folding()) {
             return Ok(reset);
         }
-        Box::pin(shared.reset(&mut self.tenant)).await?;
+        let folding = self.folding();
+        Box::pin(shared.reset(&mut self.tenant, folding)).await?;
         session.relay.say(&shared.backend.parameters.changes_since(&self.told));
         self.told.clone_from(&shared.backend.parameters);
         Ok(Reset::Done)
     }
 
-    /// Ends a lease at a safe point. It awaits nothing, unless the backend must be probed.
+    /// Ends a lease at a safe point. It awaits nothing, unless the client has settings of its own or the backend must be probed.
     async fn release(
         &mut self,
         session: &mut Session,
@@ -159,7 +178,13 @@ impl Driver {
         if is_ours {
             self.note_ran(&session.cluster, &shared.backend.target, shared.has_weak_commits, now);
             self.note_ddl(session);
+            if self.tracker.may_set_locally() {
+                self.pool.has_local_settings.store(true, Ordering::Relaxed);
+            }
             if self.told != shared.backend.parameters {
+                if !reports_the_same(&shared.backend.parameters, &self.told) {
+                    self.tracker.note_change();
+                }
                 self.told.clone_from(&shared.backend.parameters);
             }
         }
@@ -168,6 +193,14 @@ impl Driver {
             slot.abandon(shared.backend);
             return if has_left_state { Err(cause.ends(Obstacle::UnknownState)) } else { Ok(()) };
         }
+        // Words can miss a change. A client must never get an older value back, so Postgres is asked for every setting that it has.
+        if is_ours && !has_left_state && self.unreported_settings(&shared).next().is_some() {
+            match Box::pin(self.show_settings(session, &mut shared)).await {
+                Ok(shown) if shown.is_some() && shown == self.tenant.shown => {}
+                Ok(_) | Err(Lost) => self.tracker.note_change(),
+            }
+        }
+        let has_left_state = is_ours && self.may_have_left_state();
         if has_left_state || (is_ours && (self.pool.is_suspect() || shared.is_audit_due(now))) {
             return Box::pin(self.examine(session, Lease { slot, shared }, own)).await;
         }

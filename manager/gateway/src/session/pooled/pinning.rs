@@ -90,12 +90,17 @@ impl Driver {
             }
         }
         if pins.is_empty() {
+            let Ok(shown) = self.show_settings(session, &mut shared).await else {
+                slot.abandon(shared.backend);
+                return Ok(());
+            };
+            self.tenant.shown = shown;
             let now = Tick::now();
             shared.note_probe(now);
             slot.give_back_from(&mut self.tenant, shared, now);
             return Ok(());
         }
-        drop(slot);
+        let _counted = slot.pin();
         let (backend, mut shelf) = shared.leave_pool();
         *pinned = Some(Box::new(backend));
         Box::pin(self.serve_pinned(session, pinned, &mut shelf, pins)).await
@@ -118,8 +123,10 @@ impl Driver {
             session.count(|counters| new_pins.for_each(|pin| *counters.pins.entry(*pin).or_default() += 1));
             session.pinned = pins;
             // After a failed probe the tracker still shows a change, so the driver would return at once.
-            let is_for_good = self.is_pinned_for_good() || self.tracker.may_have_changed();
-            let leave = if is_for_good { Leave::Never } else { Leave::WhenChanged };
+            if self.tracker.may_have_changed() {
+                self.tracker.owe_probe();
+            }
+            let leave = if self.is_pinned_for_good() { Leave::Never } else { Leave::WhenChanged };
             let mut translator =
                 Translator { statements: &mut self.statements, shelf, settings: client, client, may_move: true };
             dedicated::drive(session, pinned, &mut self.tracker, &mut translator, access, leave).await?;
@@ -131,6 +138,7 @@ impl Driver {
             if let Some(state) = state.filter(|_| pins.is_empty()) {
                 self.told.clone_from(&backend.parameters);
                 self.tenant.setup = Some(Arc::new(Setup::new(state.settings, &self.tenant.users)));
+                self.tenant.shown = None;
                 session.pinned.clear();
                 if let Some(backend) = pinned.take() {
                     tokio::spawn(backend.close());

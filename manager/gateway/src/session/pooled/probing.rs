@@ -2,11 +2,15 @@
 
 use super::driver::Driver;
 use crate::backend::Backend;
+use crate::pool::SharedBackend;
+use crate::protocol::messages::{Oid, function_call};
 use crate::session::client::Session;
 use crate::state::{self, Depth, ProbeError, Probing, SessionState};
 use pgstead_types::Tick;
 use std::time::Duration;
 
+/// `current_setting(text, boolean)`.
+const CURRENT_SETTING: Oid = 3294;
 /// A session asks this often whether the catalog has been read again.
 const CATALOG_CHECK: Duration = Duration::from_secs(1);
 /// A backend that does not finish a slow probe within this time is given up.
@@ -39,6 +43,30 @@ impl Driver {
         let state = recover(backend, probed, &mut to_client).await;
         session.relay.say(&to_client);
         state
+    }
+
+    /// Asks for the values of the client's own settings, which costs far less than a probe. Postgres reports some by itself.
+    /// The answer is empty without a question, and `None` if it is unknown.
+    pub async fn show_settings(
+        &self,
+        session: &mut Session,
+        shared: &mut SharedBackend,
+    ) -> Result<Option<Vec<u8>>, Lost> {
+        let calls: Vec<Vec<u8>> =
+            self.unreported_settings(shared).map(|name| function_call(CURRENT_SETTING, &[name, b"t"])).collect();
+        if calls.is_empty() {
+            return Ok(Some(Vec::new()));
+        }
+        let mut to_client = Vec::new();
+        let asked = state::ask_quickly(&mut shared.backend, &calls, &mut to_client).await;
+        let shown = recover(&mut shared.backend, asked, &mut to_client).await;
+        session.relay.say(&to_client);
+        shown
+    }
+
+    pub fn unreported_settings<'a>(&'a self, shared: &'a SharedBackend) -> impl Iterator<Item = &'a [u8]> {
+        let names = shared.setup_of(&self.tenant).own_names.iter().map(Vec::as_slice);
+        names.filter(|name| shared.backend.parameters.get(name).is_none())
     }
 
     /// Makes all sessions of the database read its catalog again, if the last transaction had DDL.

@@ -58,6 +58,8 @@ const COMPUTED: &[&str] = &[
     "prepare p as select set_config($1, '1', false)",
     "do $$ begin execute 'set app.' || k || ' = 1'; end $$",
     "do $$ begin execute 'SET app.x_' || k || ' = 1'; end $$",
+    "do $$ begin execute 'SET app' || k || ' = 1'; end $$",
+    "do $$ begin execute concat('update t set a = 1; ', 'set ', k, ' = 1'); end $$",
     "do $$ begin execute format('SET SESSION %I = 1', k); end $$",
     "do $$ begin execute 'select set_config(''app.x' || k || ''', ''1'', false)'; end $$",
     "do E'begin \\x73et app.x = 1; end'",
@@ -67,7 +69,7 @@ const COMPUTED: &[&str] = &[
 #[test]
 fn plain_statements_have_no_effect() {
     for sql in HARMLESS {
-        assert_eq!(found(sql).effects.without(Effects::STYLED_LITERAL), Effects::NONE, "{sql}");
+        assert_eq!(found(sql).effects.without(Effects::STYLED_LITERAL | Effects::NEEDS_LEADER), Effects::NONE, "{sql}");
     }
 }
 
@@ -114,6 +116,9 @@ fn each_kind_of_state_has_its_effect() {
         ("create type pg_temp.t as ()", Effects::PINS),
         ("declare c cursor with hold for select 1", Effects::PINS),
         ("listen c", Effects::PINS),
+        ("select pg_try_advisory_xact_lock(1)", Effects::NEEDS_LEADER),
+        ("create unlogged table t as select 1", Effects::UNLOGGED),
+        ("set local search_path = a", Effects::LOCAL_CONTEXT),
         ("set local synchronous_commit = off", Effects::WEAK_COMMIT),
         ("select set_config('synchronous_commit', $1, true)", Effects::WEAK_COMMIT),
         ("update pg_catalog.pg_settings set setting = 'off'", Effects::WEAK_COMMIT),
@@ -135,6 +140,9 @@ fn ordinary_dynamic_sql_computes_no_name() {
         "begin execute 'update t ' || 'set ' || c || ' = 1'; execute format('UPDATE %I SET %I = 1', a, b); end",
         "begin raise notice 'Set % to %', a, b; if op = 'SET' then return 'Set the value first'; end if; end",
         "begin execute 'SET ROLE ' || r; execute format('set search_path to %I', s); x := E'\\001'; end",
+        "select case c when 'n' then 'SET NULL' when 'd' then 'SET DEFAULT' else 'CASCADE' end, 'Set password'",
+        "begin execute concat('update ', t, ' set ', c, ' = 1'); end",
+        "begin execute format('UPDATE %I '\n 'SET %I = 1', t, c); end",
     ] {
         assert!(!in_routine(body).effects.has(Effects::COMPUTED), "{body}");
     }

@@ -9,10 +9,11 @@ SELECT language, pg_catalog.convert_to(name, 'SQL_ASCII'),
                          AND deptype OPERATOR(pg_catalog.=) 'e' OFFSET 0) THEN NULL
          WHEN tree IS NULL THEN body
          WHEN tree OPERATOR(pg_catalog.~~) '%:funcid 2078 %' THEN %PRINT%
-         ELSE (SELECT pg_catalog.string_agg(pg_catalog.quote_ident(COALESCE(
+         ELSE (SELECT pg_catalog.string_agg(pg_catalog.concat(pg_catalog.quote_ident(COALESCE(
                         (SELECT proname FROM pg_catalog.pg_proc
                           WHERE oid OPERATOR(pg_catalog.=) found[2]::pg_catalog.oid AND found[1] OPERATOR(pg_catalog.=) 'func'),
-                        (SELECT relname FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) found[2]::pg_catalog.oid))), ',')
+                        (SELECT relname FROM pg_catalog.pg_class WHERE oid OPERATOR(pg_catalog.=) found[2]::pg_catalog.oid))),
+                        CASE WHEN found[1] OPERATOR(pg_catalog.=) 'func' THEN '()' END), ',')
                  FROM pg_catalog.regexp_matches(tree, ':(func|rel)id ([0-9]+)', 'g') AS found)
        END, 'SQL_ASCII'),
        id::pg_catalog.text

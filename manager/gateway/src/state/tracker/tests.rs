@@ -135,7 +135,7 @@ fn the_catalog_gives_names_their_effects() {
     let mut tracker = tracker();
     tracker.set_catalog(Arc::new(builder.finish(Vec::new(), None)));
     assert!(changes(&mut tracker, &query("select public.Take_Lock()")));
-    assert!(tracker.would_pin(b"select take_lock()") && !tracker.would_pin(b"set work_mem = '1MB'"));
+    assert!(tracker.needs_leader(b"select take_lock()") && !tracker.needs_leader(b"set work_mem = '1MB'"));
 }
 
 #[test]

@@ -11,8 +11,10 @@ const IS_STANDBY: &str = "select pg_is_in_recovery()";
 async fn each_forwarded_write_lands_once_and_its_session_reads_it() {
     let mut pair = Pair::start().await;
     pair.world.push(|route| route.sessions.spec.forward_writes = true).await;
+    // `put` hides its write, so that only the standby's refusal shows it.
     let schema = "set role app; create table writes (n int); \
-                  create function put(n int) returns int language plpgsql as $$ begin insert into writes values (n); return n; end $$";
+                  create function write(n int) returns int language plpgsql as $$ begin insert into writes values (n); return n; end $$; \
+                  create function put(n int) returns int stable language plpgsql as $$ begin execute reverse(')1$(etirw tceles') using n; return n; end $$";
     pair.leader.sql(schema).await;
     pair.catch_up().await;
     let address = pair.world.read_only();
@@ -69,4 +71,28 @@ async fn each_forwarded_write_lands_once_and_its_session_reads_it() {
     raw.value("select pg_advisory_lock(1)").await;
     assert_eq!(pair.leader.sql("select pg_try_advisory_lock(1)").await, "f");
     raw.value("select put(8)").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_begins_no_volatile_routine_and_takes_no_advisory_lock() {
+    let mut pair = Pair::start().await;
+    pair.world.push(|route| route.sessions.spec.forward_writes = true).await;
+    let mut raw = pair.raw_at(&pair.world.read_only(), FORWARD).await;
+    assert_eq!(raw.value(IS_STANDBY).await, "t");
+    let schema = "set role app; create function acts() returns bool language sql as 'select pg_is_in_recovery()';
+        create function reads() returns bool stable language sql as 'select pg_is_in_recovery()';
+        create view acting as select acts(); create table stamped (acts bool default acts())";
+    pair.leader.sql(schema).await;
+    pair.catch_up().await;
+    for (sql, is_on_standby) in [
+        ("select acts()", "f"),
+        ("table acting", "f"),
+        ("select pg_is_in_recovery(), pg_try_advisory_xact_lock(7)", "f"),
+        ("select reads()", "t"),
+        ("select pg_is_in_recovery(), (select acts from stamped)", "t"),
+    ] {
+        // After a request on the leader, reads stay there until the standby has caught up.
+        let mut new = pair.raw_at(&pair.world.read_only(), FORWARD).await;
+        assert_eq!(new.value(sql).await, is_on_standby, "{sql}");
+    }
 }

@@ -2,7 +2,9 @@
 
 mod defaults;
 mod forwarding;
+mod judged;
 mod limits;
+mod migrations;
 mod moves;
 mod renames;
 mod state;

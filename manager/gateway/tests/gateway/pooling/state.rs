@@ -91,7 +91,8 @@ async fn other_state_pins_its_client_until_it_is_gone() {
 async fn the_audit_finds_state_that_no_word_announced() {
     let cluster = pooled(1, HIDDEN).await;
     let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
-    bob.value("select 1").await;
+    // The first call of a name is always followed by a probe.
+    bob.value(&hidden("select 1")).await;
     ann.value(&hidden("set work_mem = '9MB'")).await;
     let daemon = cluster.world.daemon.as_ref().unwrap();
     eventually("the gateway reports the pool", async || daemon.last_heard().to_string().contains(r#""app""#)).await;
