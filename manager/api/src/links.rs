@@ -64,7 +64,7 @@ pub struct PromoteLink {
     /// The source does not subscribe to the cluster afterwards.
     #[serde(default)]
     pub no_way_back: bool,
-    /// Opens the cluster without fencing the source, and without its last commits.
+    /// Opens the cluster without the source's last commits. It is refused while the source admits clients.
     #[serde(default)]
     pub accept_data_loss: bool,
 }
@@ -158,6 +158,9 @@ pub struct LinkProgressView {
     pub lag_bytes: Option<u64>,
     /// How long clients were locked out in the last cutover.
     pub pause_ms: Option<u64>,
+    /// The databases that admit clients on the side that should be closed.
+    #[serde(default)]
+    pub unfenced: Option<Vec<String>>,
     /// Why the link is stuck.
     pub problem: Option<String>,
     /// The first 100 differences between the schemas, up to a minute old.

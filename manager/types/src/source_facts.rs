@@ -38,18 +38,36 @@ pub struct SourceFacts {
     pub logical_slots: BTreeSet<String>,
     /// The number of physical WAL senders, other than pgstead's.
     pub standbys: usize,
+    /// The `application_name` and the slot of each physical import that streams from the server.
+    pub importers: BTreeMap<String, String>,
+    /// The processor that Postgres was built for, as in `x86_64`. It is empty if the version text names none.
+    pub architecture: String,
     /// As `database.schema.table`.
     pub unlogged_tables: BTreeSet<String>,
     pub software: SoftwareUsed,
     pub collations: BTreeSet<CollationVersion>,
 }
 
-/// A locale of glibc or ICU, with the version that has sorted the source's indexes.
+/// A locale of glibc or ICU, as it has sorted the source's indexes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct CollationVersion {
     pub is_icu: bool,
     pub locale: String,
+    /// Empty if the source has recorded none, as with musl and with `C.UTF-8`.
     pub version: String,
+    /// The tailoring of an ICU collation.
+    #[serde(default)]
+    pub rules: String,
+    /// How the source sorts a fixed list of strings. `None` in the question of an earlier pgstead.
+    #[serde(default)]
+    pub order: Option<SampleOrder>,
+}
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
+pub struct SampleOrder {
+    /// False for a database whose encoding is not UTF-8. The list then has only ASCII.
+    pub has_unicode: bool,
+    pub hash: String,
 }
 
 /// How one host of a source answers.

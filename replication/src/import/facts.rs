@@ -1,10 +1,11 @@
 //! Reads everything that decides whether a server can be imported. It changes nothing there.
 
+use super::sample_order::hash_of_order;
 use crate::instance::imported_roles::{REPLICATION_ROLES, superusers_query};
 use crate::remote::{Remote, RemoteError};
 use pgstead_types::server_address::ServerAddress;
 use pgstead_types::software::{library_key, locale_key};
-use pgstead_types::source_facts::{CollationVersion, MAJOR_MIN, SourceFacts};
+use pgstead_types::source_facts::{CollationVersion, MAJOR_MIN, SampleOrder, SourceFacts};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
@@ -28,13 +29,23 @@ const IN_DATABASE: &str = "SELECT json_build_object(\
     'locales', (SELECT ARRAY[datcollate, datctype] FROM pg_database WHERE datname = current_database()), \
     'unlogged', ARRAY(SELECT format('%I.%s', current_database(), oid::regclass) FROM pg_class \
       WHERE relpersistence = 'u' AND relkind = 'r' LIMIT 100), \
-    'collations', ARRAY(SELECT json_build_object('is_icu', provider = 'i', 'locale', locale, 'version', version) FROM (\
-      SELECT datlocprovider, coalesce(to_jsonb(d) ->> 'daticulocale', to_jsonb(d) ->> 'datlocale', datcollate), datcollversion \
-        FROM pg_database AS d WHERE datname = current_database() \
-      UNION SELECT collprovider, coalesce(to_jsonb(c) ->> 'colliculocale', to_jsonb(c) ->> 'colllocale', collcollate), collversion \
-        FROM pg_collation AS c WHERE oid <> 100 AND oid IN (SELECT attcollation FROM pg_attribute \
+    'has_unicode', getdatabaseencoding() = 'UTF8', \
+    'collations', ARRAY(SELECT DISTINCT ON (provider, locale, version, rules) json_build_object('name', name, 'is_icu', provider = 'i', \
+        'locale', locale, 'version', coalesce(version, ''), 'rules', coalesce(rules, '')) FROM (\
+      SELECT '\"default\"', datlocprovider, coalesce(j ->> 'daticulocale', j ->> 'datlocale', datcollate), datcollversion, j ->> 'daticurules' \
+        FROM pg_database AS d, to_jsonb(d) j WHERE datname = current_database() \
+      UNION ALL SELECT oid::regcollation::text, collprovider, coalesce(j ->> 'colliculocale', j ->> 'colllocale', collcollate), collversion, \
+          j ->> 'collicurules' FROM pg_collation AS c, to_jsonb(c) j WHERE oid <> 100 AND oid IN (SELECT attcollation FROM pg_attribute \
           UNION SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass)\
-      ) AS used (provider, locale, version) WHERE provider IN ('c', 'i') AND version IS NOT NULL))";
+      ) AS used (name, provider, locale, version, rules) WHERE provider = 'i' OR provider = 'c' AND locale NOT IN ('C', 'POSIX')))";
+
+#[derive(Deserialize)]
+struct UsedCollation {
+    /// Quoted.
+    name: String,
+    #[serde(flatten)]
+    collation: CollationVersion,
+}
 
 #[derive(Deserialize)]
 struct InDatabase {
@@ -42,7 +53,8 @@ struct InDatabase {
     libraries: Vec<String>,
     locales: Vec<String>,
     unlogged: Vec<String>,
-    collations: Vec<CollationVersion>,
+    has_unicode: bool,
+    collations: Vec<UsedCollation>,
 }
 
 /// `primary` is a session on the primary of `address`. Each database gets one more session, one after the other.
@@ -62,7 +74,12 @@ pub async fn read_facts(address: &ServerAddress, primary: &Remote) -> Result<Sou
         facts.software.libraries.extend(found.libraries.iter().map(|path| library_key(path)));
         facts.software.locales.extend(found.locales.iter().map(|name| locale_key(name)));
         facts.unlogged_tables.extend(found.unlogged);
-        facts.collations.extend(found.collations);
+        for UsedCollation { name, collation } in found.collations {
+            let has_unicode = found.has_unicode;
+            let hash = session.value(DOING, &format!("SELECT {}", hash_of_order(&name, has_unicode))).await?;
+            let order = Some(SampleOrder { has_unicode, hash: hash.unwrap_or_default() });
+            facts.collations.insert(CollationVersion { order, ..collation });
+        }
     }
     Ok(facts)
 }
@@ -86,6 +103,9 @@ fn server_query() -> String {
          'free_wal_senders', current_setting('max_wal_senders')::int - (SELECT count(*) FROM pg_stat_replication), \
          'free_slots', current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots), \
          'logical_slots', ARRAY(SELECT slot_name FROM pg_replication_slots WHERE slot_type = 'logical'), \
+         'importers', (SELECT coalesce(json_object_agg(application_name, slot_name), '{{}}') FROM pg_stat_replication \
+           JOIN pg_replication_slots ON active_pid = pid WHERE application_name ~ '^pgstead_[0-9a-f]{{32}}$'), \
+         'architecture', coalesce(substring(version() FROM ' on ([a-z0-9_]+)-'), ''), \
          'standbys', (SELECT count(*) FROM pg_stat_activity \
            WHERE backend_type = 'walsender' AND datid IS NULL AND application_name !~ '^pgstead'))",
         superusers_query()

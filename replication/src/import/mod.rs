@@ -3,6 +3,7 @@
 mod facts;
 mod host_states;
 mod node_trial;
+mod sample_order;
 mod source_objects;
 
 pub use facts::read_facts;

@@ -1,5 +1,6 @@
 //! Tests on one node, with its own Postgres programs, whether it could stream from a source and read the source's indexes.
 
+use super::sample_order::hash_of_order;
 use crate::atomic_files;
 use crate::instance::{InstanceError, extract_error_text};
 use crate::postgres_programs::{PostgresPrograms, Program};
@@ -43,7 +44,7 @@ impl NodeTrial {
         }
     }
 
-    /// Describes each collation that this host lacks or has in another version. Only a server can tell, so this runs `initdb`.
+    /// Describes each collation that this host lacks, has in another version, or sorts differently. Only a server can tell, so this runs `initdb`.
     pub async fn other_collations(&self, used: &BTreeSet<CollationVersion>) -> Result<Vec<String>, InstanceError> {
         if used.is_empty() {
             return Ok(Vec::new());
@@ -56,28 +57,39 @@ impl NodeTrial {
         let run = self.programs.command(Program::Postgres, args).stdin(script.into_bytes());
         let output = run.deadline(PROGRAM_TIME_MAX).output().await?;
         let describe = |(number, used): (usize, &CollationVersion)| {
-            let CollationVersion { locale, version, .. } = used;
-            match output.stdout.split_once(&format!(" v{number} = \"")).and_then(|(_, rest)| rest.split_once('"')) {
-                Some((here, _)) if here == version => None,
-                Some((here, _)) => {
+            let CollationVersion { locale, version, order, .. } = used;
+            let answer =
+                output.stdout.split_once(&format!(" v{number} = \"")).and_then(|(_, rest)| rest.split_once('"'));
+            match answer.and_then(|(answer, _)| answer.split_once(' ')) {
+                None => Some(format!("{locale} cannot be used ({})", extract_error_text(&output.stderr))),
+                Some((_, here)) if !version.is_empty() && here != version => {
                     Some(format!("{locale} has version {here}, and the source's indexes need {version}"))
                 }
-                None => Some(format!("{locale} has no version ({})", extract_error_text(&output.stderr))),
+                Some((hash, _)) if order.as_ref().is_some_and(|order| order.hash != hash) => Some(format!(
+                    "{locale} sorts differently from the source's, so the copied indexes would be corrupt"
+                )),
+                Some(_) => None,
             }
         };
         Ok(used.iter().enumerate().filter_map(describe).collect())
     }
 }
 
-/// One line for single-user mode. It rewrites a built-in collation, because `CREATE COLLATION` refuses locales of other encodings.
+/// Lines for single-user mode. They give a libc collation its locale in the catalog, because `CREATE COLLATION` refuses locales of other
+/// encodings.
 fn version_query(number: usize, used: &CollationVersion) -> String {
-    let locale = quote_literal(&used.locale.replace(char::is_control, " "));
-    let (statement, name) = match used.is_icu {
-        true => (format!("CREATE COLLATION c{number} (provider = icu, locale = {locale})"), format!("c{number}")),
-        false => (format!("UPDATE pg_collation SET collcollate = {locale} WHERE collname = 'POSIX'"), "POSIX".into()),
+    let [locale, rules] = [&used.locale, &used.rules].map(|text| quote_literal(&text.replace(char::is_control, " ")));
+    let name = format!("c{number}");
+    let create = match (used.is_icu, used.rules.is_empty()) {
+        (true, true) => format!("CREATE COLLATION {name} (provider = icu, locale = {locale})"),
+        (true, false) => format!("CREATE COLLATION {name} (provider = icu, locale = {locale}, rules = {rules})"),
+        (false, _) => format!(
+            "CREATE COLLATION {name} (locale = 'C'); UPDATE pg_collation SET collcollate = {locale}, collctype = {locale} WHERE collname = '{name}'"
+        ),
     };
+    let order = hash_of_order(&name, used.order.as_ref().is_some_and(|order| order.has_unicode));
     format!(
-        "{statement}; SELECT pg_collation_actual_version(oid) AS v{number} FROM pg_collation WHERE collname = '{name}'\n"
+        "{create}\nSELECT concat({order}, ' ', pg_collation_actual_version(oid)) AS v{number} FROM pg_collation WHERE collname = '{name}'\n"
     )
 }
 

@@ -1,26 +1,27 @@
 //! Finds the obstacles to publishing a database. It changes nothing.
 
+use super::definitions::IS_HIDDEN_MAPPING;
 use super::error::Result;
 use super::session::{Session, THIS_DATABASE, text_array};
-use super::tables::{NAMED, linked, relations};
+use super::tables::{Choice, HAS_KEY, NAMED, QUOTED, STORED, linked, relations};
+use super::{catalogs, unpublished};
 use std::collections::BTreeSet;
 
 const NO_OPERATOR: &str = "42883";
 const DOING: &str = "check the tables";
 
 /// A publication makes `UPDATE` and `DELETE` fail on a table without a usable replica identity.
-pub async fn of_tables(session: &Session, names: &BTreeSet<String>) -> Result<Vec<String>> {
-    let (tables, mut found) = (linked(names), Vec::new());
+pub async fn of_tables(session: &Session, choice: Choice<'_>) -> Result<Vec<String>> {
+    let (tables, mut found) = (linked(choice), Vec::new());
+    let names = if let Choice::Named(names) = choice { names } else { &BTreeSet::new() };
     let unknown = format!(
-        "SELECT format('database %I has no table %s; views and unlogged tables cannot be linked', current_database(), name) FROM unnest({}) name
+        "SELECT format('there is no table %s; views and unlogged tables cannot be linked', name) FROM unnest({}) name
          WHERE NOT EXISTS (SELECT FROM pg_class WHERE oid = {NAMED} AND relkind IN ('r', 'p') AND relpersistence = 'p')",
         text_array(names)
     );
     found.extend(session.values(DOING, &unknown).await?);
-    let has_key = "EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
-        AND CASE relreplident WHEN 'i' THEN indisreplident WHEN 'n' THEN false ELSE indisprimary END)";
     let keyless = format!(
-        "SELECT oid::regclass, relreplident FROM {tables} c WHERE NOT {has_key} AND pg_has_role(relowner, 'USAGE')
+        "SELECT oid::regclass, relreplident FROM {tables} c WHERE NOT {HAS_KEY} AND pg_has_role(relowner, 'USAGE')
            AND NOT row_security_active(oid) ORDER BY 1"
     );
     for [table, identity] in session.rows(DOING, &keyless).await? {
@@ -50,7 +51,7 @@ pub async fn of_tables(session: &Session, names: &BTreeSet<String>) -> Result<Ve
         session.major
     );
     found.extend(session.values(DOING, &others).await?);
-    Ok(found)
+    Ok(found.into_iter().map(|text| format!("in database {}, {text}", session.database)).collect())
 }
 
 pub async fn of_publisher(session: &Session) -> Result<Vec<String>> {
@@ -59,6 +60,8 @@ pub async fn of_publisher(session: &Session) -> Result<Vec<String>> {
            WHERE current_setting('wal_level') <> 'logical'
          UNION ALL SELECT format('role %2$I cannot create a publication; run: GRANT CREATE ON DATABASE %1$I TO %2$I', current_database(), current_user)
            WHERE NOT has_database_privilege(current_database(), 'CREATE')
+         UNION ALL SELECT 'synchronous_standby_names has a *, so the server would count the link as its synchronous standby; name its standbys there'
+           WHERE current_setting('synchronous_standby_names') ~ '[*]'
          UNION ALL SELECT 'fewer than 3 replication slots are free; raise max_replication_slots'
            WHERE current_setting('max_replication_slots')::int - (SELECT count(*) FROM pg_replication_slots WHERE slot_name !~ '^{}_') < 3",
         session.link
@@ -74,7 +77,7 @@ pub async fn of_own_tables(session: &Session) -> Result<Vec<String>> {
 }
 
 /// The obstacles to moving all writes away from this database.
-pub async fn of_move(session: &Session) -> Result<Vec<String>> {
+pub async fn of_move(session: &Session, choice: Choice<'_>) -> Result<Vec<String>> {
     let query = format!(
         "SELECT format('role %1$I cannot fence database %3$I; run: GRANT %2$s TO %1$I', current_user, datdba::regrole, datname)
            FROM pg_database WHERE datname = current_database() AND NOT pg_has_role(datdba, 'USAGE')
@@ -88,7 +91,34 @@ pub async fn of_move(session: &Session) -> Result<Vec<String>> {
         session.link,
         relations()
     );
-    session.values("check the database", &query).await
+    let of_database = session.values("check the database", &query).await?;
+    Ok([of_database, catalogs::unknown(session).await?, unpublished::obstacles(session, choice).await?].concat())
+}
+
+/// A dump leaves out the tables of an extension, also those that its script does not create, such as the queues of pgmq.
+pub async fn of_extension_tables(source: &Session, copy: &Session) -> Result<Vec<String>> {
+    let held = text_array(copy.names(&format!("{STORED} c")).await?);
+    let query = format!(
+        "SELECT format('table %1$s belongs to the extension %2$I, but CREATE EXTENSION does not create it; on the source, run: ALTER EXTENSION %2$I \
+           DROP TABLE %1$s. Then delete the cluster, and import again', c.oid::regclass, extname) FROM {STORED} c
+         JOIN pg_depend ON (classid, objid, deptype) = ('pg_class'::regclass, c.oid, 'e') JOIN pg_extension e ON e.oid = refobjid
+         WHERE {QUOTED} <> ALL ({held})"
+    );
+    source.values(DOING, &query).await
+}
+
+/// Postgres shows a user mapping's options only to some roles, so the dump has none. The operator must give them to the reader.
+pub async fn of_user_mappings(writer: &Session, reader: &Session) -> Result<Vec<String>> {
+    let (doing, name) = ("check the user mappings", "format('USER MAPPING FOR %I SERVER %I', usename, srvname)");
+    let hidden =
+        writer.values(doing, &format!("SELECT {name} FROM pg_user_mappings m WHERE {IS_HIDDEN_MAPPING}")).await?;
+    let heir = super::roles::POSTGRES_HEIR;
+    let empty = format!(
+        "SELECT format('the source hides the options of a user mapping; in the cluster, run: ALTER %s OPTIONS (user ''...'', password ''...'')', {name})
+         FROM pg_user_mappings m WHERE umoptions IS NULL AND NOT ({IS_HIDDEN_MAPPING}) AND replace({name}, ' {heir} ', ' postgres ') = ANY ({})",
+        text_array(hidden)
+    );
+    reader.values(doing, &empty).await
 }
 
 /// The obstacles to applying changes in a database that takes clients, where nothing may be suspended.

@@ -28,6 +28,11 @@ impl LinkError {
         }
     }
 
+    /// A server has answered, and does not accept the role, its password or its address.
+    pub(super) fn is_login_refused(&self) -> bool {
+        self.code().is_some_and(|code| code.starts_with("28") || code == "42501")
+    }
+
     pub(super) fn is_over_limit(&self) -> bool {
         self.code() == Some("53300")
     }

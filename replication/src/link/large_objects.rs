@@ -1,8 +1,8 @@
-//! Carries the data that no publication includes: large objects, and users' rows in the tables of extensions.
+//! Carries large objects, which no publication includes.
 
 use super::error::Result;
 use super::roles::ROLE_NAMES;
-use super::session::{SLOW_TIME_MAX, Session, text_array};
+use super::session::{SLOW_TIME_MAX, Session};
 use std::collections::BTreeMap;
 
 const DOING: &str = "copy the large objects";
@@ -60,27 +60,6 @@ async fn copy_content(writer: &Session, reader: &Session, oid: u32) -> Result<()
             .await?;
         if hex.len() < 2 * CHUNK_BYTES {
             break;
-        }
-    }
-    Ok(())
-}
-
-/// Copies the rows that `pg_dump` would take from extensions' tables, such as PostGIS' own reference systems.
-pub async fn copy_extension_rows(writer: &Session, reader: &Session) -> Result<()> {
-    let doing = "copy the rows of an extension's table";
-    let tables = "SELECT c.oid::regclass, filter FROM pg_extension, unnest(extconfig, extcondition) t (relation, filter)
-        JOIN pg_class c ON c.oid = relation WHERE relkind = 'r' AND has_table_privilege(c.oid, 'SELECT') AND NOT row_security_active(c.oid)";
-    for [table, filter] in writer.rows(doing, tables).await? {
-        let read =
-            format!("SELECT to_jsonb(t.*)::text COLLATE \"C\" FROM (SELECT * FROM ONLY {table} {filter}) t ORDER BY 1");
-        let (wanted, held) = tokio::try_join!(writer.values(doing, &read), reader.values(doing, &read))?;
-        if wanted != held {
-            let replace = format!(
-                "DELETE FROM ONLY {table} {filter}; INSERT INTO {table} OVERRIDING SYSTEM VALUE
-                 SELECT r.* FROM unnest({}) one, jsonb_populate_record(NULL::{table}, one::jsonb) r",
-                text_array(wanted)
-            );
-            reader.run(doing, &replace).await?;
         }
     }
     Ok(())

@@ -12,6 +12,8 @@ use ring::hmac;
 use std::time::Duration;
 
 const STATEMENT_TIME_MAX: Duration = Duration::from_secs(30);
+pub(super) const MD5_ROLES: &str =
+    "SELECT rolname FROM pg_authid WHERE rolcanlogin AND rolpassword ~ '^md5' AND rolname !~ '^(postgres$|pgstead_)'";
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Login {
@@ -83,6 +85,11 @@ pub async fn admit(config: &InstanceConfig, link: &Link) -> Result<()> {
         sql.values_within(doing, &statements.join("; "), STATEMENT_TIME_MAX).await?;
     }
     Ok(())
+}
+
+/// The login roles whose passwords are stored as MD5. It also works on a standby.
+pub async fn md5_roles(config: &InstanceConfig) -> Result<Vec<String>> {
+    Ok(LocalSql::connect(config).await?.values("list the roles", MD5_ROLES).await?.into_iter().flatten().collect())
 }
 
 /// Drops the link's roles and files on a leader.

@@ -2,8 +2,8 @@
 
 use super::error::{Result, obstacle};
 use super::session::Session;
-use super::suspension::{SUSPENDED, USUAL_PATH, path_dependent};
-use super::tables::relations;
+use super::suspension::{KEPT_PATH, SUSPENDED, USUAL_PATH, path_dependent};
+use super::tables::ALL_RELATIONS;
 use crate::remote::quote_literal;
 
 const DOING: &str = "refresh a materialized view";
@@ -19,8 +19,7 @@ const READS: &str = "WITH RECURSIVE reads (top, relation) AS (SELECT oid, oid FR
 /// Refreshes the views that are filled on the writer, each after the views that it reads.
 pub async fn refresh(writer: &Session, reader: &Session) -> Result<()> {
     let ordered = format!(
-        "{READS} SELECT top::regclass FROM reads JOIN {} c ON c.oid = top WHERE relispopulated GROUP BY top ORDER BY count(*), top",
-        relations()
+        "{READS} SELECT top::regclass FROM reads JOIN {ALL_RELATIONS} c ON c.oid = top WHERE relispopulated GROUP BY top ORDER BY count(*), top"
     );
     let mut views = writer.values(DOING, &ordered).await?;
     // Postgres does not know which views a function reads, so a view can come too early.
@@ -63,7 +62,9 @@ async fn refresh_one(session: &Session, view: &str) -> Result<()> {
         path_dependent(),
         quote_literal(view)
     );
-    let pin = |function: String| format!("ALTER FUNCTION {function} SET search_path = {path};");
+    let pin = |function: String| {
+        format!("ALTER FUNCTION {function} SET search_path = {path}; {};", session.noting(KEPT_PATH, &function, ""))
+    };
     let pins: String = session.values(DOING, &functions).await?.into_iter().map(pin).collect();
     session.run_slow(DOING, &format!("{pins} {refresh}")).await
 }

@@ -57,7 +57,7 @@ fn facts(link: &Link, catalog: &str, reader: &Session) -> String {
            d AS (SELECT *, coalesce(datacl, acldefault('d', datdba)) AS acl FROM pg_database WHERE datname = current_database())
          SELECT format('ALTER ROLE %I %sLOGIN %sINHERIT %sCREATEDB %sBYPASSRLS %sSUPERUSER %sCREATEROLE %sREPLICATION CONNECTION LIMIT %s',
            name, {options}, rolconnlimit), format('ALTER ROLE %I NOLOGIN', name) FROM roles
-         UNION ALL SELECT format('ALTER ROLE %I VALID UNTIL %L', name, rolvaliduntil), '' FROM roles WHERE rolvaliduntil IS NOT NULL
+         UNION ALL SELECT format('ALTER ROLE %I VALID UNTIL %L', name, rolvaliduntil), format('ALTER ROLE %I VALID UNTIL ''infinity''', name) FROM roles WHERE rolvaliduntil IS NOT NULL
          UNION ALL SELECT format('ALTER ROLE %I PASSWORD %L', name, nullif(rolpassword, '********')), '' FROM roles
          UNION ALL SELECT format('GRANT %I TO %I%s', of.name, roles.name, CASE
              WHEN {major} > 15 THEN format(' WITH ADMIN %s, INHERIT %s, SET %s', bool_or(admin_option)::text,
@@ -66,6 +66,10 @@ fn facts(link: &Link, catalog: &str, reader: &Session) -> String {
            FROM pg_auth_members m JOIN roles ON roles.id = member JOIN names of ON of.id = roleid WHERE of.name !~ '^pgstead_' AND (trusted
              OR of.name !~ '^(postgres|pg_(read|write)_server_files|pg_execute_server_program|pg_create_subscription)$'
                AND roleid NOT IN (SELECT id FROM roles WHERE trusted)) GROUP BY of.name, roles.name
+         UNION ALL SELECT format('COMMENT ON ROLE %I IS %L', name, description), format('COMMENT ON ROLE %I IS NULL', name)
+           FROM roles JOIN pg_shdescription ON objoid = id AND classoid = 'pg_authid'::regclass
+         UNION ALL SELECT format('COMMENT ON DATABASE %I IS %L', {database}, description), format('COMMENT ON DATABASE %I IS NULL', {database})
+           FROM d JOIN pg_shdescription ON objoid = d.oid AND classoid = 'pg_database'::regclass
          UNION ALL SELECT format('ALTER DATABASE %I OWNER TO %I', {database}, name), '' FROM d JOIN names ON id = datdba
          UNION ALL SELECT format('GRANT %s ON DATABASE %I TO %I%s', privilege_type, {database}, name, CASE WHEN is_grantable THEN ' WITH GRANT OPTION' END),
            format('REVOKE %s ON DATABASE %I FROM %I CASCADE', privilege_type, {database}, name) FROM d, aclexplode(acl) JOIN roles ON id = grantee WHERE grantee <> datdba

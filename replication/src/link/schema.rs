@@ -69,7 +69,8 @@ pub(super) async fn ensure_database(source: &Session, cluster: &ServerAddress, n
         if inside.has_notes().await? {
             return Ok(());
         }
-        inside.fence().await?;
+        inside.set_connection_limit(name, 0).await?;
+        inside.end_sessions().await?;
         if inside.exists(doing, &format!("{} c", relations())).await? {
             return Err(obstacle(format!(
                 "database {name} of the new cluster has tables; drop them, or delete the cluster"

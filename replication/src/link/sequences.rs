@@ -2,7 +2,7 @@
 
 use super::error::Result;
 use super::session::{Session, text_array};
-use super::tables::relations;
+use super::tables::{ALL_RELATIONS, relations};
 use crate::remote::quote_literal;
 use std::collections::BTreeSet;
 
@@ -11,8 +11,7 @@ const DOING: &str = "copy the sequences";
 /// The values are exact if `writer` is fenced.
 pub async fn copy(writer: &Session, reader: &Session) -> Result<()> {
     let all = format!(
-        "pg_class WHERE relkind = 'S' AND (oid IN (SELECT oid FROM {} c)
-           OR oid IN (SELECT unnest(extconfig) FROM pg_extension) AND has_table_privilege(oid, 'SELECT'))",
+        "{ALL_RELATIONS} c WHERE relkind = 'S' AND (oid IN (SELECT oid FROM {} c) OR has_table_privilege(oid, 'SELECT'))",
         relations()
     );
     let names = Vec::from_iter(writer.names(&all).await?);
@@ -38,16 +37,29 @@ const FILLED: &str = "(SELECT seqrelid, seqincrement, seqmin, seqmax, attrelid, 
     ) uses (sequence, relation, number) JOIN pg_sequence ON seqrelid = sequence
     JOIN pg_attribute ON attrelid = relation AND attnum = number) filled";
 
-/// Moves each sequence past the values in its columns, for a promotion whose source is lost.
-pub async fn advance_past_rows(session: &Session) -> Result<()> {
-    let statements = format!(
+/// The query for each sequence, a table that it fills, and the query for that table's value if the sequence has not passed it.
+fn overtaken() -> String {
+    format!(
         "SELECT seqrelid::regclass, attrelid::regclass, format('SELECT used::text FROM (SELECT %4$s(%2$I)::int8 AS used FROM %3$s) t, %1$s s
              WHERE used %5$s s.last_value AND used BETWEEN %6$s AND %7$s', seqrelid::regclass, attname, attrelid::regclass,
            CASE WHEN seqincrement > 0 THEN 'max' ELSE 'min' END, CASE WHEN seqincrement > 0 THEN '>=' ELSE '<=' END,
            seqmin, seqmax)
-         FROM {FILLED} WHERE atttypid::regtype IN ('int2', 'int4', 'int8') AND attrelid IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p'))"
-    );
-    for [sequence, table, query] in session.rows(DOING, &statements).await? {
+         FROM {FILLED} WHERE atttypid::regtype IN ('int2', 'int4', 'int8') AND has_table_privilege(seqrelid, 'UPDATE')
+           AND attrelid IN (SELECT oid FROM pg_class WHERE relkind IN ('r', 'p') AND relpersistence <> 't')"
+    )
+}
+
+/// The query for the statements that do the work of [`advance_past_rows`], with their caller's rights.
+pub fn advancing() -> String {
+    let all = overtaken();
+    format!(
+        "SELECT format('SELECT setval(%L, used::int8) FROM (%s) u', sequence, query) FROM ({all}) o (sequence, relation, query)"
+    )
+}
+
+/// Moves each sequence past the values in its columns, for a promotion whose source is lost.
+pub async fn advance_past_rows(session: &Session) -> Result<()> {
+    for [sequence, table, query] in session.rows(DOING, &overtaken()).await? {
         let name = quote_literal(&sequence);
         for used in session.read(&[sequence, table], &[query]).await? {
             session.run(DOING, &format!("SELECT setval({name}, {})", quote_literal(&used))).await?;

@@ -6,13 +6,16 @@ use super::schema::{self, DumpRequest};
 use super::session::Session;
 use super::sides::Sides;
 use super::subscription::row_of;
-use super::tables::{chosen, linked, relations};
-use super::{checks, roles, sequences, shape, suspension};
+use super::tables::{Choice, chosen, linked, relations};
+use super::{checks, rewrites, roles, sequences, shape, suspension, take_back};
 use pgstead_types::Lsn;
 use pgstead_types::links::{DATABASES_MAX, LinkedDatabase, Publication, Purpose, Side};
 use std::collections::BTreeSet;
 
 pub(super) const COPY_SLOTS: &str = "copy slots";
+/// A cluster's databases that get no subscription and no fence. Members and gateways log in to `postgres`, and a session in `template1`
+/// would block `CREATE DATABASE`.
+pub(super) const UNLINKED_DATABASES: [&str; 2] = ["postgres", "template1"];
 
 /// Runs [`schema::dump_schema`] on the node of the subscriber's leader.
 pub trait SchemaSource: Sync {
@@ -28,9 +31,9 @@ impl Sides {
         for database in self.databases() {
             let from = self.session(Side::From, database).await?;
             obstacles.extend(checks::of_publisher(&from).await?);
-            obstacles.extend(checks::of_tables(&from, &self.link.tables).await?);
+            obstacles.extend(checks::of_tables(&from, Choice::of(&self.link)).await?);
             if self.link.purpose.moves() {
-                obstacles.extend(checks::of_move(&from).await?);
+                obstacles.extend(checks::of_move(&from, Choice::of(&self.link)).await?);
             }
             if self.link.purpose == Purpose::WayBack {
                 obstacles.extend(checks::of_twin(&from).await?);
@@ -42,25 +45,31 @@ impl Sides {
             let from = self.session(Side::From, database).await?;
             from.ensure_notes().await?;
             if self.link.purpose.moves() {
-                shape::note(&from).await?;
+                take_back::ensure_function(&from).await?;
+                from.note_fence(None).await?;
+                shape::note(&self.link, Side::From, &from).await?;
+                rewrites::note(&from).await?;
             }
             // The publication must be older than the slot, or decoding fails.
-            let tables = from.names(&format!("{} c", linked(&self.link.tables))).await?;
+            let tables = from.names(&format!("{} c", linked(Choice::of(&self.link)))).await?;
             self.publish_tables(Side::From, database, &tables).await?;
             slot_position = slot_position.max(from.ensure_slot(&self.slot(database)).await?);
         }
         Ok(Publication { databases: self.link.databases.clone(), slot_position })
     }
 
-    /// The databases of a cluster. `postgres` cannot be fenced, because members and gateways log in there.
+    /// The databases of a cluster that get a subscription.
     pub(super) async fn all_databases(&self, side: Side) -> Result<Vec<LinkedDatabase>> {
         let (session, doing) = (Session::open(self.server(side)?, "").await?, "list the databases");
-        if session.exists(doing, &format!("{} c WHERE relkind IN ('r', 'S')", relations())).await? {
-            return Err(obstacle(
-                "the database postgres has tables or sequences, and a link cannot carry them; move them to another database",
-            ));
+        for name in UNLINKED_DATABASES {
+            let inside = Session::open(&self.server(side)?.with_database(name), "").await?;
+            if inside.exists(doing, &format!("{} c WHERE relkind IN ('r', 'm', 'S')", relations())).await? {
+                return Err(obstacle(format!(
+                    "the database {name} has tables or sequences, and a link cannot carry them; move them to another database"
+                )));
+            }
         }
-        let list = "SELECT datname, datconnlimit FROM pg_database WHERE datallowconn AND datname NOT IN ('postgres', 'template1') ORDER BY 1";
+        let list = "SELECT datname, datconnlimit FROM pg_database WHERE datconnlimit <> -2 AND datname NOT IN ('postgres', 'template0', 'template1') ORDER BY 1";
         let found = session.rows(doing, list).await?;
         if found.len() > DATABASES_MAX {
             return Err(obstacle(format!("a link carries at most {DATABASES_MAX} databases")));
@@ -106,7 +115,10 @@ impl Sides {
         let to = self.session(Side::To, database).await?;
         to.set_connection_limit(&to.database, 0).await?;
         to.ensure_notes().await?;
+        take_back::ensure_function(&to).await?;
+        to.note_fence(Some(self.link.databases[database].connection_limit)).await?;
         roles::copy(&self.link, &from, &to).await?;
+        to.reject_superusers().await?;
         if is_import && to.notes("schema").await?.is_empty() {
             let asked =
                 DumpRequest { source: self.address(Side::From, database)?, tables: BTreeSet::new(), with_owners: true };
@@ -115,7 +127,14 @@ impl Sides {
             let restore = format!("{};\n{dump}", to.noting("schema", "restored", ""));
             self.visit(Side::To, database).await?.run_slow("restore the schema", &restore).await?;
         }
-        shape::note(&to).await?;
+        if self.link.purpose != Purpose::WayBack {
+            shape::forget_touched(&self.link, &from).await?;
+        }
+        shape::note(&self.link, Side::To, &to).await?;
+        rewrites::note(&to).await?;
+        if is_import {
+            refuse_any(checks::of_extension_tables(&from, &to).await?)?;
+        }
         suspension::suspend(&to).await
     }
 
@@ -141,7 +160,7 @@ impl Sides {
         }
         obstacles.extend(checks::of_open_subscriber(&from, &tables).await?);
         obstacles.extend(checks::of_publisher(&to).await?);
-        obstacles.extend(checks::of_tables(&to, &tables).await?);
+        obstacles.extend(checks::of_tables(&to, Choice::Named(&tables)).await?);
         refuse_any(obstacles)?;
         sequences::interleave(&from, &to, &tables).await?;
         self.publish_tables(Side::To, database, &tables).await?;
@@ -153,7 +172,7 @@ impl Sides {
     async fn create_missing_tables(&mut self, database: usize, source: &impl SchemaSource) -> Result<()> {
         let ((from, to), doing) = (self.pair(Side::From, database).await?, "create the tables");
         let held = to.names(&format!("{} c", relations())).await?;
-        let wanted = chosen(&self.link.tables);
+        let wanted = chosen(Choice::of(&self.link));
         let missing = &from.names(&format!("{wanted} c")).await? - &held;
         if missing.is_empty() {
             return Ok(());

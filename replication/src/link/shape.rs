@@ -1,143 +1,185 @@
-//! Compares the schemas of two sides. Versions of Postgres print one definition differently, so unequal texts alone prove nothing. Each
-//! side notes its definitions, and a difference counts if the writer's has changed since and the reader's has not.
+//! Compares the schemas of two sides. A definition must read the same on both, with one exception: a dump and a new version of Postgres can
+//! print it differently. So each side notes its definitions at the start, and two that are both untouched since then count as equal.
 
+use super::definitions::{self, Asked, is_same_printed};
 use super::error::Result;
-use super::session::Session;
-use super::suspension::SUSPENDED;
-use super::tables::{of_users, relations};
-use std::collections::BTreeMap;
+use super::roles::{self, ROLE_NAMES};
+use super::session::{Session, text_array};
+use super::suspension::{KEPT_PATH, PINNED, SUSPENDED};
+use pgstead_types::links::{Link, Purpose, Side};
+use std::collections::{BTreeMap, BTreeSet};
 
-const KIND: &str = "definition";
+const KIND: &str = "first definition";
 const DOING: &str = "read the schema";
+/// An import leaves these out, and says so before it begins. One that is made later counts as a difference.
+const LEFT_OUT: [&str; 4] = ["publication ", "subscription ", "security label ", "privilege on parameter "];
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 struct Definition {
-    now: String,
-    noted: String,
+    /// Empty if the session may not read the definition.
+    hash: String,
+    is_untouched: bool,
 }
 
 type Shape = BTreeMap<String, Definition>;
 
-/// An expression for an object's owner and the privileges of other roles.
-fn access(owner: &str, acl: &str) -> String {
+/// One side's query for its definitions.
+struct Reading<'a> {
+    session: &'a Session,
+    definitions: String,
+}
+
+impl<'a> Reading<'a> {
+    fn new(link: &Link, side: Side, session: &'a Session) -> Self {
+        // Both sides use the cluster's names of roles.
+        let of_source = roles::names_for(&Link { writer: Side::From, ..link.clone() });
+        let asked = Asked {
+            major: session.major,
+            role_names: if side == Side::From { &of_source } else { ROLE_NAMES },
+            follows_extensions: link.purpose != Purpose::WayBack && link.writer == Side::From,
+        };
+        Self { session, definitions: format!("({}) found (name, definition, version)", definitions::query(&asked)) }
+    }
+
+    async fn shape(&self, mut noted: BTreeMap<String, String>) -> Result<Shape> {
+        let query = format!("SELECT name, md5(definition), version FROM {}", self.definitions);
+        let entry = |[name, hash, version]: [String; 3]| {
+            // An unchanged row prints differently after a rename of an object that it names. That object has its own definition.
+            let is_untouched = noted.remove(&name).is_some_and(|note| {
+                note.split_once(' ').is_some_and(|(was, row)| was == hash || (!row.is_empty() && row == version))
+            });
+            (name, Definition { hash, is_untouched })
+        };
+        Ok(self.session.rows(DOING, &query).await?.into_iter().map(entry).collect())
+    }
+
+    async fn texts(&self, names: &[String]) -> Result<BTreeMap<String, String>> {
+        let names = text_array(names.iter().map(|name| bare(name)));
+        let query =
+            format!("SELECT name, definition FROM {} WHERE replace(name, '\"', '') = ANY ({names})", self.definitions);
+        Ok(self.session.rows(DOING, &query).await?.into_iter().map(|[name, text]| (bare(&name), text)).collect())
+    }
+}
+
+/// Everybody can read notes, so the hash of a user mapping's password must not get into one.
+fn notable(reading: &Reading<'_>) -> String {
     format!(
-        "{owner}::regrole, CASE WHEN {acl} IS NOT NULL THEN (SELECT string_agg(item::text, ',' ORDER BY item::text) FROM unnest({acl}) item
-           WHERE item::text !~ '^pgstead_link_' AND split_part(item::text, '=', 1) <> split_part(item::text, '/', 2)) END"
+        "SELECT DISTINCT ON (1) name COLLATE \"C\" AS name, concat(md5(definition), ' ', version) AS value FROM {}
+         WHERE name !~ '^user mapping '",
+        reading.definitions
     )
 }
 
-/// The query for each object's name, and a hash of its definition.
-fn objects() -> String {
-    let (relations, functions) = (relations(), of_users("pg_proc", "pronamespace"));
-    let (types, schemas) = (of_users("pg_type", "typnamespace"), of_users("pg_namespace", "oid"));
-    let [of_relation, of_function, of_type, of_schema] =
-        [("relowner", "relacl"), ("proowner", "proacl"), ("typowner", "typacl"), ("nspowner", "nspacl")]
-            .map(|(owner, acl)| access(owner, acl));
-    format!(
-        "WITH c AS MATERIALIZED {relations}, t AS (SELECT * FROM {types} t WHERE typtype IN ('d', 'e', 'r'))
-         SELECT DISTINCT ON (1) name COLLATE \"C\" AS name, md5(definition) AS hash FROM (
-           SELECT format('relation %s', oid::regclass), concat(relkind, relpersistence, relrowsecurity, reloptions, {of_relation},
-             pg_get_expr(relpartbound, oid), CASE WHEN relkind IN ('v', 'm') THEN pg_get_viewdef(oid) END,
-             (SELECT ROW(seqincrement, seqmin, seqmax, seqcycle) FROM pg_sequence WHERE seqrelid = oid)) FROM c WHERE relkind NOT IN ('i', 'I')
-           UNION ALL SELECT format('column %s %s of %s', attname, format_type(atttypid, atttypmod), c.oid::regclass),
-             concat(attnotnull, attidentity, attacl, pg_get_expr(adbin, adrelid)) FROM c JOIN pg_attribute ON attrelid = c.oid
-             LEFT JOIN pg_attrdef ON (adrelid, adnum) = (attrelid, attnum) WHERE attnum > 0 AND NOT attisdropped AND relkind IN ('r', 'p', 'c', 'f')
-           UNION ALL SELECT format('index %s', indexrelid::regclass), pg_get_indexdef(indexrelid) FROM c JOIN pg_index ON indrelid = c.oid WHERE indisvalid
-           UNION ALL SELECT format('constraint %s on %s', conname, CASE conrelid WHEN 0 THEN contypid::regtype::text ELSE conrelid::regclass::text END),
-             pg_get_constraintdef(oid) FROM pg_constraint WHERE contype <> 'n' AND coninhcount = 0 AND conparentid = 0
-             AND (conrelid IN (SELECT oid FROM c) OR contypid IN (SELECT oid FROM t))
-           UNION ALL SELECT format('trigger %s on %s', tgname, c.oid::regclass), concat(tgenabled, pg_get_triggerdef(g.oid)) FROM c
-             JOIN pg_trigger g ON tgrelid = c.oid WHERE NOT tgisinternal OR tgconstraint = 0
-           UNION ALL SELECT format('forced row security on %s', oid::regclass), '' FROM c WHERE relforcerowsecurity
-           UNION ALL SELECT format('policy %s on %s', polname, c.oid::regclass), concat(polcmd, polpermissive, polroles::regrole[],
-             pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid)) FROM c JOIN pg_policy ON polrelid = c.oid
-           UNION ALL SELECT format('rule %s on %s', rulename, c.oid::regclass), pg_get_ruledef(r.oid) FROM c
-             JOIN pg_rewrite r ON ev_class = c.oid WHERE rulename <> '_RETURN'
-           UNION ALL SELECT format('function %s', oid::regprocedure), concat(proacl IS NULL, {of_function},
-             CASE WHEN prokind <> 'a' THEN regexp_replace(pg_get_functiondef(oid), '\\n SET search_path [^\\n]*', '') END) FROM {functions} p
-             WHERE oid NOT IN (SELECT objid FROM pg_depend WHERE classid = 'pg_proc'::regclass AND deptype = 'i')
-           UNION ALL SELECT format('type %s', oid::regtype), concat(typnotnull, typdefault, {of_type}) FROM t
-           UNION ALL SELECT format('value %L of type %s', enumlabel, enumtypid::regtype), '' FROM t JOIN pg_enum ON enumtypid = t.oid
-           UNION ALL SELECT format('schema %s', nspname), concat({of_schema}) FROM {schemas} n
-           UNION ALL SELECT 'the set of default privileges', coalesce(string_agg(line, ',' ORDER BY line), '')
-             FROM (SELECT concat(defaclrole::regrole, defaclnamespace::regnamespace, defaclobjtype, defaclacl) FROM pg_default_acl) d (line)
-           UNION ALL SELECT format('extension %s', extname), '' FROM pg_extension
-         ) objects (name, definition)"
-    )
-}
-
-/// Notes this side's definitions as the ones that both sides agree on.
-pub async fn note(session: &Session) -> Result<()> {
-    let (link, objects) = (&session.link, objects());
+/// Notes this side's definitions as the ones that the copy begins with.
+pub async fn note(link: &Link, side: Side, session: &Session) -> Result<()> {
+    let (schema, found) = (&session.link, notable(&Reading::new(link, side, session)));
     let replace = format!(
-        "DELETE FROM {link}.notes WHERE kind = '{KIND}'; INSERT INTO {link}.notes SELECT '{KIND}', * FROM ({objects}) o"
+        "DELETE FROM {schema}.notes WHERE kind = '{KIND}'; INSERT INTO {schema}.notes SELECT '{KIND}', * FROM ({found}) o"
     );
     session.run(DOING, &replace).await
 }
 
-async fn read(session: &Session) -> Result<Shape> {
-    let mut noted = session.notes(KIND).await?;
-    let entry = |[name, now]: [String; 2]| {
-        let definition = Definition { now, noted: noted.remove(&name).unwrap_or_default() };
-        (name, definition)
-    };
-    Ok(session.rows(DOING, &objects()).await?.into_iter().map(entry).collect())
+/// Forgets the source's definitions that have changed while its schema was copied. The copy may have either form, also if the source
+/// goes back to the first.
+pub async fn forget_touched(link: &Link, source: &Session) -> Result<()> {
+    let (schema, found) = (&source.link, notable(&Reading::new(link, Side::From, source)));
+    let forget = format!(
+        "DELETE FROM {schema}.notes WHERE kind = '{KIND}' AND (name || value) COLLATE \"C\" IN
+           (SELECT (name || value) COLLATE \"C\" FROM {schema}.notes EXCEPT SELECT (name || value) COLLATE \"C\" FROM ({found}) o)"
+    );
+    source.run(DOING, &forget).await
 }
 
-/// Lists the differences. If there are none, the present definitions become the noted ones.
-pub async fn differences(writer: &Session, reader: &Session) -> Result<Vec<String>> {
-    let (mut wanted, mut held) = tokio::try_join!(read(writer), read(reader))?;
-    for name in reader.notes(SUSPENDED).await?.keys() {
-        wanted.remove(name);
-        held.remove(name);
+/// Lists the differences. A database without the link's schema has no notes, so all its definitions must read the same.
+pub async fn differences(link: &Link, writer: &Session, reader: &Session) -> Result<Vec<String>> {
+    let of_writer = Reading::new(link, link.writer, writer);
+    let of_reader = Reading::new(link, link.writer.other(), reader);
+    let (mut wanted, mut held) =
+        tokio::try_join!(async { of_writer.shape(notes(writer, KIND).await?).await }, async {
+            of_reader.shape(notes(reader, KIND).await?).await
+        })?;
+    let mut own: BTreeSet<String> = notes(reader, SUSPENDED).await?.into_keys().collect();
+    for (session, kind) in [(reader, PINNED), (reader, KEPT_PATH), (writer, KEPT_PATH)] {
+        own.extend(notes(session, kind).await?.keys().map(|function| format!("the search_path of {function}")));
     }
-    let found = compare(&wanted, &held);
-    if found.is_empty() {
-        let changed =
-            || wanted.iter().filter(|(_, definition)| definition.now != definition.noted).map(|(name, _)| name);
-        for (session, shape) in [(writer, &wanted), (reader, &held)] {
-            let notes = changed().filter_map(|name| Some(session.noting(KIND, name, &shape.get(name)?.now)));
-            session.run_all(DOING, &notes.collect::<Vec<_>>()).await?;
-        }
+    let knows_maintain = writer.major.min(reader.major) >= 17;
+    for shape in [&mut wanted, &mut held] {
+        shape.retain(|name, _| !own.contains(name) && (knows_maintain || !name.starts_with("privilege MAINTAIN ")));
     }
+    let (mut found, mut unequal) = compare(&wanted, &held);
+    if writer.major != reader.major && !unequal.is_empty() {
+        let [older, newer] =
+            if writer.major < reader.major { [&of_writer, &of_reader] } else { [&of_reader, &of_writer] };
+        let (older, newer) = tokio::try_join!(older.texts(&unequal), newer.texts(&unequal))?;
+        let texts = |name: &str| older.get(&bare(name)).zip(newer.get(&bare(name)));
+        unequal.retain(|name| texts(name).is_none_or(|(older, newer)| !is_same_printed(older, newer)));
+    }
+    found.extend(unequal.into_iter().map(|name| match wanted[&name].is_untouched {
+        true => format!("{name} has changed only on the subscriber"),
+        false => format!("{name} has changed on the publisher, and differs on the subscriber"),
+    }));
     Ok(found)
 }
 
-fn compare(writer: &Shape, reader: &Shape) -> Vec<String> {
-    // A new version quotes the names that have become keywords.
-    let bare = |name: &String| name.replace('"', "");
+async fn notes(session: &Session, kind: &str) -> Result<BTreeMap<String, String>> {
+    if session.has_notes().await? { session.notes(kind).await } else { Ok(BTreeMap::new()) }
+}
+
+/// A new version quotes the names that have become keywords.
+fn bare(name: &str) -> String {
+    name.replace('"', "")
+}
+
+/// Describes the objects that one side lacks, and names those whose definitions are unequal.
+fn compare(writer: &Shape, reader: &Shape) -> (Vec<String>, Vec<String>) {
     let [of_writer, of_reader] =
         [writer, reader].map(|shape| shape.iter().map(|(name, of)| (bare(name), of)).collect::<BTreeMap<_, _>>());
-    let changed = writer.iter().filter_map(|(name, wanted)| match of_reader.get(&bare(name)) {
-        None => Some(format!("{name} is missing on the subscriber")),
-        Some(held) if wanted.now != held.now && wanted.now != wanted.noted && held.now == held.noted => {
-            Some(format!("{name} has changed only on the publisher"))
+    let is_left_out =
+        |name: &str, of: &Definition| of.is_untouched && LEFT_OUT.iter().any(|kind| name.starts_with(kind));
+    let (mut lacking, mut unequal) = (Vec::new(), Vec::new());
+    for (name, wanted) in writer {
+        match reader.get(name).or_else(|| of_reader.get(&bare(name)).copied()) {
+            None if is_left_out(name, wanted) => {}
+            None => lacking.push(format!("{name} is missing on the subscriber")),
+            // `checks::of_user_mappings` sees to the hidden ones.
+            Some(held) if wanted.hash == held.hash || wanted.hash.is_empty() || held.hash.is_empty() => {}
+            Some(held) if wanted.is_untouched && held.is_untouched => {}
+            Some(_) => unequal.push(name.clone()),
         }
-        Some(_) => None,
-    });
+    }
     // A new database has the schema `public`, and its spec can name extensions.
     let is_harmless = |name: &str| name == "schema public" || name.starts_with("extension ");
-    let extra = reader.keys().filter(|name| !of_writer.contains_key(&bare(name)) && !is_harmless(name));
-    changed.chain(extra.map(|name| format!("{name} exists only on the subscriber"))).collect()
+    let extra = reader
+        .iter()
+        .filter(|(name, held)| !of_writer.contains_key(&bare(name)) && !is_harmless(name) && !is_left_out(name, held));
+    lacking.extend(extra.map(|(name, _)| format!("{name} exists only on the subscriber")));
+    (lacking, unequal)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn shape(name: &str, noted: &str, now: &str) -> Shape {
-        [(name.to_string(), Definition { now: now.into(), noted: noted.into() })].into()
+    fn shape(name: &str, hash: &str) -> Shape {
+        [(name.to_string(), Definition { hash: hash.into(), is_untouched: hash.starts_with("old") })].into()
     }
 
     #[test]
-    fn a_change_counts_until_the_reader_has_changed_too() {
-        let count = |writer, reader| compare(&shape("v", "old 15", writer), &shape("v", "old 17", reader)).len();
-        assert_eq!([count("old 15", "old 17"), count("new 15", "old 17"), count("new 15", "new 17")], [0, 1, 0]);
+    fn unequal_definitions_count_unless_both_are_untouched() {
+        let count = |writer, reader| compare(&shape("v", writer), &shape("v", reader)).1.len();
+        assert_eq!([count("old 15", "old 17"), count("new", "new")], [0, 0]);
+        assert_eq!([count("new", "old 17"), count("old 15", "new"), count("new", "other")], [1, 1, 1]);
     }
 
     #[test]
     fn names_must_match_except_for_their_quotes() {
-        assert_eq!(compare(&shape("public.json", "", ""), &shape("public.\"json\"", "", "")), [""; 0]);
-        assert_eq!(compare(&shape("a", "", ""), &shape("b", "", "")).len(), 2);
+        assert_eq!(compare(&shape("public.json", "old"), &shape("public.\"json\"", "old")).0, [""; 0]);
+        assert_eq!(compare(&shape("a", "old"), &shape("b", "old")).0.len(), 2);
+    }
+
+    #[test]
+    fn only_a_publication_from_before_the_start_is_left_out() {
+        let count = |hash| compare(&shape("publication feed", hash), &Shape::new()).0.len();
+        assert_eq!([count("old"), count("new")], [0, 1]);
     }
 }

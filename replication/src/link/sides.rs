@@ -21,12 +21,14 @@ pub struct Sides {
     sessions: BTreeMap<(usize, usize), (Arc<Session>, u64)>,
     /// The time and the result of the last comparison of the schemas.
     pub(super) compared: Option<(Tick, Vec<String>)>,
+    /// The reader's databases that had no fence at the last look.
+    pub(super) unfenced: Vec<String>,
 }
 
 impl Sides {
     /// A cluster's address has its members' hosts and the login [`Login::Admin`].
     pub fn new(link: Link, addresses: [Option<ServerAddress>; 2]) -> Self {
-        Self { link, addresses, sessions: BTreeMap::new(), compared: None }
+        Self { link, addresses, sessions: BTreeMap::new(), compared: None, unfenced: Vec::new() }
     }
 
     pub fn set_link(&mut self, link: &Link) {

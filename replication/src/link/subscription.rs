@@ -89,6 +89,11 @@ impl Session {
         self.run_generated("enable the subscription", &enable).await
     }
 
+    pub async fn disable_subscription(&self, name: &str) -> Result<()> {
+        let disable = format!("SELECT 'ALTER SUBSCRIPTION {name} DISABLE' FROM {} AND subenabled", row_of(name));
+        self.run_generated("disable the subscription", &disable).await
+    }
+
     /// Leaves the slot alone, so the publisher need not be reachable.
     pub async fn drop_subscription(&self, name: &str) -> Result<()> {
         if !self.has_subscription(name).await? {

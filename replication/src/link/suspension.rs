@@ -2,16 +2,19 @@
 //! statement that restores it.
 
 use super::error::Result;
-use super::session::Session;
-use super::tables::{of_users, relations};
+use super::session::{Session, text_array};
+use super::tables::{ALL_RELATIONS, of_users};
 
 pub const SUSPENDED: &str = "suspended";
-const PINNED: &str = "pinned";
+/// The functions that have a `search_path` only while their side is closed.
+pub const PINNED: &str = "pinned";
+/// The functions that keep the `search_path` that a materialized view has needed.
+pub const KEPT_PATH: &str = "kept path";
 const DOING: &str = "suspend triggers, checks and row security";
 
 /// The query for each object's name as in `shape`, and the statements that suspend and restore it.
 fn suspendable() -> String {
-    let relations = relations();
+    let relations = format!("(SELECT * FROM {ALL_RELATIONS} c WHERE pg_has_role(relowner, 'USAGE'))");
     format!(
         "SELECT format('trigger %s on %s', tgname, c.oid::regclass), format('ALTER TABLE ONLY %s DISABLE TRIGGER %I', c.oid::regclass, tgname),
            format('ALTER TABLE ONLY %s ENABLE %s TRIGGER %I', c.oid::regclass, CASE tgenabled WHEN 'A' THEN 'ALWAYS' ELSE 'REPLICA' END, tgname)
@@ -69,15 +72,33 @@ pub async fn follow(writer: &Session, reader: &Session) -> Result<()> {
             None => statements.push(reader.forgetting(SUSPENDED, &name)),
         }
     }
+    let pinned = reader.notes(PINNED).await?;
+    let paths = format!(
+        "SELECT name, format('ALTER FUNCTION %s %s', name, coalesce(CASE WHEN proconfig::text ~ '[{{,]\"?search_path='
+           THEN substring(pg_get_functiondef(oid) FROM '\\n (SET search_path [^\\n]*)') END, 'RESET search_path'))
+         FROM unnest({}) name JOIN pg_proc ON oid::regprocedure::text = name",
+        text_array(pinned.keys())
+    );
+    for [name, restore] in if pinned.is_empty() { Vec::new() } else { writer.rows(DOING, &paths).await? } {
+        statements.extend((pinned.get(&name) != Some(&restore)).then(|| reader.noting(PINNED, &name, &restore)));
+    }
     reader.run_all(DOING, &statements).await
+}
+
+/// The query for the statements that restore everything.
+pub fn restoring(link: &str) -> String {
+    format!(
+        "SELECT format('%s; DELETE FROM {link}.notes WHERE kind = %L AND name = %L', value, kind, name) FROM {link}.notes
+         WHERE CASE kind WHEN '{PINNED}' THEN to_regprocedure(name) IS NOT NULL ELSE kind = '{SUSPENDED}' END"
+    )
 }
 
 /// The subscription must not run afterwards.
 pub async fn restore(session: &Session) -> Result<()> {
-    let link = &session.link;
-    let statements = format!(
-        "SELECT format('%s; DELETE FROM {link}.notes WHERE kind = %L AND name = %L', value, kind, name) FROM {link}.notes
-         WHERE CASE kind WHEN '{PINNED}' THEN to_regprocedure(name) IS NOT NULL ELSE kind = '{SUSPENDED}' END"
-    );
-    session.run_generated("restore triggers, checks and row security", &statements).await
+    session.run_generated("restore triggers, checks and row security", &restoring(&session.link)).await
+}
+
+/// Names the objects that [`suspend`] would weaken.
+pub async fn list(session: &Session) -> Result<Vec<String>> {
+    session.values(DOING, &suspendable()).await
 }

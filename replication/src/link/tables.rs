@@ -3,6 +3,7 @@
 use super::error::Result;
 use super::session::{Session, text_array};
 use pgstead_types::Bytes;
+use pgstead_types::links::Link;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -30,22 +31,58 @@ pub fn relations() -> String {
 /// An expression for the table that a user's text `name` means. A name without a schema is in `public`.
 pub const NAMED: &str = "to_regclass(CASE cardinality(parse_ident(name)) WHEN 1 THEN 'public.' || name ELSE name END)";
 
-/// A subquery for the named tables and their partitions, or for all tables. It includes partitioned tables.
-pub fn chosen(names: &BTreeSet<String>) -> String {
-    let only = match names.is_empty() {
-        true => String::new(),
-        false => format!(
-            "AND oid IN (SELECT coalesce(relid, root) FROM (SELECT {NAMED} AS root FROM unnest({}) name) roots
+/// A subquery for the relations outside Postgres' and the links' schemas, with those of extensions.
+pub const ALL_RELATIONS: &str = "(SELECT * FROM pg_class WHERE relnamespace IN
+    (SELECT oid FROM pg_namespace WHERE nspname !~ '^(pg_|information_schema$|pgstead_link_)'))";
+
+/// A subquery for every table that stores rows, apart from those of Postgres and of links. A move must account for each of them.
+pub const STORED: &str = "(SELECT * FROM pg_class WHERE relkind = 'r' AND relpersistence <> 't' AND oid >= 16384
+    AND relnamespace::regnamespace::text !~ '^pgstead_link_' AND oid::regclass::text !~ '^information_schema.sql_')";
+
+/// A condition on a row `c` of `pg_class`: updates of the table can be published by a key.
+pub const HAS_KEY: &str = "EXISTS (SELECT FROM pg_index WHERE indrelid = c.oid AND indisvalid AND indimmediate
+    AND CASE relreplident WHEN 'i' THEN indisreplident WHEN 'n' THEN false ELSE indisprimary END)";
+
+/// The tables that a link publishes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Choice<'a> {
+    /// With their partitions.
+    Named(&'a BTreeSet<String>),
+    OfUsers,
+    /// Also the tables of extensions, except a superuser's that have no key. Both sides must begin with the same rows in them.
+    WithExtensions,
+}
+
+impl<'a> Choice<'a> {
+    pub fn of(link: &'a Link) -> Self {
+        match link.purpose.copies() {
+            true if link.tables.is_empty() => Self::OfUsers,
+            true => Self::Named(&link.tables),
+            false => Self::WithExtensions,
+        }
+    }
+}
+
+/// A subquery for the chosen tables. It includes partitioned tables.
+pub fn chosen(choice: Choice<'_>) -> String {
+    let of_users = format!("oid IN (SELECT oid FROM {} c)", relations());
+    let only = match choice {
+        Choice::Named(names) => format!(
+            "oid IN (SELECT coalesce(relid, root) FROM (SELECT {NAMED} AS root FROM unnest({}) name) roots
                LEFT JOIN LATERAL pg_partition_tree(root) ON true)",
             text_array(names)
         ),
+        Choice::OfUsers => of_users,
+        Choice::WithExtensions => {
+            format!("({of_users} OR {HAS_KEY} OR relowner NOT IN (SELECT oid FROM pg_roles WHERE rolsuper))")
+        }
     };
-    format!("(SELECT * FROM {} c WHERE relkind IN ('r', 'p') AND relpersistence = 'p' {only})", relations())
+    format!("(SELECT * FROM {ALL_RELATIONS} c WHERE relkind IN ('r', 'p') AND relpersistence = 'p' AND {only})")
 }
 
 /// A subquery for the chosen tables that store rows.
-pub fn linked(names: &BTreeSet<String>) -> String {
-    format!("(SELECT * FROM {} c WHERE relkind = 'r')", chosen(names))
+pub fn linked(choice: Choice<'_>) -> String {
+    format!("(SELECT * FROM {} c WHERE relkind = 'r')", chosen(choice))
 }
 
 /// An expression for the name of a row of `pg_class`. Unlike `regclass`, it does not depend on a version's keywords.
@@ -58,8 +95,9 @@ impl Session {
         Ok(self.values("list the tables", &format!("SELECT {QUOTED} FROM {from}")).await?.into_iter().collect())
     }
 
-    pub async fn tables(&self, names: &BTreeSet<String>) -> Result<Vec<Table>> {
-        let query = format!("SELECT oid::regclass::text, pg_table_size(oid) FROM {} c ORDER BY 1", linked(names));
+    /// `tables` is a subquery for rows of `pg_class`.
+    pub async fn tables(&self, tables: &str) -> Result<Vec<Table>> {
+        let query = format!("SELECT oid::regclass::text, pg_table_size(oid) FROM {tables} c ORDER BY 1");
         let table = |[name, size]: [String; 2]| Table {
             database: self.database.clone(),
             name,

@@ -1,10 +1,10 @@
 //! Compares one table on two servers at one moment. Writers of that table wait until both sides have their snapshots, and not for the hash.
 
-use super::error::{LinkError, Result, obstacle};
+use super::error::{LinkError, Result, obstacle, refuse_any};
 use super::marker::await_marker;
 use super::session::{SAME_TEXT, SLOW_TIME_MAX, Session};
 use super::sides::Sides;
-use super::tables::Table;
+use super::tables::{Choice, STORED, Table, linked};
 use crate::instance::LocalSql;
 use crate::remote::quote_literal;
 use crate::{InstanceConfig, InstanceError};
@@ -75,11 +75,19 @@ pub struct Comparison {
 }
 
 impl Sides {
-    /// The writer's tables, for each database.
+    /// The writer's linked tables, for each database. A move fails here if the reader lacks any other table that stores rows.
     pub async fn tables(&self) -> Result<Vec<Vec<Table>>> {
         let mut all = Vec::new();
         for database in self.databases() {
-            all.push(self.visit(self.link.writer, database).await?.tables(&self.link.tables).await?);
+            let writer = self.visit(self.link.writer, database).await?;
+            if self.link.purpose.moves() {
+                let (reader, stored) = (self.visit(self.link.writer.other(), database).await?, format!("{STORED} c"));
+                let missing = &writer.names(&stored).await? - &reader.names(&stored).await?;
+                refuse_any(
+                    missing.iter().map(|table| format!("table {table} is missing on the subscriber")).collect(),
+                )?;
+            }
+            all.push(writer.tables(&linked(Choice::of(&self.link))).await?);
         }
         Ok(all)
     }
@@ -141,12 +149,19 @@ impl Comparison {
     }
 }
 
+/// Compares a table of two sides that take no writes.
+pub async fn compare_at_rest(source: &Session, copy: &Session, table: &str) -> Result<Compared> {
+    let (tables, query) = ([table.to_string()], [hash_query(source, table).await?]);
+    let (wanted, held) = tokio::try_join!(source.read(&tables, &query), copy.read(&tables, &query))?;
+    Ok(Compared::of(&wanted.concat(), &held.concat()))
+}
+
 /// The tables of all databases of a server.
 pub async fn tables_of_server(address: &ServerAddress) -> Result<Vec<Table>> {
     let databases = "SELECT datname FROM pg_database WHERE datallowconn ORDER BY 1";
-    let mut all = Vec::new();
+    let (mut all, logged) = (Vec::new(), format!("(SELECT * FROM {STORED} c WHERE relpersistence = 'p')"));
     for database in Session::open(address, "").await?.values("list the databases", databases).await? {
-        all.extend(Session::open(&address.with_database(&database), "").await?.tables(&BTreeSet::new()).await?);
+        all.extend(Session::open(&address.with_database(&database), "").await?.tables(&logged).await?);
     }
     Ok(all)
 }

@@ -1,12 +1,13 @@
 //! Keeps a link's subscriptions running, and reads their state.
 
 use super::error::Result;
+use super::fence::Fence;
 use super::logins::{Login, keyed_hash};
 use super::session::Session;
 use super::sides::Sides;
 use super::subscription::row_of;
-use super::tables::linked;
-use super::{checks, sequences, shape, suspension};
+use super::tables::{Choice, linked};
+use super::{checks, sequences, shape, suspension, take_back};
 use crate::remote::quote_literal;
 use pgstead_types::links::{LinkSeen, LinkState, Purpose};
 use pgstead_types::{Bytes, Tick};
@@ -38,11 +39,14 @@ impl Sides {
             }
             let (writer, reader) = self.pair(self.link.writer, database).await?;
             if self.link.state == LinkState::Copying && self.link.purpose.copies() {
-                observe_copy(&writer, &reader, &self.link.tables, &mut seen).await?;
+                observe_copy(&writer, &reader, Choice::of(&self.link), &mut seen).await?;
             }
             if self.link.purpose.moves() && !reader.is_fenced().await? {
                 seen.unfenced.push(reader.database.clone());
             }
+        }
+        if self.unfenced != seen.unfenced {
+            (self.unfenced, self.compared) = (seen.unfenced.clone(), None);
         }
         Ok(seen)
     }
@@ -51,8 +55,22 @@ impl Sides {
     pub(super) async fn maintain(&mut self, database: usize) -> Result<()> {
         let slot = self.slot(database);
         if self.link.purpose.moves() {
-            let reader = self.session(self.link.writer.other(), database).await?;
+            let (writer, reader) = self.pair(self.link.writer, database).await?;
             reader.drop_slots(&slot).await?;
+            let limit = self.link.databases[database].connection_limit;
+            for (session, replaced_limit) in [(&writer, None), (&reader, Some(limit).filter(|_| !self.link.was_forced))]
+            {
+                if session.fence_noted().await? == Fence::Unnoted {
+                    take_back::ensure_function(session).await?;
+                    session.note_fence(replaced_limit).await?;
+                }
+            }
+            if !reader.is_fenced().await? {
+                // Somebody has let clients in, and they must not find the tables without their triggers, checks and row security.
+                reader.disable_subscription(&slot).await?;
+                return suspension::restore(&reader).await;
+            }
+            reader.reject_superusers().await?;
             if self.link.streams {
                 suspension::suspend(&reader).await?;
             }
@@ -81,8 +99,12 @@ impl Sides {
         let (writer, reader) = self.pair(self.link.writer, database).await?;
         let mut found = Vec::new();
         if self.link.purpose.moves() {
+            // Clients may use this side, so its sequences are its own.
+            if !reader.is_fenced().await? {
+                return Ok(found);
+            }
             suspension::follow(&writer, &reader).await?;
-            found = shape::differences(&writer, &reader).await?;
+            found = shape::differences(&self.link, &writer, &reader).await?;
             if !found.is_empty() {
                 return Ok(found);
             }
@@ -99,7 +121,7 @@ impl Sides {
     pub(super) async fn unlinked(&mut self, database: usize) -> Result<BTreeSet<String>> {
         let (writer, reader) = self.pair(self.link.writer, database).await?;
         let carried = &writer.published().await? & &reader.subscribed(&self.slot(database)).await?;
-        Ok(&writer.names(&format!("{} c", linked(&self.link.tables))).await? - &carried)
+        Ok(&writer.names(&format!("{} c", linked(Choice::of(&self.link)))).await? - &carried)
     }
 
     /// Returns the reason if the table cannot be added.
@@ -114,7 +136,7 @@ impl Sides {
             return Ok(Some(format!("table {table} is new, and needs an empty table on the subscriber")));
         }
         let tables = BTreeSet::from([table]);
-        if let Some(obstacle) = checks::of_tables(&writer, &tables).await?.pop() {
+        if let Some(obstacle) = checks::of_tables(&writer, Choice::Named(&tables)).await?.pop() {
             return Ok(Some(obstacle));
         }
         if self.is_cluster(side) {
@@ -171,11 +193,11 @@ async fn observe(publisher: &Session, subscriber: &Session, slot: &str, seen: &m
     Ok(())
 }
 
-async fn observe_copy(writer: &Session, reader: &Session, names: &BTreeSet<String>, seen: &mut LinkSeen) -> Result<()> {
+async fn observe_copy(writer: &Session, reader: &Session, choice: Choice<'_>, seen: &mut LinkSeen) -> Result<()> {
     let arrived = "SELECT srrelid::regclass, CASE WHEN srsubstate IN ('i', 'd') THEN pg_table_size(srrelid) END FROM pg_subscription_rel";
     let arrived: BTreeMap<String, String> =
         reader.rows(DOING, arrived).await?.into_iter().map(|[name, size]| (name, size)).collect();
-    for table in writer.tables(names).await? {
+    for table in writer.tables(&linked(choice)).await? {
         seen.size.0 += table.size.0;
         seen.copied.0 +=
             arrived.get(&table.name).and_then(|size| size.parse().ok()).unwrap_or(u64::MAX).min(table.size.0);

@@ -19,6 +19,7 @@ const PATIENCE: Duration = Duration::from_secs(120);
 pub struct ForeignPostgres {
     bin: PathBuf,
     place: Place,
+    has_own_locales: bool,
 }
 
 impl ForeignPostgres {
@@ -33,7 +34,18 @@ impl ForeignPostgres {
 
     /// `initdb` has further options for that program, and `settings` has lines for `postgresql.conf`.
     pub async fn start_with(bin: &Path, initdb: &[&str], settings: &str) -> anyhow::Result<Self> {
-        let server = Self::without_data(bin).await?;
+        Self::without_data(bin).await?.fill(initdb, settings).await
+    }
+
+    /// Makes the server's programs take their locales from its [folder](Self::folder).
+    pub fn with_locales(mut self) -> Self {
+        self.has_own_locales = true;
+        self
+    }
+
+    /// Runs `initdb` for a server [without data](Self::without_data), and starts it.
+    pub async fn fill(self, initdb: &[&str], settings: &str) -> anyhow::Result<Self> {
+        let server = self;
         let (data, password) = (server.data(), Self::PASSWORD);
         let password_file = server.folder().join("password").display().to_string();
         fs::write(&password_file, password)?;
@@ -50,7 +62,7 @@ impl ForeignPostgres {
 
     /// Reserves a port and a folder. The caller fills [`Self::data`], and then calls [`Self::start_again`].
     pub async fn without_data(bin: &Path) -> anyhow::Result<Self> {
-        let server = Self { bin: bin.to_path_buf(), place: Place::fresh(1)? };
+        let server = Self { bin: bin.to_path_buf(), place: Place::fresh(1)?, has_own_locales: false };
         let (uid, gid) = command::postgres_user().await?;
         fs::create_dir(server.folder())?;
         chown(server.folder(), Some(uid), Some(gid))?;
@@ -141,8 +153,10 @@ impl ForeignPostgres {
 
     /// Runs one of the server's programs as its OS user. The output goes to the server's log.
     pub async fn run(&self, program: &str, args: &[&str]) -> anyhow::Result<()> {
-        let args: Vec<String> = args.iter().map(|arg| arg.to_string()).collect();
-        let mut child = command::spawn_as_postgres(&self.bin.join(program), &args, &self.folder().join("log")).await?;
+        let locales = self.has_own_locales.then(|| format!("LOCPATH={}", self.folder().display()));
+        let line = locales.into_iter().chain([self.bin.join(program).display().to_string()]);
+        let args: Vec<String> = line.chain(args.iter().map(|arg| arg.to_string())).collect();
+        let mut child = command::spawn_as_postgres("env".as_ref(), &args, &self.folder().join("log")).await?;
         let exited = async || child.try_wait().ok().flatten().ok_or_else(|| "it still runs".to_string());
         let status = until(PATIENCE, exited).await.map_err(|_| anyhow!("{program} does not end: {}", self.log()))?;
         ensure!(status.success(), "{program} failed: {}", self.log());

@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::record::ServerSource;
+use pgstead_types::spec::clients::Method;
 use pgstead_types::spec::{ClusterSpec, check_name};
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -97,6 +98,9 @@ fn inherit(mut spec: ClusterSpec, source: &FollowerCredentials) -> Result<Cluste
     }
     (spec.postgres, spec.database, spec.owner) = (Some(source.postgres), source.database.clone(), source.owner.clone());
     spec.logical_replication |= source.logical_replication;
+    for role in &source.md5_roles {
+        spec.clients.methods.entry(role.clone()).or_insert(Method::Md5);
+    }
     let inherited: Vec<_> = source.settings.iter().filter(|(name, _)| spec.setting(name).is_none()).collect();
     spec.settings.extend(inherited.into_iter().map(|(name, value)| (name.clone(), value.clone())));
     check_spec_size(&spec)?;

@@ -74,6 +74,9 @@ async fn create(
 fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Purpose) -> Result<(), Rejected> {
     let (name, is_two_way) = (&cluster.spec.name, purpose == Purpose::TwoWay);
     cluster.spec.check_not_in_vm("a link")?;
+    // Forks and restored clusters have none by default.
+    let has_workers =
+        cluster.spec.setting("max_logical_replication_workers").map_or(!cluster.has_source(), |count| count != "0");
     let why = if !cluster.is_confirmed() && !cluster.is_asleep() {
         format!("cluster {name} has no leader that takes writes; see `pgstead cluster show {name}`")
     } else if let Some(link) = record.links_of(cluster.id).find(|link| link.purpose.moves()) {
@@ -83,6 +86,10 @@ fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Pur
     } else if (is_two_way || side == Side::From) && !cluster.spec.logical_replication {
         format!(
             "cluster {name} cannot publish; run `pgstead cluster update {name} --logical-replication`, and restart it"
+        )
+    } else if (is_two_way || side == Side::To) && !has_workers {
+        format!(
+            "cluster {name} runs no subscriptions; run `pgstead cluster update {name} --set max_logical_replication_workers=4`, and restart it"
         )
     } else {
         return Ok(());

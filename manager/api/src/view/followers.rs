@@ -6,6 +6,7 @@ use crate::schema::ToSchema;
 use pgstead_types::followers::{FOLLOWER_ROLE, FollowersSeen, cluster_in, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::server_address::{HostPort, ServerAddress, SslMode};
+use pgstead_types::spec::clients::Method;
 use pgstead_types::{ClusterId, Lsn, MemberId, Secret};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -117,6 +118,9 @@ pub struct FollowerCredentials {
     /// The Postgres settings in the cluster's spec.
     pub settings: BTreeMap<String, String>,
     pub logical_replication: bool,
+    /// The roles with the method `md5`. Their stored passwords work with no other method.
+    #[serde(default)]
+    pub md5_roles: Vec<String>,
 }
 
 impl FollowerCredentials {
@@ -127,6 +131,7 @@ impl FollowerCredentials {
         (certificate_pem, key_pem): (String, Secret),
     ) -> Self {
         let gateways = ConnectionView::of_owner(record, cluster).read_write;
+        let methods = cluster.spec.clients.methods.iter();
         Self {
             follower,
             cluster: cluster.spec.name.clone(),
@@ -141,6 +146,7 @@ impl FollowerCredentials {
             owner_password: cluster.secrets.owner_password.clone(),
             settings: cluster.spec.settings.clone(),
             logical_replication: cluster.spec.logical_replication,
+            md5_roles: methods.filter(|(_, method)| **method == Method::Md5).map(|(role, _)| role.clone()).collect(),
         }
     }
 

@@ -169,6 +169,9 @@ pub enum ClusterCommands {
         /// Cancel a restart that is waiting for the maintenance window
         #[arg(long, conflicts_with_all = ["in_window", "no_wait", "timeout"])]
         cancel: bool,
+        /// Accepted for scripts; this command asks nothing
+        #[arg(long, hide = true)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },

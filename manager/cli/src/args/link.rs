@@ -23,6 +23,9 @@ pub enum LinkCommands {
     HandBack {
         /// Name or id
         link: String,
+        /// Do not ask for confirmation on a terminal
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
@@ -33,6 +36,9 @@ pub enum LinkCommands {
         /// Forget the link even if a side cannot be reached. You must then drop its slot there
         #[arg(long)]
         force: bool,
+        /// Accepted for scripts; this command asks nothing
+        #[arg(long, hide = true)]
+        yes: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },

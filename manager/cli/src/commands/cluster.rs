@@ -74,7 +74,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         }
         ClusterCommands::Undelete { name, wait } => deletion::undelete(name, *wait, client, screen).await,
         ClusterCommands::Update(args) => update::run(args, client, screen).await,
-        ClusterCommands::Restart { name, in_window, now, dry_run, cancel, wait } => {
+        ClusterCommands::Restart { name, in_window, now, dry_run, cancel, wait, yes: _ } => {
             if *dry_run {
                 return super::sessions::show_restart(name, *now, client, screen).await;
             }

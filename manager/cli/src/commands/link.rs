@@ -1,5 +1,6 @@
 //! `pgstead link`, and `pgstead cluster verify`.
 
+use super::dialog::type_the_name;
 use crate::args::{CreateLinkArgs, LinkCommands, WaitArgs};
 use crate::exit::{Exit, Failure};
 use crate::render::links as render;
@@ -17,10 +18,14 @@ pub async fn run(command: &LinkCommands, client: &Client, screen: &mut Screen<'_
         LinkCommands::List => screen.show(&client.links().await?, |all, width| render::list(all, width)),
         LinkCommands::Show { link } => screen.show(&client.link(link).await?, render::one),
         LinkCommands::Verify { link } => verify("links", link, client, screen).await,
-        LinkCommands::HandBack { link, wait } => {
+        LinkCommands::HandBack { link, yes, wait } => {
+            if screen.asks && !yes {
+                let text = format!("The cluster of link {link} stops taking writes, and its source takes them again.");
+                type_the_name(link, &text, "handing back", screen)?;
+            }
             finish_cutover(client.hand_back_link(link).await?, *wait, client, screen).await
         }
-        LinkCommands::Remove { link, force, wait } => {
+        LinkCommands::Remove { link, force, wait, yes: _ } => {
             remove(&client.link(link).await?, *force, *wait, client, screen).await
         }
     }
@@ -98,7 +103,10 @@ pub(super) async fn finish_cutover(
         let (name, source, cluster) = (&link.name, &link.from, &link.to);
         let next = match link.state.as_str() {
             "promoted" if link.streams => format!(
-                "{source} is fenced and follows. `pgstead link hand-back {name}` goes back, and `pgstead link remove {name}` ends the import."
+                "{source} is fenced and follows. `pgstead link hand-back {name}` goes back, and `pgstead link remove {name}` ends the import.\n\
+                 Until then, the source's ALWAYS and REPLICA triggers, NOT VALID checks and forced row security are off. To open the source \
+                 without pgstead, run in each of its databases: SELECT {}.take_back()",
+                link.sql_name
             ),
             "promoted" => format!("There is no way back. `pgstead link remove {name}` ends the import."),
             "following" => format!("Cluster {cluster} follows and takes no clients, until `pgstead cluster promote {cluster}`."),
@@ -127,7 +135,16 @@ pub(super) async fn remove(
         ))?;
     }
     if link.kind == "import" && link.state == "promoted" {
-        screen.note(&format!("{} keeps its fence; ALTER DATABASE ... CONNECTION LIMIT -1 lifts it", link.from))?;
+        let source = &link.from;
+        match link.progress.unfenced.as_deref().filter(|_| link.progress.problem.is_none()) {
+            Some([]) => {
+                screen.note(&format!("{source} keeps its fence; ALTER DATABASE ... CONNECTION LIMIT -1 lifts it"))?
+            }
+            Some(open) => screen.warn(&format!("{source} has no fence, and admits clients to {}", open.join(", ")))?,
+            None => {
+                screen.warn(&format!("pgstead has not seen the fence of {source}; check that it admits no clients"))?
+            }
+        }
     }
     screen.show(&json!({ "removed": link.name }), |_, _| format!("link {} is removed", link.name))
 }

@@ -12,7 +12,9 @@ use std::path::{Path, PathBuf};
 
 /// The variables with which psql logs in as `postgres`, on the leader or with `--read-only` on a standby.
 pub(super) fn environment(args: &PsqlArgs, cluster: &ClusterView) -> Result<Vec<(&'static str, OsString)>, Failure> {
-    let wanted = if args.read_only && cluster.members.len() > 1 { Role::Standby } else { Role::Leader };
+    let has_standby = cluster.members.iter().any(|member| member.role == Role::Standby);
+    let wanted =
+        if args.read_only && (cluster.members.len() > 1 || has_standby) { Role::Standby } else { Role::Leader };
     let members: Vec<&MemberView> = cluster.members.iter().filter(|member| member.role == wanted).collect();
     if members.is_empty() {
         return Err(Failure::new(

@@ -3,6 +3,7 @@
 use super::leaves::Leaves;
 use super::routes::{self, Here};
 use crate::pki::cluster::LeafWanted;
+use pgstead_types::links::Link;
 use pgstead_types::network::directory::{Directory, DirectoryVersion, IssuedDirectory};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::routes::ClusterRoute;
@@ -79,6 +80,8 @@ impl RouteBook {
         let (old, before) = (&*self.record, &self.routes.network.directory);
         let mut affected: BTreeSet<ClusterId> = record.clusters.changed_since(&old.clusters).collect();
         affected.extend(directory.clusters.differing_from(&before.clusters));
+        affected
+            .extend([record, old].into_iter().flat_map(|of| of.links.values().filter_map(Link::cluster_in_cutover)));
         let moves_a_host = directory.nodes.differing_from(&before.nodes).any(|id| {
             let [was, is] = [before, directory].map(|of| of.nodes.get(&id).map(|node| (&node.host, &node.region)));
             was != is && (was.is_some() || !directory.has_workers())

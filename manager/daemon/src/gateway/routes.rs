@@ -83,6 +83,8 @@ pub(super) fn route(
         let local_address = here.listen.filter(|_| node == here.node).map(dialled_locally);
         Some(Endpoint { member, host: at.host.clone(), port: listed.postgres_port, local_address })
     };
+    // Without a leader, the gateway holds new clients. The link's fence would refuse them.
+    let is_in_cutover = record.links.values().any(|link| link.cluster_in_cutover() == Some(cluster.id));
     let secrets = &cluster.secrets;
     let names = cluster.names_of_own_certificate(record);
     ClusterRoute {
@@ -91,7 +93,7 @@ pub(super) fn route(
         epoch: listed.epoch,
         read_write: here.listen_address(cluster.ports.read_write),
         read_only: here.listen_address(cluster.ports.read_only),
-        leader: listed.leader.and_then(endpoint),
+        leader: listed.leader.filter(|_| !is_in_cutover).and_then(endpoint),
         replicas: listed.replicas.iter().copied().filter_map(endpoint).collect(),
         closed: listed.closed.clone(),
         certificate_pem,

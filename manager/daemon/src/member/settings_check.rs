@@ -63,6 +63,9 @@ pub struct SourceQuestion {
 pub struct SourceVerdict {
     pub replication_failure: Option<String>,
     pub other_collations: Vec<String>,
+    /// The node's processor. `None` from an earlier pgstead, which does not test the order of collations either.
+    #[serde(default)]
+    pub architecture: Option<String>,
 }
 
 /// Tests settings with the Postgres installations of this node.
@@ -125,6 +128,7 @@ impl SettingsCheck {
         let trial = NodeTrial::new(programs, &self.scratch).map_err(failed)?;
         Ok(SourceVerdict {
             replication_failure: trial.replication_failure(&asked.address).await.map_err(failed)?,
+            architecture: Some(std::env::consts::ARCH.to_string()),
             other_collations: trial.other_collations(&asked.collations).await.map_err(failed)?,
         })
     }

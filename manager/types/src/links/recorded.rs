@@ -308,6 +308,15 @@ impl Link {
         Side::BOTH.into_iter().filter_map(|side| self.cluster_on(side))
     }
 
+    /// The cluster whose clients must wait: it is being fenced, or has just lost the writes.
+    pub fn cluster_in_cutover(&self) -> Option<ClusterId> {
+        match (self.state, &self.failure) {
+            (LinkState::Fenced { .. }, _) => self.cluster_on(self.writer),
+            (LinkState::Opening, None) => self.cluster_on(self.writer.other()),
+            _ => None,
+        }
+    }
+
     pub fn server(&self) -> Option<&ServerAddress> {
         if let LinkEnd::Server(address) = &self.from { Some(address) } else { None }
     }

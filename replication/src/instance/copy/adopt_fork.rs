@@ -15,6 +15,8 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::io;
 
+/// A link's `take_back()` alters one table for each trigger, check and forced row security that the link has suspended.
+const TAKE_BACK_TIME_MAX: std::time::Duration = std::time::Duration::from_secs(120);
 /// The content of the unfinished-data marker while the data of a seed snapshot is being adopted.
 const SEED: &str = "beginning with a snapshot";
 
@@ -129,8 +131,8 @@ impl Instance {
     }
 
     /// Isolates a fork from its source, on the primary and before clients are admitted. The owner gets a new password, and other roles get
-    /// the passwords that `isolation` gives them. Subscriptions are disabled and detached from their slots. Returns false if the fork was
-    /// isolated already.
+    /// the passwords that `isolation` gives them. Subscriptions are disabled and detached from their slots, and databases that a link had
+    /// closed are opened. Returns false if the fork was isolated already.
     pub async fn isolate(&self, isolation: &Isolation) -> Result<bool, InstanceError> {
         let doing = "isolate a fork";
         let config = self.config();
@@ -147,6 +149,17 @@ impl Instance {
                               FROM pg_subscription WHERE subdbid = (SELECT oid FROM pg_database WHERE datname = current_database())";
             for statement in inside.values(doing, statements).await?.into_iter().flatten() {
                 inside.values(doing, &statement).await?;
+            }
+        }
+        let closed = "SELECT datname FROM pg_database WHERE datallowconn AND datconnlimit = 0";
+        for database in sql.values(doing, closed).await?.into_iter().flatten() {
+            let inside = Sql::try_connect_to(&config, &database).await?;
+            // Only a link's own superuser may have written this function. Advancing the sequences would run the code of tables' owners.
+            let calls = "SELECT format('SET session_replication_role = replica; SELECT %I.take_back(false)', nspname) FROM pg_proc \
+                         JOIN pg_namespace n ON n.oid = pronamespace JOIN pg_roles r ON r.oid = proowner AND r.oid = nspowner \
+                         WHERE proname = 'take_back' AND nspname ~ '^pgstead_link_' AND rolsuper AND rolname = nspname || '_admin'";
+            for call in inside.values(doing, calls).await?.into_iter().flatten() {
+                inside.values_within(doing, &call, TAKE_BACK_TIME_MAX).await?;
             }
         }
         let roles = "SELECT rolname FROM pg_authid WHERE rolname !~ '^pg(_|stead_)' AND rolname <> 'postgres'";

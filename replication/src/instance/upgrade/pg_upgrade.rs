@@ -126,6 +126,8 @@ fn explain(said: &str, details: &[String]) -> Obstacle {
         "raise max_locks_per_transaction in the cluster's settings"
     } else if problem.contains("not found in the new cluster") {
         "give the database a name in ASCII for the upgrade, because its encoding is not that of template1"
+    } else if problem.contains("unrecognized parameter") {
+        "install the latest minor release of the new version; this one does not know an option that the old version stores"
     } else if problem.contains("could not load library") {
         "install the library for the new version on every node of the cluster, or drop the functions that use it"
     } else {

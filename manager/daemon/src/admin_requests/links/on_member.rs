@@ -19,13 +19,19 @@ pub enum Asked {
     Admit(Link),
     Dismiss(Link),
     Dump(DumpRequest),
-    Compare { source: ServerAddress, table: Table },
+    Compare {
+        source: ServerAddress,
+        table: Table,
+    },
+    /// The login roles of a standby cluster whose passwords are stored as MD5.
+    Md5Roles,
 }
 
 impl Asked {
     fn time_max(&self) -> Duration {
         match self {
             Self::Admit(_) | Self::Dismiss(_) => Duration::from_secs(60),
+            Self::Md5Roles => Duration::from_secs(5),
             Self::Dump(_) => DumpRequest::TIME_MAX,
             Self::Compare { .. } => Duration::from_secs(24 * 3600),
         }
@@ -38,6 +44,7 @@ pub async fn answer(instances: &Instances, member: MemberId, asked: Asked) -> Re
         Asked::Admit(link) => link::admit(&config, &link).await.map(Value::from),
         Asked::Dismiss(link) => link::dismiss(&config, &link).await.map(Value::from),
         Asked::Dump(asked) => link::dump_schema(&config, &asked).await.map(Value::from),
+        Asked::Md5Roles => link::md5_roles(&config).await.map(Value::from),
         Asked::Compare { source, table } => {
             link::compare_with_standby(&config, &source, &table).await.map(|compared| json!(compared))
         }
@@ -47,7 +54,7 @@ pub async fn answer(instances: &Instances, member: MemberId, asked: Asked) -> Re
 
 impl NodeBackend {
     /// Asks the node of a cluster's leader, or of its head.
-    pub(super) async fn ask_for_link<T: DeserializeOwned>(
+    pub(in crate::admin_requests) async fn ask_for_link<T: DeserializeOwned>(
         &self,
         cluster: ClusterId,
         asked: Asked,
@@ -55,7 +62,7 @@ impl NodeBackend {
         let record = self.consensus.record();
         let cluster = record.clusters.get(&cluster).ok_or("the cluster is deleted")?;
         let member = match (&cluster.leadership, &asked) {
-            (Leadership::Following { head, .. }, Asked::Compare { .. }) => cluster.members.get(head),
+            (Leadership::Following { head, .. }, Asked::Compare { .. } | Asked::Md5Roles) => cluster.members.get(head),
             _ => cluster.leader(),
         };
         let member = member.ok_or_else(|| format!("cluster {} has no leader", cluster.spec.name))?;

@@ -6,6 +6,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::links::{
     LinkProgressView, LinkService, LogicalImportBody, LogicalImportView, Verifiable, VerificationView,
 };
+use pgstead_replication::link::check_source_is_closed;
 use pgstead_types::links::{Link, LinkChange, LinkState};
 use pgstead_types::record::Command;
 use pgstead_types::{Tick, WallTime};
@@ -15,6 +16,11 @@ use std::time::Duration;
 impl LinkService for NodeBackend {
     async fn change_link(&self, change: LinkChange) -> Result<(), Rejected> {
         self.check_knows_moving("a link").await?;
+        if let LinkChange::ForcePromote { id } = change
+            && let Some(link) = self.consensus.record().links.get(&id)
+        {
+            check_source_is_closed(link).await.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
+        }
         self.propose(Command::Link { at: WallTime::now(), change }).await.map(drop)
     }
 
@@ -31,6 +37,7 @@ impl LinkService for NodeBackend {
             left_ms: copy.and(status.time_left(now)).and_then(ms),
             lag_bytes: seen.map(|seen| seen.lag.0),
             pause_ms: status.pause.and_then(ms),
+            unfenced: status.seen.as_ref().filter(|_| link.purpose.moves()).map(|seen| seen.unfenced.clone()),
             problem: status.problem(now).map(str::to_string),
             differences: seen.map(|seen| seen.differences.iter().take(100).cloned().collect()).unwrap_or_default(),
         }

@@ -157,6 +157,17 @@ impl NodeBackend {
             let remedy = "open the firewall, and add a line for the database replication to the source's pg_hba.conf";
             plan.refuse(format!("{name} cannot stream from the source: {why}"), remedy);
         }
+        match verdict.architecture {
+            // The BSDs and macOS have other names, and POWER adds its byte order.
+            Some(own)
+                if facts.architecture.replace("amd64", "x86_64").replace("arm64", "aarch64").starts_with(&own) => {}
+            Some(own) => {
+                let problem =
+                    format!("{name} has a processor of the kind {own}, and the source's is \"{}\"", facts.architecture);
+                plan.refuse(problem, "use --logical; some indexes and types are stored differently on the two");
+            }
+            None => plan.refuse(format!("{name} cannot test the source's collations"), "upgrade pgstead there"),
+        }
         for collation in verdict.other_collations {
             let remedy = "use hosts with the source's glibc and ICU, or use --logical";
             plan.refuse(format!("on {name}, the collation {collation}"), remedy);

@@ -1,5 +1,6 @@
 //! Checks and records an operator's request for a promotion. Every obstacle is named here, while the source still runs.
 
+use crate::admin_requests::links::on_member::Asked;
 use crate::admin_requests::node_backend::{NodeBackend, internal};
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportService, PromoteBody};
@@ -45,6 +46,11 @@ impl NodeBackend {
             None => Vec::new(),
         };
         let limits = self.limits_of_head(&cluster).await?;
+        match self.roles_that_cannot_log_in(&cluster).await {
+            Ok(None) => {}
+            Ok(Some(why)) if !asked.accept_data_loss && !is_checked => return Err(refused(why)),
+            Ok(Some(why)) | Err(why) => warnings.push(why),
+        }
         let raised = cluster.limits_to_raise(&limits).into_iter();
         warnings.extend(raised.map(|(name, value)| format!("the spec now has {name} = {value}, as the source has")));
         let promotion = Promotion {
@@ -55,6 +61,23 @@ impl NodeBackend {
         };
         self.change_source(id, SourceChange::RequestPromotion { promotion, limits }).await?;
         Ok((promotion.operation, warnings))
+    }
+
+    /// A standby cluster has its source's passwords, and rules for clients of its own.
+    async fn roles_that_cannot_log_in(&self, cluster: &ClusterRecord) -> Result<Option<String>, String> {
+        let roles: Vec<String> = self
+            .ask_for_link(cluster.id, Asked::Md5Roles)
+            .await
+            .map_err(|why| format!("the roles' passwords were not checked: {why}"))?;
+        let locked_out: Vec<String> =
+            roles.into_iter().filter(|role| !cluster.spec.clients.methods.contains_key(role)).collect();
+        Ok((!locked_out.is_empty()).then(|| {
+            format!(
+                "these roles have MD5 passwords, and could not log in: {} (give them the method md5 in [clients], or store their \
+                 passwords as SCRAM on the source)",
+                locked_out.join(", ")
+            )
+        }))
     }
 
     async fn limits_of_head(&self, cluster: &ClusterRecord) -> Result<BTreeMap<String, u64>, Rejected> {
@@ -79,6 +102,12 @@ async fn check_running_source(
     let facts = read_facts(&import.address, &primary).await.map_err(refused)?;
     let obstacles = obstacles_since_import(&cluster.spec, &facts, &import.allowed_superusers);
     let mut obstacles: Vec<String> = obstacles.iter().map(|one| format!("{} ({})", one.problem, one.remedy)).collect();
+    let own = format!("pgstead_{}", cluster.id.as_uuid().simple());
+    for (_, slot) in facts.importers.iter().filter(|(sender, _)| **sender != own) {
+        obstacles.push(format!(
+            "another import follows the source by the slot {slot}, and could be promoted too (delete that cluster first)"
+        ));
+    }
     for member in cluster.members.values() {
         let installed = observed.nodes.get(&member.node).and_then(|seen| seen.report.software.as_ref());
         let lacking = installed.and_then(|installed| {

@@ -71,7 +71,10 @@ impl<'a> Executor<'a> {
         self.note_conversion(|seen| match result {
             Ok(converted) => seen.data = converted,
             Err(UpgradeError::Obstacles(obstacles)) => seen.obstacles = obstacles,
-            Err(error) => seen.data = ConvertedData::Unusable { why: chain(&error) },
+            Err(error) => {
+                tracing::warn!(cluster = %self.cluster.spec.name, error = chain(&error), "the conversion has failed");
+                seen.data = ConvertedData::Unusable { why: chain(&error) };
+            }
         })
     }
 

@@ -98,6 +98,27 @@ async fn the_writes_go_to_another_deployment_and_back_without_a_copy() -> anyhow
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn roles_with_md5_passwords_log_in_after_a_handover_or_block_it() -> anyhow::Result<()> {
+    let home = Bed::with_cluster(1).await?;
+    let use_md5 = async |bed: &Testbed, cluster: &str, methods: &str| {
+        let file = bed.folder().join("clients.toml");
+        std::fs::write(&file, format!("[clients]\nmethods = {{ {methods} }}"))?;
+        run(bed, &format!("cluster update {cluster} --file {}", file.display())).await
+    };
+    use_md5(&home, "app", "app = 'md5'").await?;
+    let far = start_dr(&home, 1).await?;
+    home.superuser("app", "app")
+        .await?
+        .batch_execute("SET password_encryption = md5; CREATE ROLE late LOGIN PASSWORD 'x'")
+        .await?;
+    run(&home, "cluster demote app --to dr --yes").await?;
+    ensure_refused(&far, "cluster promote dr", "could not log in: late").await?;
+    use_md5(&far, "dr", "app = 'md5', late = 'md5'").await?;
+    run(&far, "cluster promote dr").await?;
+    session(&far.read_write("dr").await?).await.map(drop)
+}
+
 mod long {
     use super::*;
 

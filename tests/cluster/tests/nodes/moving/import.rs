@@ -8,7 +8,7 @@ mod upkeep;
 use crate::support::{SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{Health, Mode};
-use pgstead_cluster_tests::{ForeignPostgres, postgres_bin};
+use pgstead_cluster_tests::{ForeignPostgres, postgres_bin, run as run_program};
 use pgstead_types::Tick;
 use steps::{bed, contents, fill, import, kept_everything, refused, run, source_says, writers};
 
@@ -77,6 +77,35 @@ async fn an_import_takes_over_with_every_commit_and_watches_its_former_source() 
     Ok(())
 }
 
+/// As with musl, the source sorts a locale in its own way, and records no version for it.
+#[tokio::test]
+async fn a_source_that_sorts_differently_is_refused() -> anyhow::Result<()> {
+    let (bed, source) = (bed(1).await?, ForeignPostgres::without_data(&postgres_bin()?).await?);
+    let locale = source.folder().join("C.UTF-8").display().to_string();
+    run_program("localedef".as_ref(), &["-i", "en_US", "-f", "UTF-8", &locale], &[]).await?.output()?;
+    let source = source.with_locales().fill(&[], "").await?;
+    assert_eq!(source.sql("app", "SELECT 'a' < 'B', datcollversion FROM pg_database LIMIT 1").await?, "t");
+    let import = format!(
+        "cluster import app --members 1 --allow-superuser admin --from-file {}",
+        source.address_file(&source.uri("app"))?
+    );
+    refused(&bed, &import, &["C.UTF-8 sorts differently"]).await
+}
+
+#[tokio::test]
+async fn a_copy_on_its_sources_host_replays_no_new_tablespace() -> anyhow::Result<()> {
+    let (bed, source) = (bed(1).await?, ForeignPostgres::start().await?);
+    import(&bed, &source, &source.uri("app"), "--members 1").await?;
+    let directory = source.folder().join("fast").display().to_string();
+    source.sql("app", &format!("COPY (SELECT) TO PROGRAM 'mkdir {directory}; cat >/dev/null'")).await?;
+    source.sql("app", &format!("CREATE TABLESPACE fast LOCATION '{directory}'")).await?;
+    let has_stopped = async || {
+        let log = run(&bed, "logs app").await.map_err(|error| error.to_string())?;
+        if log.contains("could not create symbolic link") { Ok(()) } else { Err(log) }
+    };
+    bed.wait_for("replay stops at the tablespace", SOON, has_stopped).await
+}
+
 #[tokio::test]
 async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::Result<()> {
     let (bed, source) = (bed(1).await?, ForeignPostgres::start().await?);
@@ -119,6 +148,9 @@ async fn a_refused_or_deleted_import_leaves_nothing_on_its_source() -> anyhow::R
     let view = bed.health("app", Health::Healthy).await?;
     ensure!(view.mode == Some(Mode::Following) && view.why.contains(&stopped.port().to_string()), "{}", view.why);
     refused(&bed, "cluster import app --finish", &["still needs its source"]).await?;
+    run(&bed, &format!("{} --allow-superuser admin", command(&uri)?.replace("import app", "import twin"))).await?;
+    refused(&bed, "cluster promote app", &["another import follows the source by the slot pgstead_twin_"]).await?;
+    run(&bed, "cluster delete twin --now --yes").await?;
     run(&bed, "cluster delete app --now --yes").await?;
     source_says(&bed, &source, TRACES, "").await
 }

@@ -5,7 +5,7 @@ use super::upgrade_bed::{
 };
 use crate::support::{Bed, LATER, session};
 use anyhow::ensure;
-use pgstead_cluster_tests::fixtures::Pinned;
+use pgstead_cluster_tests::fixtures::{Pinned, awkward};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::upgrades::UpgradeStage;
 
@@ -20,11 +20,15 @@ async fn logical_bed(members: u8) -> anyhow::Result<Bed> {
 async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow::Result<()> {
     let bed = logical_bed(2).await?;
     let (writers, target) = (bed.writers().await?, bed.read_write("app").await?);
+    // The connection limit does not stop a superuser.
+    let owner_is_superuser = format!("{}; ALTER ROLE app SUPERUSER", awkward::OF_EXTENSIONS);
+    bed.superuser("app", "app").await?.batch_execute(&owner_is_superuser).await?;
     let app = session(&target).await?;
     upgraded(&bed, &format!("{TO_17} --online --no-wait")).await?;
     reaches(&bed, UpgradeStage::Sealed).await?;
     app.batch_execute(
-        "INSERT INTO depot.vehicles (plate) VALUES ('during'); UPDATE depot.fees SET cents = 7 WHERE id = 2",
+        "INSERT INTO depot.vehicles (plate) VALUES ('during'); UPDATE depot.fees SET cents = 7 WHERE id = 2;
+         INSERT INTO queue VALUES (2); INSERT INTO keyless_queue VALUES (2)",
     )
     .await?;
     let before = contents(&bed, "app").await?;
@@ -34,6 +38,7 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
     bed.nothing_is_lost(writers).await?;
     runs_major(&bed, "app", 17).await?;
     before.ensure_same(&contents(&bed, "app").await?)?;
+    answers(&bed, "app", "SELECT count(*) FROM queue, keyless_queue", "4").await?;
     answers(&bed, "app", LEFT_BY_LINK, "0").await?;
     is_stopped(&bed, "app-15").await?;
 
@@ -62,6 +67,16 @@ mod long {
         run("CREATE TABLE no_key (n int)").await?;
         refused(&bed, &online, &["no_key", "leave out --online"]).await?;
         run("UPDATE no_key SET n = 1; DROP TABLE no_key").await?;
+        is_clean().await?;
+
+        // A link carries no change to these two databases.
+        upgraded(&bed, &format!("{online} --no-wait")).await?;
+        reaches(&bed, UpgradeStage::Converted).await?;
+        let template = bed.superuser("app", "template1").await?;
+        template.batch_execute("CREATE FUNCTION late() RETURNS int RETURN 1").await?;
+        drop(template);
+        let view = reaches(&bed, UpgradeStage::Ended).await?;
+        ensure!(format!("{view:?}").contains("in database template1, function public.late()"), "{view:?}");
         is_clean().await?;
 
         // The limit passes while the old cluster is fenced.

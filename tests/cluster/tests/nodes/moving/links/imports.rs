@@ -54,7 +54,8 @@ async fn an_import_without_a_superuser_names_each_obstacle_and_takes_over_with_e
 
     let change = "SET ROLE app; CREATE TABLE late (id int PRIMARY KEY); CREATE OR REPLACE VIEW depot.lost AS SELECT id, label FROM depot.parcels; RESET ROLE";
     owner.batch_execute(&format!("{change}; INSERT INTO late VALUES (1); SELECT lo_put(424242, 3, 'new')")).await?;
-    refused(&bed, "cluster promote app", &["Night Shift", "public.late is missing", "depot.lost has changed"]).await?;
+    refused(&bed, "cluster promote app", &["Night Shift", "public.late is missing", "view depot.lost has changed"])
+        .await?;
     here.batch_execute(change).await?;
     give_passwords(&bed).await?;
     orders.add(imported(&bed).await?);

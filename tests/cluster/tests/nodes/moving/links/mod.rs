@@ -2,6 +2,8 @@
 
 mod between_clusters;
 mod faults;
+mod fences;
 mod imports;
+mod judged;
 mod steps;
 mod way_back;

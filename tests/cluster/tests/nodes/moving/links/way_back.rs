@@ -4,12 +4,13 @@ use super::steps::{ORDERS, Orders, TRACES, becomes, link_is};
 use crate::moving::upgrade_bed::{TO_17, bed_with, contents, is_stopped, on_15, refused, runs_major, upgraded};
 use crate::support::{Bed, session};
 use anyhow::ensure;
-use pgstead_cluster_tests::fixtures::Pinned;
+use pgstead_cluster_tests::fixtures::{Pinned, awkward};
 use pgstead_types::spec::ClusterSpec;
 
 async fn bed(members: u8) -> anyhow::Result<Bed> {
     let bed = bed_with(ClusterSpec { logical_replication: true, ..on_15(members) }, Pinned::V17).await?;
     as_owner(&bed, ORDERS).await?;
+    bed.superuser("app", "app").await?.batch_execute(awkward::OF_EXTENSIONS).await?;
     Ok(bed)
 }
 
@@ -27,7 +28,8 @@ async fn upgrade_with_way_back(bed: &Bed) -> anyhow::Result<Orders> {
 }
 
 async fn undo_keeps_everything(bed: &Bed, orders: Orders) -> anyhow::Result<()> {
-    let changes = "INSERT INTO depot.fees VALUES (3, 3); SELECT lo_from_bytea(7, 'new'), nextval('depot.countdown'); CREATE ROLE late IN ROLE couriers";
+    let changes = "INSERT INTO depot.fees VALUES (3, 3); SELECT lo_from_bytea(7, 'new'), nextval('depot.countdown'); CREATE ROLE late IN ROLE couriers;
+        INSERT INTO queue VALUES (2); INSERT INTO keyless_queue VALUES (2)";
     bed.superuser("app", "app").await?.batch_execute(changes).await?;
     let before = contents(bed, "app").await?.without("public.orders");
     upgraded(bed, "--undo --max-pause 10m").await?;
@@ -36,6 +38,7 @@ async fn undo_keeps_everything(bed: &Bed, orders: Orders) -> anyhow::Result<()> 
     let back = bed.superuser("app", "app").await?;
     orders.are_all_in(bed, &back).await?;
     before.ensure_same(&contents(bed, "app").await?.without("public.orders"))?;
+    becomes(bed, &back, "SELECT count(*) FROM queue, keyless_queue", "4").await?;
     becomes(bed, &back, TRACES, "0").await?;
     is_stopped(bed, "app-17").await
 }
