@@ -39,3 +39,21 @@ tests:
             value: 1
           - labels: '{alertname="PgsteadClusterWithoutLeader", cluster="elects"}'
             value: 1
+
+  - name: findings about the deployment and a failing journal raise alerts
+    interval: 1m
+    input_series:
+      - series: 'pgstead_node_finding{instance="a", code="webhook_failing", severity="warning"}'
+        values: "1x10"
+      - series: 'pgstead_node_finding{instance="a", node_name="n1", code="guard_of_older_build", severity="info"}'
+        values: "1x10"
+      - series: 'pgstead_journal_failing{instance="a"}'
+        values: "1x10"
+    promql_expr_test:
+      - expr: count by (alertname, code) (ALERTS{alertstate="firing", alertname=~"PgsteadNodeFinding|PgsteadJournalFailing"})
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="PgsteadNodeFinding", code="webhook_failing"}'
+            value: 1
+          - labels: '{alertname="PgsteadJournalFailing"}'
+            value: 1

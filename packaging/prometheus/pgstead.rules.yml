@@ -120,6 +120,25 @@ groups:
           summary: "Cluster {{ $labels.cluster }} has the error {{ $labels.code }}."
           description: "`pgstead cluster show {{ $labels.cluster }}` has the message."
 
+      - alert: PgsteadNodeFinding
+        # This includes a token that expires and a webhook that fails.
+        expr: max by (node_name, code) (pgstead_node_finding{severity=~"warning|error"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ or $labels.node_name \"The deployment\" }} has the finding {{ $labels.code }}."
+          description: "`pgstead status` has the message."
+
+      - alert: PgsteadJournalFailing
+        expr: pgstead_journal_failing > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its journal, so its audit has a gap."
+          description: "The daemon's log has the reason. A file system with less than 128 MB free is the usual one."
+
       - alert: PgsteadFindings
         expr: max by (cluster) (pgstead_cluster_findings) > 0
         for: 15m

@@ -69,7 +69,7 @@ pub mod waiting;
 pub mod webhooks;
 mod whole_body;
 
-pub use apply::secrets::HIDDEN;
+pub use apply::secrets::{HIDDEN, is_secret};
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };

@@ -292,7 +292,8 @@ impl SpecChange {
         if let Some(window) = &self.maintenance_window {
             spec.maintenance_window = Some(window.clone()).filter(|window| window != "none");
         }
-        for (name, value) in &self.settings {
+        // A client may send a spec back as it has read it.
+        for (name, value) in self.settings.iter().filter(|(_, value)| value.as_deref() != Some(crate::HIDDEN)) {
             // Postgres ignores the case of names.
             spec.settings.retain(|held, _| !held.eq_ignore_ascii_case(name));
             spec.settings.extend(value.clone().map(|value| (name.clone(), value)));

@@ -13,6 +13,9 @@ const SETTING_BYTES_MAX: usize = 16 * 1024;
 pub fn check_spec_size(spec: &ClusterSpec) -> Result<(), String> {
     check_count(spec.settings.len(), 0)?;
     spec.settings.iter().try_for_each(|(name, value)| check_setting(name, value))?;
+    if let Some((name, hidden)) = spec.settings.iter().find(|(_, value)| *value == crate::HIDDEN) {
+        return Err(format!("the setting {name:?} is {hidden}, but the cluster has no value to keep; give the value"));
+    }
     check_roles(&spec.roles, &Roles::new())
 }
 

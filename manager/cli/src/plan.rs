@@ -51,6 +51,8 @@ pub struct Pruned {
     pub id: ClusterId,
     pub name: String,
     pub project: String,
+    /// Somebody has restored it by hand, probably during an incident.
+    pub restored: bool,
 }
 
 impl Plan {
@@ -58,12 +60,18 @@ impl Plan {
         self.clusters.iter().filter(move |plan| plan.action == action)
     }
 
+    /// Whether the clusters whose specs match the file also run with them.
+    pub fn is_in_effect(&self) -> bool {
+        self.clusters_to(PlanAction::None)
+            .all(|one| one.refused.is_empty() && one.waiting.is_empty() && one.operation.is_none())
+    }
+
     /// The projects and clusters whose changes need `--allow-loss`.
     pub fn losing(&self) -> Vec<String> {
         let projects = self.projects.iter().filter(|one| !one.losses.is_empty());
         let mut all = Vec::from_iter(projects.map(|one| format!("project {}", one.name)));
         all.extend(self.clusters.iter().filter(|one| !one.losses.is_empty()).map(|one| one.name.clone()));
-        all.extend(self.pruned.iter().filter(|_| self.may_rename()).map(|one| one.name.clone()));
+        all.extend(self.pruned.iter().filter(|one| one.restored || self.may_rename()).map(|one| one.name.clone()));
         all
     }
 
@@ -87,6 +95,7 @@ impl Plan {
                 let shown = plan.differences.iter().filter(|one| action == PlanAction::Update || !one.after_is_derived);
                 lines.extend(shown.map(|one| format!("    {}", one_line(&difference(one, action)))));
                 lines.extend(plan.losses.iter().map(|loss| format!("    ! {}", one_line(loss))));
+                lines.extend(plan.kept.iter().map(|kept| format!("    = {}", one_line(kept))));
                 if !plan.ended_sessions.is_empty() {
                     lines.push(format!("    These sessions end:\n{}", render::sessions(&plan.ended_sessions, width)));
                 }
@@ -95,9 +104,19 @@ impl Plan {
         for one in &self.pruned {
             lines.push(format!("- cluster {} of project {}", one.name, one.project));
             lines.push(format!("    ! it stops now, and its data is removed after {KEEP_DEFAULT}"));
+            if one.restored {
+                lines.push(
+                    "    ! it was restored from a backup, and may hold the only copy of newer writes".to_string(),
+                );
+            }
             if self.may_rename() {
                 lines.push("    ! a cluster cannot be renamed: the new ones start empty".to_string());
             }
+        }
+        for plan in self.clusters_to(PlanAction::None) {
+            let running = plan.operation.map(|operation| format!("operation {operation} has not ended"));
+            let parts = plan.refused.iter().chain(&plan.waiting).chain(&running);
+            lines.extend(parts.map(|part| format!("? cluster {}: {}", plan.name, one_line(part))));
         }
         let [create, update, keep] =
             [PlanAction::Create, PlanAction::Update, PlanAction::None].map(|action| self.clusters_to(action).count());
@@ -106,6 +125,9 @@ impl Plan {
                 "\nclusters: {create} to create, {update} to change, {} to delete, {keep} unchanged",
                 self.pruned.len()
             ),
+            false if !self.is_in_effect() => {
+                "nothing to change, but the parts marked with ? are not in effect".to_string()
+            }
             false => "nothing to change: the deployment matches the file".to_string(),
         });
         lines.join("\n")

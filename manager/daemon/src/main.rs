@@ -303,7 +303,9 @@ fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     if let Some(why) =
         address_check::loopback_refusal(&config.host, &address_check::resolve_blocking(&config.host), false)
     {
-        eprintln!("Warning: no other host can join: {why}. Do that before the first start");
+        eprintln!(
+            "Warning: only nodes on this machine can join: {why}. To add other hosts, do that before the first start"
+        );
     }
     println!("This host is the first node of a new deployment.");
     println!("The operator's credentials are in {} (keep that file secret).", profile.display());

@@ -43,6 +43,9 @@ pub struct InstanceConfig {
     /// True if the data came from another cluster, whose subscriptions must not run here. `max_logical_replication_workers` is then 0,
     /// unless the spec sets it.
     pub forked: bool,
+    /// True while the member replays the WAL of a server outside its cluster. That server may run on this host.
+    #[serde(default)]
+    pub follows: bool,
     /// If true, the next start uses `wal_level = logical`, and consumers of logical slots may log in.
     pub logical_replication: bool,
     /// Which clients are admitted, and how each role logs in.

@@ -61,6 +61,7 @@ async fn are_made_once(newer: bool) {
         databases: [(ODD.to_string(), shop), ("plain".to_string(), DatabaseSpec::default())].into(),
         passwords: [("app".to_string(), held(PASSWORD, false)), (ODD.to_string(), held("first", false))].into(),
         owner: "app".to_string(),
+        cluster: None,
     };
     let nothing_odd = ObjectsSeen { revision: 7, ..ObjectsSeen::default() };
     assert_eq!(ensure(&leader, &wanted).await, nothing_odd);

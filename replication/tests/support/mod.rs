@@ -177,6 +177,7 @@ impl Cluster {
             },
             settings: settings.map(|(name, value)| (name.to_string(), value.to_string())).into(),
             forked: false,
+            follows: false,
             logical_replication: false,
             clients: Default::default(),
             denied: Default::default(),

@@ -2,7 +2,7 @@
 //! can cause each of them, so they need the caller's consent.
 
 use pgstead_types::backups::BackupRule;
-use pgstead_types::objects::{HOST_ACCESS_ROLES, RoleSpec};
+use pgstead_types::objects::{DatabaseSeen, HOST_ACCESS_ROLES, RoleSeen, RoleSpec};
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::clients::{Allow, ClientRules, Method, TlsNeed};
@@ -133,6 +133,39 @@ fn of_role(name: &str, before: Option<&RoleSpec>, after: &RoleSpec) -> Option<St
         gained.extend((before.createdb != Some(true) && after.createdb == Some(true)).then_some("createdb"));
     }
     (!gained.is_empty()).then(|| format!("roles.{name}: gains {}", gained.join(", ")))
+}
+
+/// The losses of taking over roles and databases that exist, and that `before` does not name. Without a list, any of them may exist.
+pub(crate) fn of_existing(
+    before: &ClusterSpec,
+    after: &ClusterSpec,
+    roles: Option<&[RoleSeen]>,
+    databases: Option<&[DatabaseSeen]>,
+) -> Vec<String> {
+    let mut all = Vec::new();
+    for (name, role) in after.roles.iter().filter(|(name, _)| !before.roles.contains_key(*name)) {
+        let (found, suffix) = match roles.map(|all| all.iter().find(|seen| seen.name == *name)) {
+            Some(None) => continue,
+            Some(Some(seen)) => (seen.clone(), "and exists already"),
+            None => {
+                (RoleSeen { login: true, ..RoleSeen::default() }, "and may exist already; the leader does not answer")
+            }
+        };
+        // Without the key, an existing role keeps its LOGIN or NOLOGIN.
+        let login = Some(found.login || role.login.is_none());
+        let held =
+            RoleSpec { login, createdb: Some(found.createdb), member_of: found.member_of, ..RoleSpec::default() };
+        all.extend(of_role(name, Some(&held), role).map(|gains| format!("{gains}, {suffix}")));
+    }
+    for (name, database) in after.databases.iter().filter(|(name, _)| !before.databases.contains_key(*name)) {
+        let Some(new) = &database.owner else { continue };
+        let is_taken = match databases {
+            Some(all) => all.iter().any(|seen| seen.name == *name && seen.owner != *new),
+            None => *name != before.database || *new != before.owner,
+        };
+        all.extend(is_taken.then(|| format!("databases.{name}: {new} becomes its owner")));
+    }
+    all
 }
 
 fn of_owners(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {

@@ -1,4 +1,4 @@
-//! Keeps secrets in Postgres settings out of exports and plans. pgstead's own passwords and keys are not part of a spec.
+//! Keeps secrets in Postgres settings out of every answer, event and log line. pgstead's own passwords and keys are not part of a spec.
 
 use pgstead_types::spec::ClusterSpec;
 
@@ -9,7 +9,7 @@ pub const HIDDEN: &str = "<secret>";
 const SECRET_WORDS: [&str; 8] = ["apikey", "credential", "key", "pass", "passphrase", "password", "secret", "token"];
 
 /// Judges by the setting's name, and by a password in a connection string or a URL.
-pub(crate) fn is_secret(name: &str, value: &str) -> bool {
+pub fn is_secret(name: &str, value: &str) -> bool {
     let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
     let is_word = |word: &str| SECRET_WORDS.contains(&word) || SECRET_WORDS.contains(&word.trim_end_matches('s'));
     let named = name.split_once('.').is_some_and(|(_, own)| own.split(['.', '_']).any(is_word));
@@ -26,9 +26,37 @@ pub(crate) fn hidden(mut spec: ClusterSpec) -> ClusterSpec {
     spec
 }
 
+/// A recorded event names settings with their values, as in `app.key = new (was old)`. Values are cut short and can hold any text, so
+/// a message with a secret keeps only the names.
+pub(crate) fn hidden_in_event(message: &str) -> String {
+    let is_name =
+        |word: &&str| word.chars().all(|letter| letter.is_alphanumeric() || matches!(letter, '_' | '.' | '$'));
+    let mut changes: Vec<&str> =
+        message.split("), ").filter_map(|change| Some(change.split_once(" = ")?.0)).filter(is_name).collect();
+    if !message.contains("://") && !changes.iter().any(|name| is_secret(name, message)) {
+        return message.to_string();
+    }
+    changes.dedup();
+    format!("{} changed; the values are hidden, because one may be a secret", changes.join(", "))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_event_with_a_secret_keeps_only_its_names() {
+        let plain = "work_mem = 8MB (was the default), jit = off (was on)";
+        assert_eq!(hidden_in_event(plain), plain);
+        for secret in [
+            "app.jwt_secret = the default (was MARK)",
+            "app.url = pg://u:MARK (was x)",
+            "app.dsn = password=MARK (was x)",
+        ] {
+            let shown = hidden_in_event(&format!("{plain}, {secret}"));
+            assert!(shown.starts_with("work_mem, jit, app.") && !shown.contains("MARK"), "{shown}");
+        }
+    }
 
     #[test]
     fn secrets_are_known_by_their_name_or_their_form() {

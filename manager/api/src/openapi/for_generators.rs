@@ -7,8 +7,8 @@ use http::{Method, StatusCode};
 use pgstead_types::spec::ClusterSpec;
 use serde_json::{Value, json};
 
-/// Fields that hold a time in RFC 3339, besides those whose names end in `_at` or `_until`.
-const TIMES: [&str; 6] = ["at", "from", "until", "moment", "not_before", "not_after"];
+/// Fields that hold a time in RFC 3339, besides those whose names end in `_at` or `_until`. Any other one declares its format.
+const TIMES: [&str; 5] = ["at", "until", "moment", "not_before", "not_after"];
 
 pub(crate) fn complete(api: &mut Value) {
     let operations = values_of(&mut api["paths"]).flat_map(values_of);

@@ -3,8 +3,9 @@
 use super::settings::{DifferenceView, differences, needs_restart};
 use super::{client_warnings, gateway_warnings};
 use crate::app::App;
-use crate::apply::losses::losses;
-use crate::apply::secrets::{self, HIDDEN};
+use crate::apply::kept::kept;
+use crate::apply::losses::{losses, of_existing};
+use crate::apply::secrets;
 use crate::apply::wanted::{spec_sha256, wanted};
 use crate::backend::{Rejected, RuntimeConsent};
 use crate::caller::Caller;
@@ -20,6 +21,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use pgstead_types::access::privileged;
+use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
@@ -43,6 +45,9 @@ pub struct ExportedView {
     /// The keys of a `ClusterSpec`. It names the major version, and has `<secret>` for each setting that looks like a secret.
     #[schema(value_type = Object)]
     pub spec: ClusterSpec,
+    /// The cluster was restored from a backup, which no file can ask for.
+    #[serde(default)]
+    pub restored: bool,
 }
 
 /// The effect that `putCluster` would have.
@@ -61,6 +66,15 @@ pub struct PlanView {
     /// The open sessions that the new rules for clients refuse. The change ends them.
     pub ended_sessions: Vec<SessionView>,
     pub warnings: Vec<String>,
+    /// The roles, databases and extensions that leave the spec, and stay in Postgres.
+    #[serde(default)]
+    pub kept: Vec<String>,
+    /// The parts of the present spec that Postgres refuses.
+    #[serde(default)]
+    pub refused: Vec<String>,
+    /// The parts of the present spec that wait for a restart.
+    #[serde(default)]
+    pub waiting: Vec<String>,
     /// Why the project would refuse the spec now: it does not exist, or has no room. Another change may make room first.
     pub project_refusal: Option<String>,
     /// An earlier creation or change of the cluster that has not finished.
@@ -128,7 +142,7 @@ async fn list_specs(
     let all = record.clusters.values().filter(is_declared).filter(|cluster| caller.sees(cluster.id));
     let view = |cluster: &ClusterRecord| {
         let spec = ClusterSpec { postgres: Some(cluster.postgres_major), memory_default: None, ..cluster.spec.clone() };
-        ExportedView { id: cluster.id, spec: secrets::hidden(spec) }
+        ExportedView { id: cluster.id, spec: secrets::hidden(spec), restored: cluster.restored.is_some() }
     };
     cut(&page, all.map(|cluster| (cluster.id, cluster)), view).map(Json)
 }
@@ -172,8 +186,22 @@ impl Checked {
         Ok(Self { held: held.cloned(), spec })
     }
 
-    fn losses(&self) -> Vec<String> {
-        self.held.as_ref().map(|held| losses(&held.spec, &self.spec)).unwrap_or_default()
+    /// A role or a database that the spec names for the first time may exist already, so Postgres is asked.
+    async fn losses(&self, app: &App) -> Vec<String> {
+        let Some(held) = &self.held else { return Vec::new() };
+        let (before, after) = (&held.spec, &self.spec);
+        let (mut roles, mut databases) = (Some(Vec::new()), Some(Vec::new()));
+        if after.roles.keys().any(|name| !before.roles.contains_key(name)) {
+            let answer = app.objects(held.id, ObjectsAsked::ListRoles).await;
+            roles = if let Ok(ObjectsAnswer::Roles(all)) = answer { Some(all) } else { None };
+        }
+        if after.databases.iter().any(|(name, new)| new.owner.is_some() && !before.databases.contains_key(name)) {
+            let answer = app.objects(held.id, ObjectsAsked::ListDatabases).await;
+            databases = if let Ok(ObjectsAnswer::Databases(all)) = answer { Some(all) } else { None };
+        }
+        let mut all = losses(before, after);
+        all.extend(of_existing(before, after, roles.as_deref(), databases.as_deref()));
+        all
     }
 
     /// A change that waits for the maintenance window is left out, because a caller would wait for days.
@@ -207,6 +235,18 @@ async fn plan_cluster(
     let (name, operation) = (spec.name.clone(), checked.pending());
     let mut plan = PlanView { name, spec_sha256: spec_sha256(held), operation, ..PlanView::default() };
     if held.is_some_and(|held| held.spec == *spec) {
+        let observed = app.observed().await.unwrap_or_default();
+        let cluster = held.map(|held| held.id);
+        let of_members =
+            observed.members.iter().filter(|(id, _)| held.is_some_and(|held| held.members.contains_key(id)));
+        let findings = observed.findings.iter().filter(|finding| finding.cluster == cluster);
+        for finding in findings.chain(of_members.flat_map(|(_, seen)| &seen.report.findings)) {
+            match finding.code.as_str() {
+                "objects_refused" => plan.refused.push(finding.message.clone()),
+                "restart_needed" => plan.waiting.push(finding.message.clone()),
+                _ => {}
+            }
+        }
         return Ok(Json(plan));
     }
     let at_start = app.check_plan(held.map(|held| held.id), spec, consent.into()).await?;
@@ -221,12 +261,13 @@ async fn plan_cluster(
         }
     }
     plan.warnings.extend(checked.warnings(&record));
-    plan.losses = checked.losses();
+    plan.losses = checked.losses(&app).await;
+    plan.kept = held.map(|held| kept(&held.spec, spec)).unwrap_or_default();
     plan.project_refusal = record.check_project(held, spec).err().map(|refusal| refusal.to_string());
     Ok(Json(plan))
 }
 
-/// The differences with one entry for each role and database, and without secrets, because pipelines log them.
+/// The differences with one entry for each role and database.
 fn shown_differences(
     before: &ClusterSpec,
     after: &ClusterSpec,
@@ -248,13 +289,6 @@ fn shown_differences(
             continue;
         }
         one.needs_restart = needs_restart(&one.name, at_start);
-        if let Some(setting) = one.name.strip_prefix("settings.") {
-            for value in [&mut one.before, &mut one.after].into_iter().flatten() {
-                if secrets::is_secret(setting, value) {
-                    *value = HIDDEN.to_string();
-                }
-            }
-        }
         all.push(one);
     }
     Ok(all)
@@ -293,7 +327,7 @@ async fn put_cluster(
                 format!("cluster {} has changed since the plan was made; nothing was done. Plan again", spec.name);
             return Err(Problem::new(Code::RevisionChanged, why));
         }
-        let lost = checked.losses();
+        let lost = checked.losses(&app).await;
         if !lost.is_empty() && !params.allow_loss {
             let why = format!("the change of {} needs allow_loss; nothing was done. {}", spec.name, lost.join("; "));
             return Err(Problem::new(Code::Conflict, why));

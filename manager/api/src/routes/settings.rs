@@ -2,6 +2,7 @@
 
 use super::{accepted, client_warnings, gateway_warnings};
 use crate::app::App;
+use crate::apply::secrets::{HIDDEN, is_secret};
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::fixed_fields::read_change;
@@ -95,6 +96,7 @@ pub(super) fn needs_restart(difference: &str, at_start: &BTreeSet<String>) -> bo
     }
 }
 
+/// Secrets are hidden, because pipelines log the differences.
 pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<Vec<DifferenceView>, Problem> {
     let fields = |spec: &ClusterSpec| match serde_json::to_value(spec) {
         Ok(Value::Object(mut fields)) => {
@@ -138,7 +140,19 @@ pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec) -> Result<V
         before_is_derived: is_derived(specs.0, &before, name),
         after_is_derived: is_derived(specs.1, &after, name),
     });
-    Ok(each.filter(|one| (&one.before, one.before_is_derived) != (&one.after, one.after_is_derived)).collect())
+    let hidden = |mut one: DifferenceView| {
+        let setting = one.name.strip_prefix("settings.");
+        for value in [&mut one.before, &mut one.after].into_iter().flatten() {
+            if setting.is_some_and(|setting| is_secret(setting, value)) {
+                *value = HIDDEN.to_string();
+            }
+        }
+        one
+    };
+    Ok(each
+        .filter(|one| (&one.before, one.before_is_derived) != (&one.after, one.after_is_derived))
+        .map(hidden)
+        .collect())
 }
 
 /// Restarts every member in the next maintenance window, standbys first, one at a time.

@@ -72,6 +72,7 @@ pub struct ReachView {
 /// A time range in which any point can be restored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RangeView {
+    #[schema(format = DateTime)]
     pub from: String,
     pub until: String,
 }

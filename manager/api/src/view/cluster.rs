@@ -291,7 +291,7 @@ impl ClusterView {
                 snapshot: forked.snapshot,
                 taken_at: forked.taken.to_string(),
             }),
-            spec: cluster.spec.clone(),
+            spec: crate::apply::secrets::hidden(cluster.spec.clone()),
             reads: world.record.spans_regions(cluster).then(|| cluster.reads()),
             scaled: (!cluster.spec.autoscale.is_off()).then(|| ScaledView::new(cluster)),
             ports: PortsView {

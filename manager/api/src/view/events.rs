@@ -58,7 +58,10 @@ impl EventView {
             sequence: event.sequence,
             at: event.at.to_string(),
             kind: event.kind.clone(),
-            message: event.message.clone(),
+            message: match event.kind.as_str() {
+                "settings_changed" => crate::apply::secrets::hidden_in_event(&event.message),
+                _ => event.message.clone(),
+            },
             cluster: event.cluster,
             cluster_name: event.cluster_name.clone().or_else(present_name),
             node: event.node,

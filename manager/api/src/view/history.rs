@@ -14,6 +14,7 @@ pub struct SeriesView {
     /// `null` means the leader of each moment.
     pub member: Option<MemberRef>,
     /// The start of the first step.
+    #[schema(format = DateTime)]
     pub from: String,
     pub step_seconds: u32,
     pub series: Vec<FigureSeriesView>,
@@ -50,6 +51,7 @@ pub struct PastMemberView {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct SeriesOverviewView {
     /// The start of the first step.
+    #[schema(format = DateTime)]
     pub from: String,
     pub step_seconds: u32,
     /// The sum over all clusters in the token's scope, not only the requested ones. It lacks the leaders on `incomplete_nodes`.

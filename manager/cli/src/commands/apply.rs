@@ -27,7 +27,7 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
     screen.show(&plan, Plan::in_words)?;
     if args.check {
         let drift = Failure::new(Exit::Drift, "the deployment differs from the file; nothing was changed");
-        return if plan.changed { Err(drift) } else { Ok(()) };
+        return if plan.changed || !plan.is_in_effect() { Err(drift) } else { Ok(()) };
     }
     let losing = plan.losing();
     if !losing.is_empty() && !args.allow_loss {
@@ -80,7 +80,7 @@ async fn make_plan(file: &DeploymentFile, args: &ApplyArgs, client: &Client) -> 
     for held in present.iter().filter(|_| args.prune) {
         let (name, project) = (held.spec.name.clone(), held.spec.project_name().to_string());
         if file.projects.contains_key(&project) && file.clusters.iter().all(|spec| spec.name != name) {
-            plan.pruned.push(Pruned { id: held.id, name, project });
+            plan.pruned.push(Pruned { id: held.id, name, project, restored: held.restored });
         }
     }
     let mut wanted = file.clusters.clone();
@@ -169,6 +169,9 @@ async fn put(
 ) -> Result<(), Failure> {
     let name = &spec.name;
     if plan.action == PlanAction::None {
+        if let Some(why) = plan.refused.first() {
+            return Err(Failure::failed(why.clone()));
+        }
         let Some(earlier) = plan.operation else { return Ok(()) };
         return finish(earlier, &format!("an earlier change of cluster {name} is complete"), args, client, screen)
             .await;

@@ -33,10 +33,17 @@ fn severity_of(text: &str) -> Option<String> {
 /// Cuts the text where a password or a SCRAM verifier begins. An operator may read logs, but not passwords. The rest of the text goes
 /// too, because quoting can be nested.
 pub fn mask_passwords(text: &str) -> String {
-    match password_start(text.as_bytes()) {
+    match secret_setting_start(text).into_iter().chain(password_start(text.as_bytes())).min() {
         Some(end) => format!("{} [masked]", text[..end].trim_end()),
         None => text.to_string(),
     }
+}
+
+/// Where the value begins, if Postgres reports the new value of a setting that is a secret. The name is the first quoted text.
+fn secret_setting_start(text: &str) -> Option<usize> {
+    let (name, rest) = text.split_once('"')?.1.split_once('"')?;
+    let value = rest.find('"').filter(|_| name.contains('.') && pgstead_api::is_secret(name, rest))?;
+    Some(text.len() - rest.len() + value)
 }
 
 /// Whether the text ends with the line that a standby without an upstream logs 20 times a second.

@@ -63,6 +63,7 @@ pub fn instance_config(
         tls,
         settings: cluster.spec.effective_settings(),
         forked: cluster.has_source(),
+        follows: cluster.following.is_some(),
         logical_replication: cluster.spec.logical_replication,
         clients: cluster.spec.clients.clone(),
         denied: context.consensus.record().trust.lock_outs.denied_addresses(),
@@ -92,7 +93,7 @@ pub fn refresh(instance: &AnyInstance, wanted: InstanceConfig) {
         && held.major == wanted.major
         && held.bin_dir == wanted.bin_dir
         && (held.run_as, &held.container, &held.vm) == (wanted.run_as, &wanted.container, &wanted.vm)
-        && held.forked == wanted.forked
+        && (held.forked, held.follows) == (wanted.forked, wanted.follows)
         && held.links == wanted.links
         && same_place;
     let asked = held.settings == wanted.settings && held.logical_replication == wanted.logical_replication;

@@ -22,6 +22,16 @@ use std::time::Duration;
 /// How long a reload may take to reach new backends. It normally takes a few milliseconds; a postmaster that needs this long is unhealthy.
 const EFFECT_TIME_MAX: Duration = Duration::from_secs(10);
 
+/// A replayed `CREATE TABLESPACE` would link to the source's own directory, and this Postgres would then write into the source's tables.
+/// Without the right to create that link, replay stops at the record.
+fn guard_tablespaces(config: &crate::InstanceConfig) -> std::io::Result<()> {
+    use std::os::unix::fs::PermissionsExt;
+    let Ok(links) = pgstead_nofollow::open_dir(config.data_dir.join("pg_tblspc")) else { return Ok(()) };
+    let mode = links.metadata()?.permissions().mode();
+    let wanted = if config.follows { mode & !0o222 } else { mode | 0o200 };
+    if wanted == mode { Ok(()) } else { links.set_permissions(std::fs::Permissions::from_mode(wanted)) }
+}
+
 impl Instance {
     /// Writes the server's certificates and all three configuration files, without reloading Postgres.
     async fn write_files(&self, applied: &Applied) -> Result<(), InstanceError> {
@@ -33,6 +43,7 @@ impl Instance {
             let write = |name: &str, bytes: &[u8]| {
                 atomic_files::ensure(&config.run_file(name), bytes, owner, Survives::Processes)
             };
+            guard_tablespaces(&config)?;
             config.ensure_tls_directory()?;
             write("tls/ca.crt", config.tls.ca_pem.as_bytes())?;
             if let Some(roots) = &config.tls.client_roots_pem {

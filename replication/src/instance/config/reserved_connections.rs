@@ -151,6 +151,7 @@ pub mod tests {
             },
             settings: BTreeMap::new(),
             forked: false,
+            follows: false,
             logical_replication: false,
             clients: Default::default(),
             denied: Default::default(),

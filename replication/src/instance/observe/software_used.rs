@@ -12,15 +12,19 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(10);
 const DATABASES_MAX: usize = 200;
 
-/// Lists one database's extensions, and the shared libraries of its C functions.
+/// Lists one database's extensions, the shared libraries of its C functions, and the locales of the libc collations that it uses.
 const IN_DATABASE: &str = "SELECT json_build_object(\
     'extensions', (SELECT coalesce(json_object_agg(extname, extversion), '{}') FROM pg_extension), \
+    'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]) FROM pg_collation WHERE collprovider = 'c' AND oid IN \
+      (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass \
+       UNION SELECT attcollation FROM pg_attribute WHERE attcollation >= 10000)), \
     'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL))";
 
 #[derive(Deserialize)]
 struct InDatabase {
     extensions: BTreeMap<String, String>,
     libraries: Vec<String>,
+    locales: Vec<String>,
 }
 
 impl Instance {
@@ -33,6 +37,14 @@ impl Instance {
             let value = sql.value("ask for preloaded libraries", &text).await?;
             used.libraries.extend(value.iter().flat_map(|value| library_names(value)));
         }
+        // Postgres loads these only at a login of one role, or when a slot is read.
+        let late = format!(
+            "SELECT substr(setting, strpos(setting, '=') + 1) FROM pg_db_role_setting, unnest(setconfig) setting \
+             WHERE split_part(setting, '=', 1) IN ('{}') UNION SELECT plugin::text FROM pg_replication_slots LIMIT {NAMES_MAX}",
+            PRELOADING.join("', '")
+        );
+        let late = sql.values("ask for the libraries of roles and slots", &late).await?;
+        used.libraries.extend(late.iter().flatten().flat_map(|value| library_names(value)));
         // List both `LC_COLLATE` and `LC_CTYPE` of each database. Postgres sets both at every login, so the host needs these locales even
         // for a database that uses ICU.
         let locales = format!("SELECT DISTINCT unnest(ARRAY[datcollate, datctype]) FROM pg_database LIMIT {NAMES_MAX}");
@@ -46,7 +58,14 @@ impl Instance {
         let (answers, _) =
             sql.of_databases(&self.config(), "list the extensions", IN_DATABASE, DATABASES_MAX, TIME_MAX).await?;
         for found in answers.iter().filter_map(|answer| serde_json::from_str::<InDatabase>(answer).ok()) {
-            used.extensions.extend(found.extensions);
+            for (name, version) in found.extensions {
+                let newest = used.extensions.entry(name).or_default();
+                let numbers = |version: &str| Vec::from_iter(version.split('.').map(|part| part.parse::<u64>().ok()));
+                if numbers(&version) >= numbers(newest) {
+                    *newest = version;
+                }
+            }
+            used.locales.extend(found.locales.iter().map(|name| locale_key(name)));
             used.libraries.extend(found.libraries.iter().map(|path| library_key(path)));
         }
         while used.extensions.len() > NAMES_MAX {

@@ -39,3 +39,53 @@ async fn a_file_creates_changes_and_prunes_a_cluster_and_its_export_changes_noth
     ensure!(client.cluster("cart").await?.deleted_until.is_some());
     Ok(())
 }
+
+/// Postgres' own account of a role.
+const IN_EFFECT: &str = "SELECT concat_ws(' ', rolcanlogin, rolcreatedb, rolconnlimit,
+    ARRAY(SELECT roleid::regrole::text FROM pg_auth_members WHERE member = r.oid ORDER BY 1)) FROM pg_roles r WHERE rolname = $1";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_file_leaves_the_rights_that_it_would_give_alone() -> anyhow::Result<()> {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    let bed = Bed::with_cluster(1).await?;
+    let options = |file: u32| {
+        let has = |key: &&str| BuildHasherDefault::<DefaultHasher>::default().hash_one((file, key)) & 1 == 1;
+        let groups = Vec::from_iter(["pg_read_all_data", "pg_write_all_data", "pg_monitor"].into_iter().filter(has));
+        let keys = Vec::from_iter(["login = false", "createdb = true", "connection_limit = 5"].into_iter().filter(has));
+        format!("member_of = {groups:?}\n{}", keys.join("\n"))
+    };
+    for file in 0..6 {
+        // `clerk` has had all earlier files. The other role has only this one.
+        let (options, fresh) = (options(file), format!("fresh{file}"));
+        let text = format!(
+            "[clusters.app]\nmembers = 1\n[clusters.app.roles.clerk]\n{options}\n[clusters.app.roles.{fresh}]\n{options}"
+        );
+        let plan = bed.pgstead_with(&["apply", "-", "--yes", "--allow-loss"], &text).await?.output()?;
+        ensure!(file == 0 || plan.contains("the role stays"), "{plan}");
+        let postgres = bed.superuser("app", "app").await?;
+        let found = async |role: &str| anyhow::Ok(postgres.query_one(IN_EFFECT, &[&role]).await?.get::<_, String>(0));
+        assert_eq!(found("clerk").await?, found(&fresh).await?, "{text}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked() -> anyhow::Result<()> {
+    let bed = Bed::with_cluster(1).await?;
+    let apply = async |more: &str, option: &str| {
+        bed.pgstead_with(&["apply", "-", option], &format!("[clusters.app]\nmembers = 1\n{more}")).await
+    };
+    bed.pgstead(&["role", "create", "app", "intern"]).await?.output()?;
+    for more in ["roles.intern.member_of = ['pg_write_all_data']", "databases.app.owner = 'intern'"] {
+        let said = apply(more, "--yes").await?;
+        ensure!(said.stderr.contains("need --allow-loss"), "{said:?}");
+    }
+    let typo = "databases.stock.owner = 'typo'";
+    ensure!(!apply(typo, "--yes").await?.succeeded());
+    bed.finding("app", "objects_refused").await?;
+    for option in ["--yes", "--check"] {
+        let said = apply(typo, option).await?;
+        ensure!(!said.succeeded() && said.stdout.contains("role \"typo\" does not exist"), "{said:?}");
+    }
+    Ok(())
+}

@@ -88,6 +88,7 @@ impl ObjectsWatch {
             databases: cluster.spec.databases.clone(),
             passwords: cluster.passwords(),
             owner: cluster.spec.owner.clone(),
+            cluster: Some(cluster.id),
         };
         let (instance, done, revision) = (Arc::clone(instance), Arc::clone(done), cluster.revision);
         let mut passwords = std::mem::take(&mut self.passwords);

@@ -2,6 +2,7 @@
 //! does not name are not changed. `requests` executes an operator's one-time requests.
 
 mod databases;
+mod given;
 mod requests;
 mod roles;
 mod statements;
@@ -13,9 +14,9 @@ use super::stored_passwords;
 use crate::instance::connection::local_sql::Sql;
 use crate::instance::{Instance, InstanceError};
 use databases::{create_database, create_extension, locale_mismatch};
-use pgstead_types::Secret;
 use pgstead_types::objects::{DatabaseSpec, Databases, ObjectsSeen, RoleSpec, Roles};
 use pgstead_types::record::PasswordHeld;
+use pgstead_types::{ClusterId, Secret};
 use roles::{RoleFound, change_role, create_role, grant, roles_found, with_host_access};
 use serde::{Deserialize, Serialize};
 use statements::{ask, list, run, session};
@@ -29,6 +30,9 @@ pub struct ObjectsWanted {
     pub passwords: BTreeMap<String, PasswordHeld>,
     /// The owner of each database whose spec names no owner.
     pub owner: String,
+    /// Without it, no option of a role is ever taken back.
+    #[serde(default)]
+    pub cluster: Option<ClusterId>,
 }
 
 impl ObjectsWanted {
@@ -85,6 +89,25 @@ fn note_refused(refused: &mut Vec<String>, what: &str, done: Result<(), Instance
     }
 }
 
+/// The note changes after the old options are gone and before the new ones are given, so a crash forgets none.
+async fn take_back_dropped_options(
+    sql: &Sql,
+    cluster: ClusterId,
+    wanted: &Roles,
+    refused: &mut Vec<String>,
+) -> Result<(), InstanceError> {
+    let Some(before) = given::read(sql, cluster).await?.filter(|before| before != wanted) else { return Ok(()) };
+    let named = before.iter().flat_map(|(role, spec)| spec.member_of.iter().chain([role]));
+    let found = roles_found(sql, &list(named)).await?;
+    for (role, old) in before.iter().filter(|(role, _)| found.contains_key(*role)) {
+        let Some(new) = wanted.get(role) else { continue };
+        for statement in given::take_back(role, old, new, |of| found.contains_key(of)) {
+            note_refused(refused, &role_label(role), run(sql, &statement).await)?;
+        }
+    }
+    if refused.is_empty() { given::write(sql, cluster, wanted).await } else { Ok(()) }
+}
+
 impl InstanceError {
     /// Postgres' message, detail and hint if it refused a statement. `None` for errors that may be temporary.
     pub fn refusal(&self) -> Option<String> {
@@ -120,6 +143,9 @@ impl Instance {
         // Grant memberships after all roles exist, because a role may be a member of one that is created later.
         let mut late = Vec::new();
         let names = list(wanted.roles.keys().chain(wanted.passwords.keys()));
+        if let Some(cluster) = wanted.cluster {
+            take_back_dropped_options(&sql, cluster, &wanted.roles, &mut refused).await?;
+        }
         let found = roles_found(&sql, &names).await?;
         for (role, spec) in &wanted.roles {
             let what = role_label(role);

@@ -9,4 +9,5 @@ mod member_certificates;
 mod node_keys;
 mod own_certificates;
 mod projects;
+mod secrets;
 mod tokens;

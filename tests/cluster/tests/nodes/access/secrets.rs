@@ -1,0 +1,49 @@
+//! Searches every answer, page and log for the value of a setting that is a secret. The routes come from the API's own description.
+
+use crate::https;
+use crate::support::{Bed, SOON};
+use anyhow::ensure;
+use pgstead_api::access::NewAccessToken;
+use pgstead_types::access::tokens::Role;
+
+const MARK: &str = "ZZMARKZZ";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn no_answer_shows_the_value_of_a_secret_setting() -> anyhow::Result<()> {
+    let bed = Bed::with_cluster(1).await?;
+    for round in ["old", "new"] {
+        let sets = [format!("app.jwt_secret={MARK}{round}"), format!("app.upstream=postgres://u:{MARK}{round}@db/x")];
+        let said = bed.pgstead(&["cluster", "update", "app", "--set", &sets[0], "--set", &sets[1]]).await?;
+        ensure!(said.succeeded() && !format!("{said:?}").contains(MARK), "{said:?}");
+    }
+    let is_logged = async || {
+        let log = bed.pgstead(&["logs", "app"]).await.map_err(|error| error.to_string())?.stdout;
+        if log.contains("app.upstream") { Ok(()) } else { Err(log) }
+    };
+    bed.wait_for("Postgres has logged the change", SOON, is_logged).await?;
+    let description: serde_json::Value = serde_json::from_str(include_str!("../../../../../docs/openapi.json"))?;
+    let paths =
+        description["paths"].as_object().into_iter().flatten().filter(|(_, methods)| methods.get("get").is_some());
+    let paths = Vec::from_iter(
+        paths
+            .map(|(path, _)| path.replace("{cluster}", "app"))
+            .filter(|path| !path.contains(['{']) && !path.contains("stream")),
+    );
+    // An admin may read every route, so the other roles see no more.
+    for role in [Role::Viewer, Role::Admin] {
+        let asked = NewAccessToken { name: role.to_string() + "-token", role, cluster: None, project: None, ttl: None };
+        let (token, mut mentions) = (bed.client()?.create_access_token(&asked).await?.secret, 0);
+        for path in &paths {
+            let answer =
+                https::send(&bed, 1, None, &format!("GET {path} HTTP/1.1\r\nAuthorization: Bearer {token}"), &[])
+                    .await?;
+            ensure!(!answer.text.contains(MARK), "{role} reads it in {path}: {}", answer.text);
+            mentions += usize::from(answer.text.contains("app.jwt_secret"));
+        }
+        ensure!(mentions >= 3, "the cluster, its export and the events name the setting: {mentions}");
+    }
+    let kept = bed.superuser("app", "app").await?.query_one("SHOW app.jwt_secret", &[]).await?;
+    ensure!(kept.get::<_, &str>(0) == format!("{MARK}new"));
+    ensure!(!bed.describe().await.contains(MARK), "the daemon's log has it");
+    Ok(())
+}
