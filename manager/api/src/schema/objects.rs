@@ -13,7 +13,7 @@ pub struct RoleSchema {
     /// Whether the role can log in, with a password that pgstead generates. Defaults to `true` for a new role.
     #[schema(required = false)]
     login: Option<bool>,
-    /// Roles that it is a member of, such as `pg_read_all_data`. Other memberships are not revoked.
+    /// Roles that it is a member of, such as `pg_read_all_data`. A name that leaves the list is revoked. Other memberships stay.
     #[schema(required = false)]
     member_of: BTreeSet<String>,
     /// Maximum number of concurrent sessions.

@@ -44,6 +44,6 @@ async fn no_answer_shows_the_value_of_a_secret_setting() -> anyhow::Result<()> {
     }
     let kept = bed.superuser("app", "app").await?.query_one("SHOW app.jwt_secret", &[]).await?;
     ensure!(kept.get::<_, &str>(0) == format!("{MARK}new"));
-    ensure!(!bed.describe().await.contains(MARK), "the daemon's log has it");
+    ensure!(!std::fs::read_to_string(bed.node(1).log())?.contains(MARK), "the daemon's log has it");
     Ok(())
 }
