@@ -50,6 +50,7 @@ pub use restore::follow::{Ahead, Continuity};
 pub use restore::{FetchedSettings, Unfinished, can_replay_again, discard_unfinished, fetch, restore};
 pub use retention::{Dated, Expired, expire, plan_expiry};
 pub use s3::host_key::confine_host_keys;
+pub use s3::trust::trust_also;
 pub use survey::{Found, Survey, survey};
 pub use verify::{find_tablespaces, verify, verify_stored};
 pub use wal::sender::Sender;

@@ -3,6 +3,6 @@
 mod client;
 mod command;
 pub mod host_key;
-mod trust;
+pub(crate) mod trust;
 
 pub use client::{has_two_spellings, open};

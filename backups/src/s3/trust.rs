@@ -1,4 +1,4 @@
-//! Trusts the certificates of a CA file, and no others.
+//! Trusts the certificates of a CA file.
 
 use crate::error::{Error, Result};
 use rustls::client::WebPkiServerVerifier;
@@ -10,12 +10,15 @@ use std::result::Result as StdResult;
 use std::sync::Arc;
 
 pub fn only(pem: &str) -> Result<ClientConfig> {
+    trust_also(RootCertStore::empty(), pem)
+}
+
+pub fn trust_also(mut roots: RootCertStore, pem: &str) -> Result<ClientConfig> {
     let invalid = |why: &dyn std::fmt::Display| {
         Error::Refused(format!("the CA file cannot be used ({why}); expected certificates in PEM format"))
     };
     let listed: Vec<_> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect::<StdResult<_, _>>().map_err(|why| invalid(&why))?;
-    let mut roots = RootCertStore::empty();
     listed.iter().try_for_each(|one| roots.add(one.clone())).map_err(|why| invalid(&why))?;
     let by_chain = WebPkiServerVerifier::builder(roots.into()).build().map_err(|why| invalid(&why))?;
     let verifier = Arc::new(ListedOrSigned { listed, by_chain });

@@ -91,10 +91,19 @@ impl<'a> Client<'a> {
         let (host, repository) = (self.reference.api_host(), self.reference.repository());
         let url = require_https(Url::parse(&format!("https://{host}/v2/{repository}/{kind}/{name}")).ok(), host)?;
         let mut response = self.follow(&url, &self.credentials).await?;
-        // Any request can be challenged, because tokens expire during a long pull. A challenge of another host is not answered.
+        // Any request can be challenged, because tokens expire during a long pull.
         if response.status() == StatusCode::UNAUTHORIZED && response.url().origin() == url.origin() {
-            self.credentials = self.answer(&response).await?;
+            self.credentials = self.answer(&response, repository, self.login).await?;
             response = self.follow(&url, &self.credentials).await?;
+        }
+        // A vanity name redirects to the real registry, which gets no login.
+        if response.status() == StatusCode::UNAUTHORIZED
+            && response.url().origin() != url.origin()
+            && let Some(path) = response.url().path().strip_prefix("/v2/")
+            && let Some((there, _)) = path.rsplit_once(&format!("/{kind}/"))
+        {
+            let anonymous = self.answer(&response, there, None).await?;
+            response = self.follow(response.url(), &anonymous).await?;
         }
         if response.status() == StatusCode::NOT_FOUND {
             let separator = if name.contains(':') { '@' } else { ':' };
@@ -103,21 +112,26 @@ impl<'a> Client<'a> {
         self.accept(&url, response)
     }
 
-    async fn answer(&self, refusal: &Response) -> Result<Credentials<'a>, PullError> {
+    async fn answer(
+        &self,
+        refusal: &Response,
+        repository: &str,
+        login: Option<&'a Login>,
+    ) -> Result<Credentials<'a>, PullError> {
         let host = host_of(refusal.url());
         let headers = refusal.headers().get_all(WWW_AUTHENTICATE).iter().filter_map(|value| value.to_str().ok());
         let (realm, service) = match challenge::parse(&headers.collect::<Vec<_>>().join(",")) {
             None => return Err(PullError::UnsupportedChallenge { host }),
             Some(Challenge::Basic) => {
-                return self.login.map(Credentials::Basic).ok_or(PullError::LoginRequired { host });
+                return login.map(Credentials::Basic).ok_or(PullError::LoginRequired { host });
             }
             Some(Challenge::Bearer { realm, service }) => (realm, service),
         };
         let mut url = require_https(Url::parse(&realm).ok(), &host)?;
         // The challenge's own scope is ignored: a pull needs no other right than this.
-        let scope = format!("repository:{}:pull", self.reference.repository());
+        let scope = format!("repository:{repository}:pull");
         url.query_pairs_mut().extend_pairs(service.map(|service| ("service", service))).append_pair("scope", &scope);
-        let response = self.follow(&url, &self.login.map_or(Credentials::None, Credentials::Basic)).await?;
+        let response = self.follow(&url, &login.map_or(Credentials::None, Credentials::Basic)).await?;
         let json = self.accept(&url, response)?.read_document().await?;
 
         #[derive(Deserialize)]

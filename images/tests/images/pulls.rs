@@ -44,6 +44,20 @@ async fn a_token_is_fetched_once_and_never_follows_a_redirect() {
 }
 
 #[tokio::test]
+async fn a_vanity_name_leads_to_a_registry_that_gets_no_login() {
+    let real = Registry::start(|request| match (request.path.as_str(), request.authorization.as_deref()) {
+        ("/token?scope=repository%3Ateam%2Fpg%3Apull", None) => reply(200, "", br#"{"token":"t0"}"#),
+        (_, Some("Bearer t0")) => serve(&image(), request),
+        _ => reply(401, &format!(r#"www-authenticate: Bearer realm="https://{}/token""#, request.host), b""),
+    })
+    .await;
+    let location = format!("location: https://{}", real.address);
+    let vanity = Registry::start(move |request| reply(307, &format!("{location}{}", request.path), b"")).await;
+    assert_eq!(vanity.pull(&node(), Some("secret")).await.unwrap().digest, Digest::of(&image().manifest));
+    assert!(real.requests.lock().unwrap().iter().all(|request| request.authorization.as_deref() != Some(BASIC)));
+}
+
+#[tokio::test]
 async fn a_refused_login_is_not_repeated_in_the_error() {
     let registry = Registry::start(|request| match request.authorization.as_deref() {
         Some(BASIC) => serve(&image(), request),

@@ -85,8 +85,14 @@ pub fn read_value(path: &Path, input: &mut dyn BufRead, bytes_max: u64) -> Resul
     }
     match form(path, &text)? {
         Form::Json => serde_json::from_str(&text).map_err(|error| error.to_string()),
-        Form::Toml => toml::from_str(&text).map_err(|error| error.to_string()),
+        Form::Toml => toml::from_str(&text).map_err(|error| without_secrets(&error.to_string())),
     }
+}
+
+/// The parser's message repeats the faulty line, and pipelines log it.
+fn without_secrets(message: &str) -> String {
+    let has_secret = |line: &str| line.split([' ', '"', '\'', '=']).any(|word| pgstead_api::is_secret(word, line));
+    Vec::from_iter(message.lines().filter(|line| !has_secret(line))).join("\n")
 }
 
 /// The fields of a spec, as the API takes them.

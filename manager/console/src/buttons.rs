@@ -43,6 +43,9 @@ impl Button {
             _ if needs_leader && cluster.standby.is_some() => {
                 Some("This needs a leader, and the cluster serves only reads.")
             }
+            _ if needs_leader && cluster.mode == Some(Mode::Asleep) => {
+                Some("The cluster is asleep. A client wakes it.")
+            }
             _ if needs_leader && cluster.phase != Phase::Confirmed => Some("A change of leader is under way."),
             _ if self == Self::Switchover && cluster.members.len() < 2 => Some("The cluster has no standby."),
             _ if matches!(self, Self::Backup | Self::Drill) && cluster.spec.repositories.is_empty() => {

@@ -86,7 +86,7 @@ UNION ALL SELECT format('operator family %s', (pg_identify_object(tableoid, oid,
       WHERE amprocfamily = f.oid ORDER BY 1)), NULL FROM pg_opfamily f
   WHERE opfnamespace IN (SELECT oid FROM schemas) AND oid NOT IN (SELECT objid FROM implied WHERE classid = 'pg_opfamily'::regclass)
 -- An OID below 10000 means the same on every server. The dependencies name the objects behind all others.
-UNION ALL SELECT (SELECT type || ' ' || identity FROM pg_identify_object(classid, objid, 0)), concat(
+UNION ALL SELECT (SELECT type || ' ' || replace(identity, ' on language ', ' language ') FROM pg_identify_object(classid, objid, 0)), concat(
     ARRAY(SELECT key || CASE
         WHEN key ~ 'owner$' THEN %ROLE((value #>> '{}')::oid)%
         WHEN key ~ 'acl$' THEN %ACCESS((SELECT array_agg(item::aclitem) FROM jsonb_array_elements_text(nullif(value, 'null')) item))%
@@ -97,7 +97,7 @@ UNION ALL SELECT (SELECT type || ' ' || identity FROM pg_identify_object(classid
     ARRAY(SELECT ROW(maptokentype, mapdict::regdictionary) FROM pg_ts_config_map WHERE classid = 'pg_ts_config'::regclass AND mapcfg = objid
       ORDER BY maptokentype, mapseqno)), NULL FROM plain o
 UNION ALL SELECT format('user mapping for %s on server %s', %ROLE(umuser)%, srvname),
-    CASE WHEN NOT (%IS_HIDDEN_MAPPING%) THEN concat(umoptions) END, NULL FROM pg_user_mappings m
+    CASE WHEN NOT (%IS_HIDDEN_MAPPING%) THEN ARRAY(SELECT unnest(umoptions) COLLATE "C" ORDER BY 1)::text END, NULL FROM pg_user_mappings m
 
 -- The link sets the comment of a check that is NOT VALID itself, when it restores that check.
 UNION ALL SELECT format('the comment on %s %s', type, identity), description, NULL FROM pg_description, pg_identify_object(classoid, objoid, objsubid)
@@ -117,7 +117,8 @@ UNION ALL SELECT 'the set of privileges on built-in objects and on members of ex
     WHERE (namespace = 'pg_catalog'::regnamespace OR (classid, objid) IN (SELECT classid, objid FROM members))
       AND EXISTS (SELECT FROM unnest(acl || first) item WHERE (item = ANY (acl)) <> (item = ANY (first))
         AND item::text !~ ('^(pgstead_[^=]*|' || owner::regrole || ')=')) ORDER BY 1)::text, NULL
-UNION ALL SELECT format('privilege on parameter %s', parname), %ACCESS(paracl)%, NULL FROM pg_parameter_acl WHERE paracl::text !~ '[{,]pgstead_' -- 15..
+UNION ALL SELECT format('privilege on parameter %s: %s for %s', parname, privilege_type, name), is_grantable::text, NULL -- 15..
+  FROM pg_parameter_acl, aclexplode(paracl) JOIN names ON id = grantee WHERE grantee <> 10 AND name !~ '^pgstead_' -- 15..
 
 UNION ALL SELECT format('extension %s', extname), concat(extnamespace::regnamespace), NULL FROM pg_extension
 UNION ALL SELECT format('extension %s: its version', extname), concat(extversion, ARRAY(

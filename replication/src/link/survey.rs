@@ -183,6 +183,10 @@ impl Survey {
                FROM pg_settings WHERE name = 'max_slot_wal_keep_size' AND setting = '-1'"
         );
         self.notes.extend(session.values(DOING, &notes).await?);
+        let cannot_subscribe = "SELECT format('role %I cannot create a subscription, so promote with --no-way-back', current_user)
+            WHERE current_setting('is_superuser') = 'off'
+              AND NOT EXISTS (SELECT FROM pg_roles WHERE rolname = 'pg_create_subscription' AND pg_has_role(oid, 'USAGE'))";
+        self.notes.extend(session.values(DOING, cannot_subscribe).await?);
         if session.major >= 15 {
             let granted =
                 "SELECT format('the privileges on the parameter %s are not imported', parname) FROM pg_parameter_acl";

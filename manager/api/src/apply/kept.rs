@@ -1,5 +1,6 @@
-//! Names the things that stay in Postgres although a change takes them out of the spec.
+//! Names the things in which Postgres differs from a spec: those that stay after they have left it, and those that SQL has changed.
 
+use pgstead_types::objects::RoleSeen;
 use pgstead_types::spec::ClusterSpec;
 
 pub(crate) fn kept(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
@@ -24,4 +25,19 @@ pub(crate) fn kept(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
         );
     }
     all
+}
+
+pub(crate) fn drifted(spec: &ClusterSpec, roles: &[RoleSeen]) -> Vec<String> {
+    let differs = |seen: &&RoleSeen| {
+        spec.roles.get(&seen.name).is_some_and(|wanted| {
+            !wanted.member_of.is_subset(&seen.member_of)
+                || wanted.login.is_some_and(|login| login != seen.login)
+                || wanted.createdb.is_some_and(|createdb| createdb != seen.createdb)
+                || wanted.connection_limit.is_some_and(|limit| Some(limit) != seen.connection_limit)
+        })
+    };
+    let say = |seen: &RoleSeen| {
+        format!("role {} has other options in Postgres; the leader restores them within a minute", seen.name)
+    };
+    roles.iter().filter(differs).map(say).collect()
 }

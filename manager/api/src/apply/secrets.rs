@@ -5,13 +5,16 @@ use pgstead_types::spec::ClusterSpec;
 /// Stands for a setting's present value.
 pub const HIDDEN: &str = "<secret>";
 
-/// Parts of the name of an extension's or an application's setting, such as `app.jwt_secret`.
-const SECRET_WORDS: [&str; 8] = ["apikey", "credential", "key", "pass", "passphrase", "password", "secret", "token"];
+/// Words in the name of an extension's or an application's setting, such as `app.jwt_secret` or `app.jwtSecret`.
+const SECRET_WORDS: [&str; 7] = ["credential", "key", "pass", "passphrase", "password", "secret", "token"];
 
 /// Judges by the setting's name, and by a password in a connection string or a URL.
 pub fn is_secret(name: &str, value: &str) -> bool {
     let (name, value) = (name.to_ascii_lowercase(), value.to_ascii_lowercase());
-    let is_word = |word: &str| SECRET_WORDS.contains(&word) || SECRET_WORDS.contains(&word.trim_end_matches('s'));
+    let is_word = |word: &str| {
+        let has = |secret: &&str| word.ends_with(secret) || word.ends_with(&format!("{secret}s"));
+        SECRET_WORDS.iter().any(|secret| has(secret) || secret.len() > "pass".len() && word.starts_with(secret))
+    };
     let named = name.split_once('.').is_some_and(|(_, own)| own.split(['.', '_']).any(is_word));
     let in_url = value.split_once("://").and_then(|(_, rest)| rest.split_once('@'));
     named || value.replace(' ', "").contains("password=") || in_url.is_some_and(|(login, _)| login.contains(':'))
@@ -62,6 +65,8 @@ mod tests {
     fn secrets_are_known_by_their_name_or_their_form() {
         for (name, value, expected) in [
             ("app.JWT_secret", "x", true),
+            ("app.jwtSecret", "x", true),
+            ("app.tokenOfShop", "x", true),
             ("app.settings.api_keys", "x", true),
             ("app.source", "host=a password = x", true),
             ("app.source", "postgres://app:x@db/app", true),

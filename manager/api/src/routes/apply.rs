@@ -3,7 +3,7 @@
 use super::settings::{DifferenceView, differences, needs_restart};
 use super::{client_warnings, gateway_warnings};
 use crate::app::App;
-use crate::apply::kept::kept;
+use crate::apply::kept::{drifted, kept};
 use crate::apply::losses::{losses, of_existing};
 use crate::apply::secrets;
 use crate::apply::wanted::{spec_sha256, wanted};
@@ -72,7 +72,7 @@ pub struct PlanView {
     /// The parts of the present spec that Postgres refuses.
     #[serde(default)]
     pub refused: Vec<String>,
-    /// The parts of the present spec that wait for a restart.
+    /// The parts of the present spec that wait for a restart, or for the leader's next check of the roles.
     #[serde(default)]
     pub waiting: Vec<String>,
     /// Why the project would refuse the spec now: it does not exist, or has no room. Another change may make room first.
@@ -246,6 +246,12 @@ async fn plan_cluster(
                 "restart_needed" => plan.waiting.push(finding.message.clone()),
                 _ => {}
             }
+        }
+        // The question would wake a sleeping cluster.
+        if let Some(held) = held.filter(|held| held.is_confirmed() && !spec.roles.is_empty())
+            && let Ok(ObjectsAnswer::Roles(roles)) = app.objects(held.id, ObjectsAsked::ListRoles).await
+        {
+            plan.waiting.extend(drifted(spec, &roles));
         }
         return Ok(Json(plan));
     }

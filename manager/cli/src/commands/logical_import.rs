@@ -81,7 +81,7 @@ pub async fn promote(
     }
     if args.accept_data_loss {
         let text = format!(
-            "Commits and large objects that have not reached {name} are lost, and materialized views need a refresh. {source} is not fenced, and must stay closed."
+            "Commits and large objects that have not reached {name} are lost, and materialized views need a refresh. Sequences outside serial and identity columns may repeat values. {source} is not fenced, and must stay closed."
         );
         if args.yes { screen.warn(&text)? } else { type_the_name(name, &text, "promoting", screen)? }
     }

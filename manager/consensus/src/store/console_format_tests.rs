@@ -53,7 +53,9 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
 #[test]
 fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster() {
     let (before, mut record) = (migrated(), migrated());
-    for (kind, version, form) in [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11)] {
+    for (kind, version, form) in
+        [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11), ("begin_rights", 17, 12)]
+    {
         record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
         assert_eq!(record.clusters, before.clusters);
         let snapshot = SnapshotEnvelope::Known(Arc::new(record.clone()));
@@ -61,8 +63,8 @@ fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster(
         assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(version), &json!(form)));
         assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
 
-        stored["version"] = 17.into();
-        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 17, .. }));
+        stored["version"] = 18.into();
+        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 18, .. }));
     }
 }
 

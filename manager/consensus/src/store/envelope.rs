@@ -68,8 +68,11 @@ const WITH_FLEET: u32 = 15;
 
 /// The version of a snapshot that may have images and isolated clusters.
 const WITH_RUNTIMES: u32 = 16;
+
+/// The version of a snapshot whose later entries need the rules of [`pgstead_types::record::RIGHTS`].
+const WITH_RIGHTS: u32 = 17;
 /// The newest that this build reads.
-pub(super) const SNAPSHOT_NEWEST: u32 = WITH_RUNTIMES;
+pub(super) const SNAPSHOT_NEWEST: u32 = WITH_RIGHTS;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -285,6 +288,7 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
+                    () if record.knows_rights() => WITH_RIGHTS,
                     () if record.knows_runtimes() => WITH_RUNTIMES,
                     () if record.knows_fleet() => WITH_FLEET,
                     () if record.knows_moving() => WITH_MOVING,

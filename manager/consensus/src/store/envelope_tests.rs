@@ -321,6 +321,7 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginMoving { .. } => "begin_moving",
         Command::BeginFleet { .. } => "begin_fleet",
         Command::BeginRuntimes { .. } => "begin_runtimes",
+        Command::BeginRights { .. } => "begin_rights",
         Command::Image { .. } => "image",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",

@@ -26,7 +26,7 @@ pub(crate) fn replacement(node: &StatusNodeView, now: WallTime) -> String {
         _ if node.members == 0 => "It has no members.".into(),
         Some(at) if at > now => format!("Its members are replaced in {}.", units::age(units::ms_between(now, at))),
         Some(_) => "Its members are due to be replaced.".into(),
-        None => "No replacement of its members is planned.".into(),
+        None => "Nothing replaces its members. Bring it back, or add a host.".into(),
     }
 }
 

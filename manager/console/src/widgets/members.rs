@@ -2,7 +2,7 @@
 
 use super::units;
 use maud::{Markup, html};
-use pgstead_api::view::{Condition, Role, StatusMemberView};
+use pgstead_api::view::{Condition, Health, Role, StatusMemberView};
 
 /// What a pill says. A table whose columns are hosts need not repeat the host.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,8 +12,13 @@ pub(crate) enum Label {
     HostAndState,
 }
 
-pub(crate) fn member_pill(member: &StatusMemberView, label: Label) -> Markup {
-    let (class, state) = class_and_state(member);
+pub(crate) fn member_pill(member: &StatusMemberView, health: Health, label: Label) -> Markup {
+    let (class, state) = match (member.condition, health) {
+        // These members are down on purpose.
+        (Condition::Down, Health::Deleted | Health::Deleting) => ("async", "Stopped".into()),
+        (Condition::Down, Health::Creating) => ("async", "Starting".into()),
+        _ => class_and_state(member),
+    };
     let role = match member.role {
         Role::Leader => "leader",
         Role::Standby if member.in_sync_set => "synchronous",

@@ -2,7 +2,9 @@
 
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, RUNTIMES, Record, SESSIONS};
+use pgstead_types::record::{
+    CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS,
+};
 use pgstead_types::routes::sessions::ParkReport;
 use pgstead_types::{Finding, NodeId};
 use std::collections::BTreeSet;
@@ -124,6 +126,11 @@ pub fn may_begin_runtimes(record: &Record, observed: &Observed) -> bool {
 /// Names a host that keeps the record from that format, and says what to do.
 pub fn why_no_runtimes(record: &Record, observed: &Observed) -> Option<String> {
     why_daemons_lack(RUNTIMES, record, observed)
+}
+
+/// Whether the record may begin the format in which rights follow a cluster's name.
+pub fn may_begin_rights(record: &Record, observed: &Observed) -> bool {
+    record.knows_access() && !record.knows_rights() && why_daemons_lack(RIGHTS, record, observed).is_none()
 }
 
 fn why_daemons_lack(form: u32, record: &Record, observed: &Observed) -> Option<String> {

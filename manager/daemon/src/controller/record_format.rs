@@ -16,7 +16,7 @@ pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandl
     let mut changes = consensus.watch_record();
     loop {
         let record = changes.get();
-        if record.knows_runtimes() {
+        if record.knows_rights() {
             return;
         }
         try_begin(&consensus, &controller).await;
@@ -32,7 +32,9 @@ pub async fn run(consensus: Consensus<TokioRuntime>, controller: ControllerHandl
 pub async fn try_begin(consensus: &Consensus<TokioRuntime>, controller: &ControllerHandle) {
     let (record, at) = (consensus.record(), WallTime::now());
     let Some(view) = controller.view() else { return };
-    let command = if pgstead_core::may_begin_runtimes(&record, &view.observed) {
+    let command = if pgstead_core::may_begin_rights(&record, &view.observed) {
+        Command::BeginRights { at }
+    } else if pgstead_core::may_begin_runtimes(&record, &view.observed) {
         Command::BeginRuntimes { at }
     } else if pgstead_core::may_begin_fleet(&record, &view.observed) {
         Command::BeginFleet { at }

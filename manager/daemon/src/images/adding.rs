@@ -12,9 +12,9 @@ use pgstead_api::images::{ImageSource, UploadedArchive};
 use pgstead_images::{Contents, Login, PullError, Reference, import_archive, pull};
 use pgstead_types::NodeId;
 use pgstead_types::images::Image;
+use rustls::RootCertStore;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
 use std::time::Duration;
 
 /// After a failure that another command may repair, the complete layers stay this long.
@@ -24,7 +24,7 @@ const ROOM_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// The checked source of an image. The login lives only as long as the job.
 pub enum Source {
-    Registry { reference: Reference, login: Option<Login>, roots: RootCertStore },
+    Registry { reference: Reference, login: Option<Login>, ca_pem: String },
     Archive(UploadedArchive),
 }
 
@@ -35,12 +35,12 @@ impl Source {
             ImageSource::Registry { reference, login, ca_pem } => (reference.parse()?, login, ca_pem),
         };
         let mut roots = RootCertStore::empty();
-        if let Some(pem) = ca_pem {
+        if let Some(pem) = &ca_pem {
             let (added, _) = roots.add_parsable_certificates(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
             ensure!(added > 0, "the registry's CA is not a certificate; expected PEM with `BEGIN CERTIFICATE`");
         }
         let login = login.map(|(user, password)| Login { user, password: password.expose().to_string() });
-        Ok(Self::Registry { reference, login, roots })
+        Ok(Self::Registry { reference, login, ca_pem: ca_pem.unwrap_or_default() })
     }
 
     pub fn describe(&self) -> String {
@@ -134,16 +134,17 @@ impl Images {
 
     async fn obtain(&self, job: &Job, source: Source) -> anyhow::Result<Contents> {
         match source {
-            Source::Registry { reference, login, mut roots } => {
+            Source::Registry { reference, login, ca_pem } => {
                 let step = CancelOnDrop(job.begin_step("pulling"));
                 let of_host = tasks::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+                let mut roots = RootCertStore::empty();
                 roots.add_parsable_certificates(of_host.certs);
                 ensure!(
-                    !roots.is_empty(),
+                    !roots.is_empty() || !ca_pem.is_empty(),
                     "the controller's host has no CA certificates; install the package ca-certificates"
                 );
                 crate::network::tls::install_provider();
-                let tls = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+                let tls = pgstead_backups::trust_also(roots, &ca_pem)?;
                 let pulled = pull(self.store(), &reference, login.as_ref(), tls, &step.0).await;
                 let is_hopeless =
                     matches!(pulled, Err(PullError::Layer { .. } | PullError::Manifest(_) | PullError::Store(_)));

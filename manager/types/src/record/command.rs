@@ -223,6 +223,10 @@ pub enum Command {
         at: WallTime,
         change: crate::images::ImageChange,
     },
+    /// Begins the format version [`super::RIGHTS`].
+    BeginRights {
+        at: WallTime,
+    },
     /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
     CreateStandby {
         at: WallTime,

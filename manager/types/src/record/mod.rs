@@ -77,7 +77,9 @@ pub const OPERATIONS_MAX: usize = 500;
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = RUNTIMES;
+pub const FORM: u32 = RIGHTS;
+/// The format version in which rights and backups follow a cluster's name through an undo, and events name the rights that they grant.
+pub const RIGHTS: u32 = 12;
 /// The format version for images, and for clusters that run in containers.
 pub const RUNTIMES: u32 = 11;
 /// The format version for reservations, sleep, autoscaling, and deployments in which most nodes hold only a part of the record.

@@ -79,7 +79,7 @@ pub struct RoleSpec {
     /// Whether the role can log in, with a password that pgstead generates. The default for a new role is true.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub login: Option<bool>,
-    /// Roles that are granted to this role, such as `pg_read_all_data`. pgstead never revokes a membership.
+    /// Roles that are granted to this role, such as `pg_read_all_data`. A name that leaves the list is revoked.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub member_of: BTreeSet<String>,
     /// The role's `CONNECTION LIMIT`.

@@ -6,6 +6,7 @@ use crate::instance::connection::own_logins::counted;
 use crate::instance::connection::role_names;
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::{Instance, InstanceError};
+use crate::remote::quote_literal;
 use crate::slowness::stretch;
 use pgstead_types::Secret;
 use pgstead_types::settings::Settings;
@@ -135,6 +136,20 @@ impl Instance {
             .collect();
         if tried.is_empty() {
             return None;
+        }
+        // pgstead's driver always names its own encoding. libpq does not, and its login fails without a conversion.
+        if let Some((_, encoding)) = settings.iter().find(|(name, _)| name.eq_ignore_ascii_case("client_encoding"))
+            && let Ok(sql) = Sql::try_connect_to(&config, database).await
+        {
+            let encoding = quote_literal(encoding);
+            let lacking = format!(
+                "SELECT format('client_encoding %s has no conversion from %s', {encoding}, own) FROM getdatabaseencoding() own \
+                 WHERE pg_char_to_encoding({encoding}) NOT IN (0, pg_char_to_encoding(own)) AND own <> 'SQL_ASCII' AND NOT EXISTS \
+                 (SELECT FROM pg_conversion WHERE (conforencoding, contoencoding) = (pg_char_to_encoding(own), pg_char_to_encoding({encoding})))"
+            );
+            if let Ok(Some(why)) = sql.value("test the clients' encoding", &lacking).await {
+                return Some(why);
+            }
         }
         // Pass pgstead's own session options before the settings under test, so that a current value which breaks logins cannot make the
         // test of its correction fail.

@@ -1,6 +1,6 @@
 //! Tests `pgstead apply` and `pgstead export` with a real Postgres that checks the settings.
 
-use crate::support::{Bed, session};
+use crate::support::{Bed, SOON, session};
 use anyhow::ensure;
 
 const FILE: &str = "[projects.shop]\nclusters = 1\n[clusters.cart]\nproject = 'shop'\nmembers = 1\n";
@@ -80,6 +80,20 @@ async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked()
         let said = apply(more, "--yes").await?;
         ensure!(said.stderr.contains("need --allow-loss"), "{said:?}");
     }
+    let monitors = "roles.probe.member_of = ['pg_monitor']";
+    apply(monitors, "--yes").await?.output()?;
+    // The leader's own check may restore the membership first.
+    let is_seen = async || {
+        let revoke = async {
+            anyhow::Ok(bed.superuser("app", "app").await?.batch_execute("REVOKE pg_monitor FROM probe").await?)
+        };
+        revoke.await.map_err(|error| error.to_string())?;
+        let said = apply(monitors, "--check").await.map_err(|error| error.to_string())?;
+        if said.code == Some(7) && said.stdout.contains("role probe has other") { Ok(()) } else { Err(said.stdout) }
+    };
+    bed.wait_for("the check sees the revoked membership", SOON, is_seen).await?;
+    let broken = apply("settings = { 'app.jwt_secret' = 'MARK }", "--check").await?;
+    ensure!(broken.stderr.contains("line 3") && !broken.stderr.contains("MARK"), "{broken:?}");
     let typo = "databases.stock.owner = 'typo'";
     ensure!(!apply(typo, "--yes").await?.succeeded());
     bed.finding("app", "objects_refused").await?;

@@ -141,6 +141,7 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
     let update = async |args: &[&str]| bed.pgstead(&[&["cluster", "update", "app"], args].concat()).await;
     for (setting, said) in [
         ("session_preload_libraries=auto_explian", "auto_explian"),
+        ("client_encoding=MULE_INTERNAL", "no conversion"),
         ("local_preload_libraries=auto_explain", "plugins/auto_explain"),
         ("default_table_access_method=haep", "haep"),
         ("default_text_search_config=pg_catalog.englsh", "englsh"),

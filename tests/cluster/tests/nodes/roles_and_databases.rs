@@ -138,3 +138,21 @@ async fn passwords_are_rotated_and_taken_over_and_survive_a_rollback() -> anyhow
     bed.wait_for("the present password holds after the rollback was undone", SOON, in_effect).await?;
     Ok(())
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_undo_keeps_newer_rules_and_locks_dropped_roles_out() -> anyhow::Result<()> {
+    let bed = Bed::with_cluster(1).await?;
+    bed.run_command("role create app leaver").await?;
+    let leaver = login(&bed, "leaver", "app").await?;
+    let id = snapshot(&bed, "app").await?;
+    bed.run_command(&format!("cluster rollback app --to {id} --yes")).await?;
+    bed.run_command("role drop app leaver").await?;
+    let file = "[clusters.app]\nmembers = 1\nclients.allow = [{ roles = ['leaver'], from = ['127.0.0.0/8'] }]";
+    bed.pgstead_with(&["apply", "-", "--yes"], file).await?.output()?;
+    bed.run_command("cluster rollback app --undo --yes").await?;
+    for (target, code) in [(leaver, "28P01"), (bed.read_write("app").await?, "28000")] {
+        let is_refused = async || refuses(&target, code).await.map_err(|error| error.to_string());
+        bed.wait_for("the login is refused", SOON, is_refused).await?;
+    }
+    Ok(())
+}

@@ -55,7 +55,7 @@ async fn the_forecasts_come_true_as_one_host_after_the_other_is_lost() -> anyhow
         app.members.iter().any(|member| member.node.name == name && member.condition == Condition::Lost),
         "{app:?}"
     );
-    ensure!(lost.unreachable_since.is_some() && lost.members_replaced_at > lost.unreachable_since, "{lost:?}");
+    ensure!(lost.unreachable_since.is_some() && lost.members_replaced_at.is_none(), "no host is spare: {lost:?}");
     let has_remedy = async || {
         let said = bed.pgstead(&["findings", "--cluster", "app"]).await.map_err(|error| error.to_string())?;
         if said.stdout.contains(&format!("$ pgstead node drain {name}")) { Ok(()) } else { Err(format!("{said:?}")) }

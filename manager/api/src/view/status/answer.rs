@@ -106,7 +106,7 @@ pub struct StatusNodeView {
     /// Since when the node is unreachable; `null` unless it is silent.
     #[schema(format = "date-time")]
     pub unreachable_since: Option<String>,
-    /// When pgstead begins to replace the first of its members. `null` unless the node is silent, open, and has such members.
+    /// When pgstead begins to replace the first of its members. `null` unless the node is silent and open, and another host could take one.
     pub members_replaced_at: Option<String>,
     /// The last report, also of an unreachable node. Empty if there is none.
     pub pools: Vec<PoolView>,

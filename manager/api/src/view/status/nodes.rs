@@ -4,7 +4,7 @@ use super::answer::StatusNodeView;
 use super::words::count;
 use crate::network::MeasuredLines;
 use crate::view::{NetworkView, PoolView, RegionLineView, World};
-use pgstead_types::record::{Lifecycle, NodeRecord, NodeService};
+use pgstead_types::record::{ClusterRecord, Lifecycle, NodeRecord, NodeService};
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{ClusterId, NodeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -93,6 +93,16 @@ pub(super) fn unreachable_since(world: &World<'_>, node: NodeId) -> Option<WallT
     Some(recorded.map_or(since, |recorded| since.min(*recorded)))
 }
 
+/// Whether some host could get one more member of the cluster, if it has the room.
+fn has_spare_host(world: &World<'_>, cluster: &ClusterRecord) -> bool {
+    world.record.nodes.values().any(|node| {
+        node.service == NodeService::Open
+            && world.is_reachable(node.id) == Some(true)
+            && (cluster.spec.regions.is_empty() || cluster.spec.regions.contains(&node.region))
+            && cluster.members.values().all(|member| member.node != node.id)
+    })
+}
+
 /// A lost leader is replaced by an election, and a cluster's only member is never replaced.
 fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime> {
     let since = silent_since(world, node.id).filter(|_| node.service == NodeService::Open)?;
@@ -100,6 +110,7 @@ fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime>
         cluster.lifecycle == Lifecycle::Active
             && cluster.spec.members > 1
             && cluster.leadership.leader() != Some(member.id)
+            && has_spare_host(world, cluster)
     });
     replaceable.filter_map(|(cluster, _)| cluster.spec.replace_after.0).min().map(|after| since.plus(after))
 }

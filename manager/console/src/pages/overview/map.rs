@@ -107,7 +107,7 @@ fn row(cluster: &StatusClusterView, columns: &[Column<'_>], grouping: Grouping, 
             (cluster_heading(cluster))
             @for (index, wire) in wires(&placed, columns.len()).into_iter().enumerate() {
                 td class=[wire.map(|wire| wire.class())] {
-                    @for (_, member) in placed.iter().filter(|(place, _)| *place == index) { (member_pill(member, label)) }
+                    @for (_, member) in placed.iter().filter(|(place, _)| *place == index) { (member_pill(member, cluster.health, label)) }
                 }
             }
             td { (commits.of(cluster)) }

@@ -62,7 +62,7 @@ pub(crate) fn cluster_table(
 fn members(cluster: &StatusClusterView) -> Markup {
     let mut members: Vec<_> = cluster.members.iter().collect();
     members.sort_by_key(|member| member.role != Role::Leader);
-    html! { @for member in members { (member_pill(member, Label::Host)) } }
+    html! { @for member in members { (member_pill(member, cluster.health, Label::Host)) } }
 }
 
 fn durability(rpo: RpoState) -> Markup {

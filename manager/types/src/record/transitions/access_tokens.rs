@@ -67,7 +67,7 @@ impl Record {
         let (kind, message) = match change {
             AccessChange::Create { token, by } => {
                 tokens.projects.extend(self.list_for_scope(&token.scope)?);
-                create(&mut tokens, at, token, *by)?
+                create(&mut tokens, at, token, *by, &self.scope_in_words(&token.scope))?
             }
             AccessChange::Rotate { id, secret_sha256, expires_at, by } => {
                 rotate(&mut tokens, at, *id, secret_sha256, *expires_at, *by)?
@@ -189,7 +189,13 @@ fn managed(tokens: &Tokens, id: AccessTokenId, by: AccessTokenId) -> Result<&Acc
     tokens.managed_by(by).into_iter().find(|token| token.id == id).ok_or_else(|| not_found("access token", id))
 }
 
-fn create(tokens: &mut Tokens, at: WallTime, token: &AccessToken, by: AccessTokenId) -> Result<Said, Refusal> {
+fn create(
+    tokens: &mut Tokens,
+    at: WallTime,
+    token: &AccessToken,
+    by: AccessTokenId,
+    scope: &str,
+) -> Result<Said, Refusal> {
     asker(tokens, by)?.check_can_issue(token.role, &token.scope, token.expires_at).map_err(conflict)?;
     // A parent stays, because it links its own parents to its descendants.
     let parents: BTreeSet<AccessTokenId> = tokens.by_id.values().flat_map(|held| &held.parents).copied().collect();
@@ -203,7 +209,7 @@ fn create(tokens: &mut Tokens, at: WallTime, token: &AccessToken, by: AccessToke
     }
     tokens.by_id.insert(token.id, AccessToken { parents: [by].into(), ..token.clone() });
     let message =
-        format!("token {} was created with the role {}, {}", token.name, token.role, expiry(token.expires_at));
+        format!("token {} was created with the role {}{scope}, {}", token.name, token.role, expiry(token.expires_at));
     Ok(("token_created", message))
 }
 

@@ -162,6 +162,7 @@ impl Record {
             Command::BeginMoving { at } => self.begin_moving(*at)?,
             Command::BeginFleet { at } => self.begin_fleet(*at)?,
             Command::BeginRuntimes { at } => self.begin_runtimes(*at)?,
+            Command::BeginRights { at } => self.begin_rights(*at)?,
             Command::Image { at, change } => self.change_images(*at, change)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
@@ -287,6 +288,7 @@ impl Record {
         for (kind, message, member) in outcome.events {
             self.note_change(at, kind, message, member, &changed);
         }
+        self.note_rights(at, &before);
         self.reopen_replaced_clusters(at, change, &before);
         self.follow_move(at, &before);
         self.note_upgrade_pause(at, id);

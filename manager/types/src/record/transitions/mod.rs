@@ -40,6 +40,7 @@ mod projects;
 pub(super) mod quorum_recovery;
 mod quotas;
 mod recreated_objects;
+mod rights;
 mod rollback;
 mod runtimes;
 mod seal;

@@ -76,7 +76,7 @@ impl ClusterRecord {
         Ok(())
     }
 
-    fn set_password(&mut self, role: &str, password: &Secret, has_it: bool) -> Result<(), Refusal> {
+    pub(super) fn set_password(&mut self, role: &str, password: &Secret, has_it: bool) -> Result<(), Refusal> {
         let roles = &mut self.secrets.roles;
         if role == self.spec.owner {
             self.secrets.owner_password = password.clone();

@@ -224,6 +224,9 @@ impl Record {
         std::mem::swap(&mut old.ports.read_write, &mut new.ports.read_write);
         std::mem::swap(&mut old.ports.read_only, &mut new.ports.read_only);
         new.spec.snapshots = std::mem::replace(&mut old.spec.snapshots, SnapshotSchedule::Off);
+        if self.knows_rights() {
+            new.take_rights_of(&old)?;
+        }
         new.take_passwords_of(&old)?;
         self.hand_over_trust(&mut old, &mut new);
         self.hand_over_former_nodes(&old, &mut new);
@@ -237,6 +240,7 @@ impl Record {
         old.revision += 1;
         new.revision += 1;
         let message = format!("cluster {name} is another one now; what it was is kept as {}", place.kept_as);
+        let differing = if self.knows_rights() { new.keys_differing_from(&old) } else { Vec::new() };
         for held in [old, new] {
             self.clusters.insert(held.id, held);
         }
@@ -244,6 +248,10 @@ impl Record {
         self.hand_over_import(place.of, cluster);
         self.end_operation(at, place.operation, None);
         self.note(at, "place_taken", message, Some(cluster), None);
+        if !differing.is_empty() {
+            let message = format!("cluster {name} has its earlier values again for: {}", differing.join(", "));
+            self.note(at, "spec_changed", message, Some(cluster), None);
+        }
         Ok(())
     }
 

@@ -133,6 +133,27 @@ fn consent_follows_the_name_through_an_undo_unless_the_rules_for_clients_differ(
 }
 
 #[test]
+fn rules_repositories_and_dropped_roles_follow_the_name_through_an_undo() {
+    let mut record = done();
+    record.form = crate::record::RIGHTS;
+    let leaked = crate::Secret::new("leaked");
+    record.clusters.get_mut(&APP).unwrap().secrets.roles.known.insert("leaver".into(), leaked.clone());
+    let present = &mut record.clusters.get_mut(&NEW).unwrap().spec;
+    present.clients = serde_json::from_value(serde_json::json!({ "allow": [] })).unwrap();
+    present.repositories = serde_json::from_value(serde_json::json!(["near"])).unwrap();
+    present.settings.insert("work_mem".into(), "8MB".into());
+    let present = present.clone();
+    change(&mut record, ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() }).unwrap();
+    change_of(&mut record, NEW, ClusterChange::SetAside { to: APP }).unwrap();
+    take(&mut record, APP, NEW).unwrap();
+    let app = &record.clusters[&APP];
+    assert_eq!((&app.spec.clients, &app.spec.repositories), (&present.clients, &present.repositories));
+    let leaver = &app.passwords()["leaver"];
+    assert!(leaver.waits && leaver.password != leaked);
+    assert_eq!(record.events.back().unwrap().message, "cluster app has its earlier values again for: settings");
+}
+
+#[test]
 fn a_cluster_that_is_about_to_be_replaced_refuses_other_changes() {
     let whole = begun();
     let refused = |alter: &dyn Fn(&mut Record) -> Result<Applied, Refusal>| {

@@ -50,31 +50,28 @@ impl Move {
 
     async fn describe(&self, server: &str) -> anyhow::Result<BTreeSet<String>> {
         let output = async |program: &str, args: &[&str]| {
-            run_program(&self.bin.join(program), &[args, &["--dbname", server]].concat(), &[]).await?.output()
+            run_program(
+                &self.bin.join(program),
+                &[args, &["--dbname", server]].concat(),
+                &[("PGPASSWORD", ForeignPostgres::PASSWORD)],
+            )
+            .await?
+            .output()
         };
         let dump =
             output("pg_dumpall", &["--schema-only", "--exclude-database=postgres", "--exclude-database=template1"])
                 .await?;
-        let is_of_users = |statement: &&str| {
-            // Postgres itself prints the check on `reprinted` differently after a restore.
-            !["pgstead_", "ROLE postgres", "reprinted", "CONNECTION LIMIT = 0"]
-                .iter()
-                .any(|text| statement.contains(text))
-        };
         let lines: Vec<&str> = dump.lines().filter(|line| !line.starts_with(['\\', '-'])).collect();
-        let dump = lines.join(" ").replace("items.", "");
-        let mut all = BTreeSet::new();
-        for statement in dump.split("; ").flat_map(|statement| statement.split(", ")).filter(is_of_users) {
-            all.insert(
-                statement
-                    .split(" GRANTED BY ")
-                    .next()
-                    .unwrap_or_default()
-                    .replace(" WITH INHERIT TRUE", "")
-                    .trim()
-                    .to_string(),
-            );
-        }
+        // An import takes REPLICATION from every role.
+        let dump = lines.join(" ").replace("items.", "").replace(" NOREPLICATION", " REPLICATION");
+        let dump = dump.replace(" WITH INHERIT TRUE", "");
+        let has_none = |text: &str, parts: &[&str]| !parts.iter().any(|part| text.contains(part));
+        let statements = dump.split("; ").filter_map(|statement| statement.split(" GRANTED BY ").next());
+        let of_users = statements.filter(|text| has_none(text, &["pgstead_", "ROLE postgres"]));
+        // Postgres itself prints the check on `reprinted` differently after a restore.
+        let parts = of_users.flat_map(|statement| statement.split(", "));
+        let parts = parts.filter(|text| has_none(text, &["reprinted", "'b'::character", "CONNECTION LIMIT = 0"]));
+        let mut all = BTreeSet::from_iter(parts.map(|text| text.trim().to_string()));
         let rows = output("psql", &["-XAt0", "--command", CHECKSUMS]).await?;
         all.extend(rows.split('\0').map(str::to_string));
         Ok(all)
@@ -159,5 +156,12 @@ mod long {
     #[ignore = "makes every change"]
     async fn every_change_is_carried_or_refused_between_two_versions() -> anyhow::Result<()> {
         Move::start(&Pinned::V15.bin()?, &[Pinned::V17]).await?.make_changes(3, usize::MAX).await
+    }
+
+    /// The import is refused if `link/catalogs.rs` has not classified a catalog of this version.
+    #[tokio::test]
+    #[ignore = "needs the newest Postgres"]
+    async fn the_newest_postgres_has_no_unknown_catalog() -> anyhow::Result<()> {
+        Move::start(&Pinned::V18.bin()?, &[Pinned::V18]).await?.make_changes(4, 12).await
     }
 }
