@@ -27,9 +27,11 @@ const EFFECT_TIME_MAX: Duration = Duration::from_secs(10);
 fn guard_tablespaces(config: &crate::InstanceConfig) -> std::io::Result<()> {
     use std::os::unix::fs::PermissionsExt;
     let Ok(links) = pgstead_nofollow::open_dir(config.data_dir.join("pg_tblspc")) else { return Ok(()) };
-    let mode = links.metadata()?.permissions().mode();
+    let mut permissions = links.metadata()?.permissions();
+    let mode = permissions.mode();
     let wanted = if config.follows { mode & !0o222 } else { mode | 0o200 };
-    if wanted == mode { Ok(()) } else { links.set_permissions(std::fs::Permissions::from_mode(wanted)) }
+    permissions.set_mode(wanted);
+    if wanted == mode { Ok(()) } else { links.set_permissions(permissions) }
 }
 
 impl Instance {

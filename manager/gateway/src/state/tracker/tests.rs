@@ -53,7 +53,7 @@ fn each_bind_gives_its_own_name_and_scope() {
     assert!(changes(&mut tracker, &bind("s", &[&[b'v'; 300], b"app.a", b"f"])));
     assert!(!changes(&mut tracker, &bind("s", &[b"v", b"app.b", b"\x01"])));
     assert!(!changes(&mut tracker, &bind("plain", &[b"v", b"app.c", b"f"])));
-    assert_eq!(tracker.names, [b"app.a", b"app.b"]);
+    assert_eq!(Vec::from_iter(tracker.names.iter().map(|(name, _)| name)), [b"app.a", b"app.b"]);
     assert_eq!(tracker.obstacles(), []);
     send(&mut tracker, &query("execute s('v', 'app.d', false)"));
     assert_eq!(tracker.obstacles(), [Obstacle::ComputedSetting]);
@@ -78,7 +78,7 @@ fn too_many_statements_or_names_hide_nothing() {
         send(&mut tracker, &parse(format!("s{number}"), "select set_config($1, '', false)", &[]));
     }
     send(&mut tracker, &bind("s299", &[b"app.last"]));
-    assert_eq!(tracker.names, [b"app.last"]);
+    assert_eq!(Vec::from_iter(tracker.names.iter().map(|(name, _)| name)), [b"app.last"]);
     (0..300).for_each(|number| send(&mut tracker, &query(format!("set local app.n{number} = 1"))));
     assert_eq!(tracker.obstacles(), []);
     (0..300).for_each(|number| send(&mut tracker, &query(format!("set app.n{number} = 1"))));
@@ -165,6 +165,6 @@ proptest! {
             send(&mut tracker, &[&[*kind, 0, 0, 0, 0], body.as_slice()].concat());
         }
         prop_assert!(changes(&mut tracker, &query("set app.a = 1")));
-        prop_assert!(tracker.names.contains(&b"app.a".to_vec()));
+        prop_assert!(tracker.names.iter().any(|(name, _)| name == b"app.a"));
     }
 }

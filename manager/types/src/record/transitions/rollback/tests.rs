@@ -138,13 +138,13 @@ fn rules_repositories_and_dropped_roles_follow_the_name_through_an_undo() {
     record.form = crate::record::RIGHTS;
     let leaked = crate::Secret::new("leaked");
     record.clusters.get_mut(&APP).unwrap().secrets.roles.known.insert("leaver".into(), leaked.clone());
+    change(&mut record, ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() }).unwrap();
+    change_of(&mut record, NEW, ClusterChange::SetAside { to: APP }).unwrap();
     let present = &mut record.clusters.get_mut(&NEW).unwrap().spec;
     present.clients = serde_json::from_value(serde_json::json!({ "allow": [] })).unwrap();
     present.repositories = serde_json::from_value(serde_json::json!(["near"])).unwrap();
     present.settings.insert("work_mem".into(), "8MB".into());
     let present = present.clone();
-    change(&mut record, ClusterChange::TakeBackPlace { operation: OPERATION, kept_as: "app-undone".into() }).unwrap();
-    change_of(&mut record, NEW, ClusterChange::SetAside { to: APP }).unwrap();
     take(&mut record, APP, NEW).unwrap();
     let app = &record.clusters[&APP];
     assert_eq!((&app.spec.clients, &app.spec.repositories), (&present.clients, &present.repositories));

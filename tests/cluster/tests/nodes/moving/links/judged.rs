@@ -68,9 +68,9 @@ impl Move {
         let has_none = |text: &str, parts: &[&str]| !parts.iter().any(|part| text.contains(part));
         let statements = dump.split("; ").filter_map(|statement| statement.split(" GRANTED BY ").next());
         let of_users = statements.filter(|text| has_none(text, &["pgstead_", "ROLE postgres"]));
-        // Postgres itself prints the check on `reprinted` differently after a restore.
+        // Postgres itself prints the check on `reprinted` differently after a restore. The fence hides the source's limit.
         let parts = of_users.flat_map(|statement| statement.split(", "));
-        let parts = parts.filter(|text| has_none(text, &["reprinted", "'b'::character", "CONNECTION LIMIT = 0"]));
+        let parts = parts.filter(|text| has_none(text, &["reprinted", "'b'::character", "CONNECTION LIMIT = "]));
         let mut all = BTreeSet::from_iter(parts.map(|text| text.trim().to_string()));
         let rows = output("psql", &["-XAt0", "--command", CHECKSUMS]).await?;
         all.extend(rows.split('\0').map(str::to_string));
