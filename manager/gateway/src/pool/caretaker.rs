@@ -55,6 +55,9 @@ impl Caretaker {
             let mut queues = pool.queues();
             for (member, queue) in queues.iter_mut() {
                 queue.on_tick(size, now);
+                for surplus in queue.take_surplus() {
+                    tokio::spawn(surplus.backend.close());
+                }
                 let picks =
                     |idle: &Idle<Box<SharedBackend>>| !is_wanted(idle) || (may_audit && idle.backend.is_audit_due(now));
                 taken.extend(queue.take_idle(picks).into_iter().map(|idle| (*member, idle)));

@@ -148,15 +148,17 @@ impl<B> Queue<B> {
         }
     }
 
-    /// Removes the idle backends that `picks` selects, and any beyond the pool's size. Each keeps its slot.
+    /// Removes the idle backends beyond the pool's size, for the caller to close. Their slots are free at once, or a backend that still
+    /// exits would count as surplus again.
+    pub fn take_surplus(&mut self) -> Vec<B> {
+        let count = self.slots_taken.saturating_sub(self.size).min(self.idle.len());
+        self.slots_taken -= count;
+        self.idle.drain(..count).map(|idle| idle.backend).collect()
+    }
+
+    /// Removes the idle backends that `picks` selects. Each keeps its slot.
     pub fn take_idle(&mut self, mut picks: impl FnMut(&Idle<B>) -> bool) -> Vec<Idle<B>> {
-        let mut excess = self.slots_taken.saturating_sub(self.size);
-        let picks = |idle: &mut Idle<B>| {
-            let is_picked = excess > 0 || picks(idle);
-            excess = excess.saturating_sub(1);
-            is_picked
-        };
-        self.idle.extract_if(.., picks).collect()
+        self.idle.extract_if(.., |idle| picks(idle)).collect()
     }
 
     fn grant_slots(&mut self) {

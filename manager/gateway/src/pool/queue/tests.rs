@@ -30,6 +30,14 @@ fn a_client_gets_its_own_last_backend() {
 }
 
 #[test]
+fn a_pool_that_shrinks_closes_its_surplus_once() {
+    let mut queue = full(2);
+    (1..=2).for_each(|number| assert_eq!(give_back(&mut queue, number, 1, 0), None));
+    queue.on_tick(1, Tick::default());
+    assert_eq!([queue.take_surplus(), queue.take_surplus()], [vec![1], vec![]]);
+}
+
+#[test]
 fn waiting_clients_are_served_in_order_until_their_deadline() {
     let mut queue = full(1);
     (1..=3).for_each(|client| assert_eq!(ask(&mut queue, client, 0, client * 10), None));
