@@ -43,7 +43,7 @@ async fn a_link_lifts_only_its_own_fence_and_the_source_can_do_without_pgstead()
     becomes(&bed, &there, GUARDS, "D f 0").await?;
     orders.are_all_in(&bed, &there).await?;
 
-    // The guards return as soon as somebody lifts the fence, and leave with the next one.
+    // The controller restores triggers, checks and row security while the source admits clients, and suspends them when it is fenced again.
     there.batch_execute("ALTER DATABASE app CONNECTION LIMIT -1").await?;
     becomes(&bed, &there, GUARDS, "A t 1").await?;
     there.batch_execute("ALTER DATABASE app CONNECTION LIMIT 0").await?;
