@@ -37,12 +37,12 @@ test: ## Run the unit tests, the simulation, and real Postgres under real faults
 	@scripts/setup.sh build postgres test
 	@scripts/test.sh quick $(LOCKED)
 
-.PHONY: test-slow
-test-slow: ## Run the tests in the virtual machine, three drills, and the tests on a newer Postgres
-	@scripts/setup.sh build postgres test vm pinned
-	@scripts/test.sh slow $(LOCKED)
-
 PART ?=
+.PHONY: test-slow
+test-slow: ## Run the tests in the virtual machine, three drills, and the tests on a newer Postgres (PART=2/4 for one machine)
+	@scripts/setup.sh build postgres test vm pinned
+	@PART=$(PART) scripts/test.sh slow $(LOCKED)
+
 .PHONY: test-wide
 test-wide: ## Run the further tests with real nodes that tests/wide.txt lists (PART=2/4 for the second of four parts)
 	@scripts/setup.sh build postgres test pinned patroni images
@@ -207,7 +207,8 @@ ROUND_TRIPS ?= 30,80,150
 bench-regions: ## Measure three distant regions beside the same nodes without delay, as root (PARTS=failover,copy for some)
 	@scripts/setup.sh build postgres test
 	$(BUILD_BENCH)
-	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) ROUND_TRIPS=$(ROUND_TRIPS) $(BENCH) regions
+	ROUNDS=$(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS)) MEGABYTES=$(if $(filter file,$(origin MEGABYTES)),100,$(MEGABYTES)) \
+		ROUND_TRIPS=$(ROUND_TRIPS) $(BENCH) regions
 
 MINUTES ?= 30
 

@@ -3,7 +3,7 @@
 #
 # Usage: scripts/test.sh quick|slow|wide|long|isolated|microvm [options for cargo]
 #   quick  every test that the other tiers do not take
-#   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt
+#   slow   tests whose path contains one of slow_names below, and no line of tests/wide.txt; with PART=2/4, only the second virtual machine
 #   wide   tests whose path contains a line of tests/wide.txt; with PART=2/4, every fourth line from the second on
 #   long   tests in a module called long; they are marked as ignored, so that a plain `cargo test` leaves them out
 #   isolated  the tests of guards, leases, kill points and the drill library again, with every member in a container; as root
@@ -22,6 +22,14 @@ fi
 
 slow_names=(slow:: drills::library:: newer_postgres)
 mapfile -t wide_names < <(grep -v -e '^#' -e '^$' tests/wide.txt)
+# Each of these boots a virtual machine, and takes minutes.
+machine_names=(a_cluster_on_lvm_outlives every_promise_of_a_volume_driver_is_kept_on_real_lvm pools_and_volumes_on_real_lvm)
+if ! [[ ${PART:-1/1} =~ ^([1-9][0-9]?)/([1-9][0-9]?)$ ]] || ((BASH_REMATCH[1] > BASH_REMATCH[2])); then
+    echo "test: PART is \"$PART\"; expected a part and the number of parts, such as 2/4" >&2
+    exit 2
+fi
+part=${BASH_REMATCH[1]}
+parts=${BASH_REMATCH[2]}
 tier=${1-}
 chosen=()
 threads=$((2 * $(nproc)))
@@ -30,13 +38,12 @@ quick) for name in "${slow_names[@]}" "${wide_names[@]}"; do chosen+=(--skip "$n
 slow)
     chosen=("${slow_names[@]}")
     for name in "${wide_names[@]}"; do chosen+=(--skip "$name"); done
+    for line in "${!machine_names[@]}"; do
+        ((line % parts == (part - 1) % ${#machine_names[@]})) || chosen+=(--skip "${machine_names[line]}")
+    done
     ;;
 wide)
-    if ! [[ ${PART:-1/1} =~ ^([1-9][0-9]?)/([1-9][0-9]?)$ ]] || ((BASH_REMATCH[1] > BASH_REMATCH[2])); then
-        echo "test: PART is \"$PART\"; expected a part and the number of parts, such as 2/4" >&2
-        exit 2
-    fi
-    for ((line = BASH_REMATCH[1] - 1; line < ${#wide_names[@]}; line += BASH_REMATCH[2])); do chosen+=("${wide_names[line]}"); done
+    for ((line = part - 1; line < ${#wide_names[@]}; line += parts)); do chosen+=("${wide_names[line]}"); done
     ;;
 long) chosen=(--ignored long::) ;;
 isolated)

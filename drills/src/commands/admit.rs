@@ -37,7 +37,9 @@ pub fn refusal(asked: &str, why: impl Display) -> Failure {
 pub fn read(asked: &str) -> Result<(Drill, String), Failure> {
     let (name, text) = library::find(asked).map_err(|why| refusal(asked, why))?;
     let drill = file::parse(&name, &text).map_err(|mistake| refusal(asked, mistake))?;
-    Ok((Drill { lines_are_optional: LIBRARY.iter().any(|(name, _)| *name == asked), ..drill }, text))
+    // Without its lines, a drill about their breaks would prove nothing.
+    let lines_are_optional = LIBRARY.iter().any(|(name, _)| *name == asked) && !drill.lines.have_breaks();
+    Ok((Drill { lines_are_optional, ..drill }, text))
 }
 
 /// The drills as the options change them.

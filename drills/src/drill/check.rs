@@ -20,6 +20,7 @@ pub const STATEMENTS_MAX: usize = 2_000_000;
 /// Whatever holds on any cluster.
 pub fn check_drill(drill: &Drill) -> Result<(), Mistake> {
     check_import(drill)?;
+    check_added_members(drill)?;
     check_length(drill).and_then(|()| check_address(drill)).and_then(|()| check_expectations(drill))
 }
 
@@ -31,6 +32,19 @@ fn check_import(drill: &Drill) -> Result<(), Mistake> {
         }
         None => Ok(()),
     }
+}
+
+fn check_added_members(drill: &Drill) -> Result<(), Mistake> {
+    let mut members = usize::from(drill.spec.members);
+    for fault in drill.faults.iter().filter(|fault| fault.action == Action::AddMember) {
+        members += fault.times;
+        if members > drill.hosts.len() || !drill.spec.members_in.is_empty() {
+            return Err(fault
+                .origin
+                .refuses("add-member needs a host without a member, and a cluster without members_in"));
+        }
+    }
+    Ok(())
 }
 
 fn check_address(drill: &Drill) -> Result<(), Mistake> {

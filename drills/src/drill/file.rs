@@ -1,6 +1,6 @@
 //! Reads a drill from TOML. Every refusal names its line.
 
-use super::lines::{Lines, RTT_MAX, parse_loss_per_million};
+use super::lines::{BREAK_MIN, Lines, RTT_MAX, parse_bits_per_second, parse_loss_per_million};
 use super::parts::{Action, Aim, CLUSTER, Drill, Fault, Mistake, Origin};
 use crate::measure::{Amount, Limit, Measure};
 use pgstead_api::parse_duration;
@@ -46,6 +46,8 @@ struct LineTable {
     between: Option<Spanned<Vec<String>>>,
     rtt: Option<Spanned<Value>>,
     loss: Option<Spanned<Value>>,
+    rate: Option<Spanned<Value>>,
+    breaks: Option<Spanned<Value>>,
 }
 
 #[derive(Default, Deserialize)]
@@ -212,7 +214,7 @@ impl Source<'_> {
         let all: BTreeSet<&str> = hosts.iter().map(|host| host.region.as_str()).collect();
         let mut lines = Lines::default();
         for table in tables {
-            let (origin, LineTable { between, rtt, loss }) = (self.of(&table), table.into_inner());
+            let (origin, LineTable { between, rtt, loss, rate, breaks }) = (self.of(&table), table.into_inner());
             if all.len() < 2 {
                 return Err(origin.refuses("a line needs two regions; name them in `hosts`, as in \"eu/a\""));
             }
@@ -234,14 +236,24 @@ impl Source<'_> {
             let loss = loss
                 .map(|loss| parse_loss_per_million(&bare(loss.get_ref())).map_err(|why| self.of(&loss).refuses(why)))
                 .transpose()?;
-            if rtt.is_none() && loss.is_none() {
-                return Err(origin.refuses("this line changes nothing; give it `rtt`, `loss` or both"));
+            let rate = rate
+                .map(|rate| parse_bits_per_second(&bare(rate.get_ref())).map_err(|why| self.of(&rate).refuses(why)))
+                .transpose()?;
+            let breaks_origin = breaks.as_ref().map_or(origin, |breaks| self.of(breaks));
+            let breaks = self.time(breaks)?;
+            if breaks.is_some_and(|longest| longest < BREAK_MIN) {
+                return Err(breaks_origin.refuses(format!("that is too short; expected at least {BREAK_MIN:?}")));
+            }
+            if rtt.is_none() && loss.is_none() && rate.is_none() && breaks.is_none() {
+                return Err(origin.refuses("this line changes nothing; give it `rtt`, `loss`, `rate` or `breaks`"));
             }
             for one in &regions {
                 for other in regions.iter().filter(|other| one < *other) {
                     lines.change(one, other, |line| {
                         line.rtt = rtt.unwrap_or(line.rtt);
                         line.loss_per_million = loss.unwrap_or(line.loss_per_million);
+                        line.bits_per_second = rate.or(line.bits_per_second);
+                        line.longest_break = breaks.or(line.longest_break);
                     });
                 }
             }

@@ -23,6 +23,8 @@ pub const LIBRARY: &[(&str, &str)] = library!(
     "region-lost",
     "line-cut",
     "region-flapping",
+    "bad-lines",
+    "bad-lines-two-sites",
     "address-moves",
     "rolling-restart",
     "ten-switchovers",

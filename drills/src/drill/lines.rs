@@ -8,6 +8,7 @@ use std::time::Duration;
 
 /// More is no line that a database could use.
 pub const RTT_MAX: Duration = Duration::from_secs(2);
+pub const BREAK_MIN: Duration = Duration::from_secs(1);
 const LOSS_PERCENT_MAX: f64 = 20.0;
 
 /// The same in both directions.
@@ -16,19 +17,27 @@ pub struct Line {
     pub rtt: Duration,
     /// Of the packets in each direction.
     pub loss_per_million: u32,
+    /// Of each direction between two hosts.
+    pub bits_per_second: Option<u64>,
+    /// Set if the line breaks again and again.
+    pub longest_break: Option<Duration>,
 }
 
 /// By the names of two regions, in order. A pair without an entry has neither delay nor loss.
 #[derive(Clone, Default, PartialEq, Eq, Debug)]
 pub struct Lines(BTreeMap<[String; 2], Line>);
 
-fn pair(one: &str, other: &str) -> [String; 2] {
+pub fn pair(one: &str, other: &str) -> [String; 2] {
     [one.min(other), one.max(other)].map(String::from)
 }
 
 impl Lines {
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    pub fn have_breaks(&self) -> bool {
+        self.0.values().any(|line| line.longest_break.is_some())
     }
 
     pub fn between(&self, one: &Place, other: &Place) -> Option<Line> {
@@ -53,12 +62,25 @@ pub fn parse_loss_per_million(text: &str) -> Result<u32, String> {
     percent.map(|percent| (percent * 10_000.0).round() as u32).ok_or_else(why)
 }
 
+/// From a text such as `20Mbit`.
+pub fn parse_bits_per_second(text: &str) -> Result<u64, String> {
+    let number = text.trim_end_matches("/s").strip_suffix("Mbit").and_then(|number| number.trim().parse::<u64>().ok());
+    let why = || format!("{text:?} is no rate; expected \"1Mbit\" to \"1000Mbit\"");
+    number.filter(|number| (1..=1000).contains(number)).map(|number| number * 1_000_000).ok_or_else(why)
+}
+
 impl fmt::Display for Lines {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for (place, ([one, other], line)) in self.0.iter().enumerate() {
             write!(f, "{}{one} to {other} {} ms", if place > 0 { ", " } else { "" }, line.rtt.as_millis())?;
             if line.loss_per_million > 0 {
                 write!(f, " with {} % loss", f64::from(line.loss_per_million) / 10_000.0)?;
+            }
+            if let Some(rate) = line.bits_per_second {
+                write!(f, " at {} Mbit/s", rate / 1_000_000)?;
+            }
+            if let Some(longest) = line.longest_break {
+                write!(f, " and breaks of up to {longest:?}")?;
             }
         }
         Ok(())

@@ -104,6 +104,9 @@ pub enum Action {
     LoseRepository,
     Restore,
     Upgrade,
+    AddMember,
+    /// Only the lines have faults meanwhile.
+    Wait,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize)]
@@ -125,7 +128,7 @@ pub enum Aim {
 
 impl Action {
     pub fn hits_hosts(self) -> bool {
-        !(self.is_planned() || self.needs_repository())
+        !(self.is_planned() || self.needs_repository() || matches!(self, Self::AddMember | Self::Wait))
     }
     pub fn is_planned(self) -> bool {
         matches!(self, Self::Import | Self::Switchover | Self::Restart | Self::Upgrade)
@@ -147,7 +150,7 @@ impl Action {
     }
     /// It is held for a time, and then taken back.
     pub fn lasts(self) -> bool {
-        !(self.is_planned() || matches!(self, Self::KillPostmaster | Self::Restore))
+        !(self.is_planned() || matches!(self, Self::KillPostmaster | Self::Restore | Self::AddMember))
     }
     pub fn needs_repository(self) -> bool {
         matches!(self, Self::LoseRepository | Self::Restore)
@@ -158,7 +161,8 @@ impl Action {
     }
     /// It could outlast the runner on a real cluster. The guards have no forecast for a cut line.
     pub fn is_throwaway_only(self) -> bool {
-        self.needs_repository() || matches!(self, Self::FillDisk | Self::Import | Self::LineCut | Self::Upgrade)
+        self.needs_repository()
+            || matches!(self, Self::FillDisk | Self::Import | Self::LineCut | Self::Upgrade | Self::AddMember)
     }
     /// `drill inject` holds it, on each node that is hit.
     pub fn is_injected(self) -> bool {

@@ -1,12 +1,14 @@
 //! Delays and drops the packets between regions, without the kernel's netem. Each node routes the hosts of other regions into a TUN
 //! device. This process reads a packet there, holds it for half the round trip, and writes it to the device of its destination.
 //!
-//! The runner sends a [`Plan`], and gets [`READY`] once the devices exist. Its next line starts the loss of packets.
+//! The runner sends a [`Plan`], and gets [`READY`] once the devices exist. Its next line starts the lines' faults: loss, a
+//! limited rate, and breaks.
 
+use super::breaks::{Breaks, Ends};
 use super::lifeline::Lifeline;
 use super::order::READY;
 use super::tun;
-use crate::drill::lines::Line;
+use crate::drill::lines::{Line, pair};
 use anyhow::Context;
 use pgstead_types::Tick;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -17,11 +19,14 @@ use std::net::Ipv4Addr;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// Above the devices' MTU of 1500.
 const PACKET_BYTES_MAX: usize = 2048;
 /// On the way from one node to another: 12 MB, twice TCP's largest window. Further packets are dropped, as by a full router.
 const HELD_MAX: usize = 8192;
+/// A thin line drops the packets that would wait longer than this, as a router with a full queue does.
+const QUEUE_MAX: Duration = Duration::from_millis(200);
 /// From one device at a time, so that a bulk copy does not hold up the packets that are due.
 const BURST_MAX: usize = 64;
 
@@ -31,6 +36,7 @@ pub type Plan = Vec<Node>;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Node {
     pub address: Ipv4Addr,
+    pub region: String,
     /// To the nodes that it reaches through its device.
     pub lines: BTreeMap<Ipv4Addr, Line>,
 }
@@ -91,12 +97,16 @@ struct Ways {
     ways: BTreeMap<(usize, Ipv4Addr), Way>,
     /// State of an xorshift generator.
     luck: u64,
+    breaks: Breaks,
 }
 
 struct Way {
     line: Line,
     /// The destination's place in the plan.
     to: usize,
+    ends: Ends,
+    /// When a thin line has sent all that it holds.
+    free_at: Tick,
     held: VecDeque<(Tick, Vec<u8>)>,
 }
 
@@ -105,12 +115,14 @@ impl Ways {
         let mut ways = BTreeMap::new();
         for (from, sender) in plan.iter().enumerate() {
             for (to, receiver) in plan.iter().enumerate() {
-                let way =
-                    sender.lines.get(&receiver.address).map(|line| Way { line: *line, to, held: VecDeque::new() });
+                let (ends, free_at) = (pair(&sender.region, &receiver.region), Tick::default());
+                let line = sender.lines.get(&receiver.address);
+                let way = line.map(|line| Way { line: *line, to, ends, free_at, held: VecDeque::new() });
                 ways.extend(way.map(|way| ((from, receiver.address), way)));
             }
         }
-        Self { ways, luck: 0x9E37_79B9_7F4A_7C15 }
+        let breaking = ways.values().filter_map(|way: &Way| Some((way.ends.clone(), way.line.longest_break?)));
+        Self { breaks: Breaks::new(breaking.collect()), ways, luck: 0x9E37_79B9_7F4A_7C15 }
     }
 
     /// Anything but an IPv4 packet to another node is dropped.
@@ -122,9 +134,14 @@ impl Ways {
         self.luck ^= self.luck >> 7;
         self.luck ^= self.luck << 17;
         let is_lost = loses && self.luck % 1_000_000 < u64::from(way.line.loss_per_million);
-        if !is_lost && way.held.len() < HELD_MAX {
-            way.held.push_back((now + way.line.rtt / 2, packet.to_vec()));
+        let is_broken = loses && self.breaks.broken(now) == Some(&way.ends);
+        if is_lost || is_broken || way.held.len() >= HELD_MAX || way.free_at.since(now) > QUEUE_MAX {
+            return;
         }
+        let rate = way.line.bits_per_second.filter(|_| loses);
+        let sending_ns = rate.map_or(0, |rate| packet.len() as u64 * 8_000_000_000 / rate);
+        way.free_at = way.free_at.max(now) + Duration::from_nanos(sending_ns);
+        way.held.push_back((way.free_at + way.line.rtt / 2, packet.to_vec()));
     }
 
     fn next_due(&self) -> Option<Tick> {
@@ -143,13 +160,15 @@ impl Ways {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::Duration;
 
     /// Sends packets from the first node to the second at time 0, and counts those that have arrived at each of these times.
     fn arrivals(packet: &[u8], sent: usize, loses: bool, at_ms: [u64; 2]) -> [usize; 2] {
-        let line = Line { rtt: Duration::from_millis(300), loss_per_million: 100_000 };
-        let node =
-            |own, other| Node { address: [198, 18, 0, own].into(), lines: [([198, 18, 0, other].into(), line)].into() };
+        let line = Line { rtt: Duration::from_millis(300), loss_per_million: 100_000, ..Line::default() };
+        let node = |own, other| Node {
+            address: [198, 18, 0, own].into(),
+            region: String::new(),
+            lines: [([198, 18, 0, other].into(), line)].into(),
+        };
         let mut ways = Ways::of(&vec![node(1, 2), node(2, 1)]);
         (0..sent).for_each(|_| ways.take(0, packet, Tick::default(), loses));
         at_ms.map(|ms| {

@@ -1,6 +1,7 @@
 //! What runs in processes of its own, tied to the runner by a pipe: `inject` holds a fault on a node, and `keeper` holds a throwaway
 //! node, a directory or the user's command. Each undoes its work when the pipe ends, however the runner went.
 
+mod breaks;
 mod cut;
 pub mod inject;
 pub mod keeper;

@@ -17,6 +17,7 @@ use crate::stage::deployment::{STEP_TIME, Scene, is_reachable, spread, wait_for}
 use crate::stage::real::{Terms, needs_confirmation};
 use crate::verdict::record::FaultSpan;
 use anyhow::{Context, Error, bail, ensure};
+use pgstead_api::SpecChange;
 use pgstead_api::view::{ClusterView, MemberView, Phase, Role};
 use pgstead_types::{Lsn, Tick, WallTime};
 use std::cell::Cell;
@@ -96,6 +97,12 @@ impl Course<'_> {
                 let accepted = deployment.api.restart_cluster(&deployment.cluster, None).await?;
                 deployment.finish(accepted, STEP_TIME * u32::from(scene.cluster.spec.members)).await?;
             }
+            Action::AddMember => {
+                let change = SpecChange { members: Some(scene.cluster.spec.members + 1), ..SpecChange::default() };
+                let accepted = deployment.api.update_cluster(&deployment.cluster, &change, None).await?;
+                deployment.finish(accepted, drill.patience(Measure::Recovery)).await?;
+            }
+            Action::Wait => hold().await?,
             Action::Upgrade => upgrade(deployment, &scene).await?,
             Action::Restore => log.restores.push(restore_to_now(self.site).await?),
             Action::LoseRepository => {

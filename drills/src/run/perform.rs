@@ -16,7 +16,7 @@ use crate::wait::POLL;
 use anyhow::{Context, anyhow, ensure};
 use pgstead_api::CreateDatabase;
 use pgstead_api::client::Client;
-use pgstead_types::Tick;
+use pgstead_types::{Lsn, Tick};
 use std::cell::Cell;
 
 const BUSY: &str = "another drill seems to run on this cluster; wait for its end";
@@ -78,6 +78,9 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
     site.interrupt.or(Appends::prepare(target)).await?;
     let cluster = deployment.api.cluster(&deployment.cluster).await?;
     if let Stage::Throwaway(nodes) = site.stage {
+        if drill.lines.have_breaks() {
+            site.interrupt.or(fill_wal_segment(site, target)).await?;
+        }
         nodes.begin_losing_packets().await;
     }
     let (watch, begun) = (Watch::new(Client::new(&deployment.profile)?), Tick::now());
@@ -140,6 +143,20 @@ async fn under_load(site: &Site<'_>, application: &Application<'_>, target: &Tar
         setting += &format!(" Round trips: {}.", drill.lines);
     }
     Ok(Verdict { setting, ..evidence.judge(drill) })
+}
+
+/// A stream that ends begins again at the start of its segment. So a break costs most when the segment is nearly full.
+async fn fill_wal_segment(site: &Site<'_>, target: &Target) -> anyhow::Result<()> {
+    let lacking = "(14000000 + 16777216 - (pg_current_wal_lsn() - '0/0') % 16777216) % 16777216";
+    let fill = format!("select pg_logical_emit_message(true, 'pgstead_drill', repeat('x', ({lacking})::int))::text");
+    let filled = target.in_a_session(async |client| client.query_one(&fill, &[]).await).await?;
+    let filled: Lsn = filled.get::<_, &str>(0).parse().map_err(anyhow::Error::msg)?;
+    wait_for("every standby has the WAL", STEP_TIME, async || {
+        let members = site.deployment.healthy_scene().await?.cluster.members;
+        let late = members.into_iter().find(|it| it.observed.as_ref().and_then(|seen| seen.flushed_lsn) < Some(filled));
+        late.map_or(Ok(()), |member| Err(format!("{} has not caught up", member.name)))
+    })
+    .await
 }
 
 async fn overspent(site: &Site<'_>, load: &Appends) -> anyhow::Error {

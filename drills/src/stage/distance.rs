@@ -9,6 +9,7 @@ use crate::drill::parts::Drill;
 use crate::host::long_lines::{Node, Plan};
 use crate::host::order::READY;
 use anyhow::Context;
+use pgstead_types::survival::Place;
 use std::process::Stdio;
 use tokio::sync::Mutex;
 
@@ -22,8 +23,9 @@ impl Distance {
     /// The devices are in the namespace of the directory's keeper afterwards.
     pub async fn start(drill: &Drill, network: &Network, scratch: &Scratch) -> anyhow::Result<Self> {
         let hosts = || (1..).map(|number| network.address(number)).zip(&drill.hosts);
-        let node = |(address, place)| Node {
+        let node = |(address, place): (_, &Place)| Node {
             address,
+            region: place.region.clone(),
             lines: hosts().filter_map(|(far, other)| Some((far, drill.lines.between(place, other)?))).collect(),
         };
         let plan: Plan = hosts().map(node).collect();

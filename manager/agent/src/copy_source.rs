@@ -15,19 +15,20 @@ pub struct Distance {
     pub round_trip: Option<Duration>,
 }
 
-/// The standbys that are clearly nearer to `here` than the leader is, nearest first. It is empty in the leader's region.
+/// The standbys to ask before the leader, nearest to `here` first.
+///
+/// It is empty in the leader's region, and if all standbys are there. Otherwise even a farther standby is better than the leader. A copy
+/// from the leader ends two WAL segments, and commits would wait while their unused rests cross the lines to the far standbys.
 pub fn rank_sources(here: &Place, leader: &Distance, standbys: &[Distance]) -> Vec<MemberId> {
-    if leader.place.region == here.region {
+    let is_with_leader = |place: &Place| place.region == leader.place.region;
+    if is_with_leader(here) || standbys.iter().all(|standby| is_with_leader(&standby.place)) {
         return Vec::new();
     }
-    let is_nearer = |standby: &&Distance| {
-        let trips = standby.round_trip.zip(leader.round_trip);
-        standby.place.region == here.region
-            || (standby.place.region != leader.place.region && trips.is_some_and(|(own, far)| own * 4 < far * 3))
-    };
-    let mut nearer: Vec<&Distance> = standbys.iter().filter(is_nearer).collect();
-    nearer.sort_by_key(|standby| (standby.place.region != here.region, standby.place != *here, standby.round_trip));
-    nearer.into_iter().map(|standby| standby.member).collect()
+    let mut ranked: Vec<&Distance> = standbys.iter().collect();
+    ranked.sort_by_key(|standby| {
+        (standby.place.region != here.region, standby.place != *here, standby.round_trip.unwrap_or(Duration::MAX))
+    });
+    ranked.into_iter().map(|standby| standby.member).collect()
 }
 
 /// Whether the standby that reported `seen` may serve a copy to `copier`. The error is the reason against it.
@@ -76,7 +77,7 @@ mod tests {
     }
 
     #[test]
-    fn the_own_zone_comes_first_and_only_clearly_nearer_regions_count() {
+    fn the_own_zone_comes_first_and_a_leader_with_far_standbys_is_spared() {
         let standbys = [
             distance(1, "a1", Some(80)),
             distance(2, "c2", Some(1)),
@@ -86,8 +87,8 @@ mod tests {
             distance(6, "b2", Some(10)),
         ];
         let rank = |here, leader| rank_sources(&place(here), &leader, &standbys);
-        assert_eq!(rank("c1", distance(9, "b1", Some(150))), [3, 2, 1].map(MemberId::from_u128));
-        assert_eq!(rank("c1", distance(9, "b1", None)), [3, 2].map(MemberId::from_u128));
+        assert_eq!(rank("c1", distance(9, "b1", Some(150))), [3, 2, 6, 1, 4, 5].map(MemberId::from_u128));
+        assert!(rank_sources(&place("c1"), &distance(9, "b1", None), &standbys[5..]).is_empty());
         assert!(rank("b2", distance(9, "b1", Some(150))).is_empty());
     }
 

@@ -80,6 +80,23 @@ pub(crate) struct HealthySince {
     pub(crate) since: Tick,
 }
 
+/// When an awaited member was last seen to start.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub(crate) struct Starts {
+    was_starting: bool,
+    last: Tick,
+}
+
+impl Starts {
+    /// Returns that time. The controller decides only on news, so a start has lasted until the decision after it.
+    pub(crate) fn note(&mut self, is_starting: bool, now: Tick) -> Tick {
+        if std::mem::replace(&mut self.was_starting, is_starting) {
+            self.last = now;
+        }
+        self.last
+    }
+}
+
 /// The controller's timers for one cluster, kept between decisions. A new controller starts without them, and only waits longer.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Memory {
@@ -87,6 +104,8 @@ pub struct Memory {
     pub(crate) phase: Option<(u64, Tick)>,
     /// The time since which the election has had enough promises.
     pub(crate) electable: Option<Tick>,
+    /// The start of the member that an election or a restart waits for.
+    pub(crate) starts: Starts,
     /// The time since which too few standbys can reach the running leader.
     pub(crate) cut: Option<Tick>,
     /// The time since which the leader's Postgres has not answered its node, although standbys still receive messages from it.

@@ -115,9 +115,9 @@ pub(crate) enum Presence {
     Fresh,
     /// The node is disconnected or has not reported yet, but for too short a time to count as gone.
     Doubtful { until: Tick },
-    /// The node's connection is closed, or it has never reported to this controller.
+    /// The node's connection is closed.
     Gone,
-    /// The node's connection is open, but no reports arrive.
+    /// The node's connection is open, but no reports arrive; or it has never reported to this controller.
     Silent { since: Tick },
 }
 
@@ -245,8 +245,12 @@ impl Observed {
             if self.ended.contains(&node) || self.locked_out.contains(&node) {
                 return Presence::Gone;
             }
-            let until = self.since + policy.first_report;
-            return if self.now >= until { Presence::Gone } else { Presence::Doubtful { until } };
+            let until = self.since + policy.first_report.max(policy.suspicion);
+            return if self.now >= until {
+                Presence::Silent { since: self.since }
+            } else {
+                Presence::Doubtful { until }
+            };
         };
         if let Connection::Closed { at } = seen.connection {
             let until = at + policy.disconnect_grace;

@@ -16,7 +16,8 @@ pub struct Policy {
     pub witness_silence: Duration,
     /// A node counts as gone when its connection has been closed for this long. Until then, a report in transit may still arrive.
     pub disconnect_grace: Duration,
-    /// How long a new controller waits for a node's first report before it treats the node as disconnected.
+    /// How long a new controller waits for the first report of a leader's node before it asks the witnesses. Any other node that has not
+    /// reported yet counts as silent after `suspicion`.
     pub first_report: Duration,
     /// An operation that needs a node's report ends without it after this much silence. A busy host is sometimes silent for longer than
     /// `suspicion`. No failover waits for this.
@@ -44,6 +45,8 @@ pub struct Policy {
     pub parking_pause: Duration,
     /// How long the restart of one standby may take.
     pub restart_deadline: Duration,
+    /// How long a member is waited for while its Postgres starts or recovers without a fault, beyond the other limits.
+    pub recovery_patience: Duration,
     /// How long an election waits for a candidate to fetch missing WAL. The cluster has no leader meanwhile, and the amount is only a
     /// standby's lag.
     pub fetch_deadline: Duration,
@@ -106,6 +109,7 @@ impl Default for Policy {
             parking_patience: Duration::from_millis(250),
             parking_pause: Duration::from_secs(1),
             restart_deadline: Duration::from_secs(120),
+            recovery_patience: Duration::from_secs(6 * 3600),
             fetch_deadline: Duration::from_secs(60),
             fetch_again: Duration::from_secs(120),
             hung_patience: Duration::from_secs(10),

@@ -65,6 +65,9 @@ pub struct Installation {
     /// The library names, normalised by [`library_key`].
     #[serde(default)]
     pub libraries: BTreeSet<String>,
+    /// The names of the files in `tsearch_data`.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub text_search_files: BTreeSet<String>,
 }
 
 /// The extensions, libraries and locales that any database of a cluster uses.
@@ -79,6 +82,9 @@ pub struct SoftwareUsed {
     pub libraries: BTreeSet<String>,
     #[serde(default)]
     pub locales: BTreeSet<String>,
+    /// The files in `tsearch_data` that the users' own text search dictionaries read.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub text_search_files: BTreeSet<String>,
 }
 
 /// The most missing packages that a message names. The others are only counted.
@@ -90,6 +96,7 @@ pub enum Lacking {
     Extension { name: String, version: String, has: Option<String> },
     Library { name: String },
     Locale { name: String },
+    TextSearchFile { name: String },
 }
 
 impl fmt::Display for Lacking {
@@ -102,6 +109,7 @@ impl fmt::Display for Lacking {
             }
             Self::Library { name } => write!(f, "library {name}"),
             Self::Locale { name } => write!(f, "locale {name}"),
+            Self::TextSearchFile { name } => write!(f, "text search file {name}"),
         }
     }
 }
@@ -118,6 +126,7 @@ impl SoftwareUsed {
             extensions: asked.map(|name| (name.clone(), String::new())).collect(),
             libraries: named.collect(),
             locales: locales.chain([spec.locale_choice().locale()]).map(locale_key).collect(),
+            text_search_files: BTreeSet::new(),
         }
     }
 
@@ -126,6 +135,7 @@ impl SoftwareUsed {
         self.extensions.extend(other.extensions.iter().map(|(name, version)| (name.clone(), version.clone())));
         self.libraries.extend(other.libraries.iter().cloned());
         self.locales.extend(other.locales.iter().cloned());
+        self.text_search_files.extend(other.text_search_files.iter().cloned());
         self
     }
 }
@@ -155,6 +165,10 @@ impl Installation {
         if is_whole(self.libraries.len()) {
             let missing = used.libraries.difference(&self.libraries);
             lacking.extend(missing.map(|name| Lacking::Library { name: name.clone() }));
+        }
+        if is_whole(self.text_search_files.len()) {
+            let missing = used.text_search_files.difference(&self.text_search_files);
+            lacking.extend(missing.map(|name| Lacking::TextSearchFile { name: name.clone() }));
         }
         if is_whole(locales.len()) {
             let missing = used.locales.difference(locales).filter(|name| !is_built_in(name));
@@ -205,6 +219,7 @@ mod tests {
         let installation = Installation {
             extensions: [("hstore".to_string(), "1.8".to_string()), ("postgis".into(), "3.10.0".into())].into(),
             libraries: ["hstore", "postgis-3"].map(String::from).into(),
+            text_search_files: ["english.stop".to_string()].into(),
         };
         let locales = ["C.utf8", "de_DE.utf8"].map(String::from).into();
         SoftwareSeen { postgres: [(15, installation)].into(), locales, ..SoftwareSeen::default() }
@@ -237,6 +252,8 @@ mod tests {
             ..SoftwareUsed::default()
         };
         assert_eq!(lacks(&used), ["library pgaudit", "locale fr_FR.utf8"]);
+        let text_search_files = ["english.stop", "en_us.dict"].map(String::from).into();
+        assert_eq!(lacks(&SoftwareUsed { text_search_files, ..Default::default() }), ["text search file en_us.dict"]);
         // If a host's list of installed software could not be read, no software counts as missing there.
         assert_eq!(SoftwareSeen::default().lacks(15, &used), []);
         assert_eq!(host().lacks(16, &used).len(), 1, "only the locale");

@@ -28,6 +28,7 @@ mod replication_slots;
 mod reserved_connections;
 mod roles_and_databases;
 mod session_memory;
+mod software_used;
 mod statistics;
 mod streaming;
 mod symlinks;

@@ -213,6 +213,7 @@ impl Cluster {
             host: "127.0.0.1".to_string(),
             port: leader.port(),
             round_trip: std::time::Duration::ZERO,
+            is_far: false,
             cert_pem,
             key_pem: Secret::new(key.serialize_pem()),
         }

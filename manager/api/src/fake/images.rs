@@ -42,6 +42,7 @@ impl ImageService for Fake {
             installation: Installation {
                 extensions: extensions.map(|(name, version)| (name.to_string(), version.to_string())).into(),
                 libraries: ["plpgsql".to_string(), "postgis-3".to_string()].into(),
+                ..Installation::default()
             },
             locales: Default::default(),
             collation_libraries: CollationLibraries { libc: Some("glibc 2.36".into()), icu: Some("72".into()) },

@@ -49,7 +49,7 @@ pub struct SpecSchema {
     /// The role that owns the database and logs in with a password.
     #[schema(required = false, default = "app")]
     owner: String,
-    /// The major version of Postgres. By default the newest that enough nodes have. It cannot be changed later.
+    /// The major version of Postgres. By default the newest that enough nodes have. Only `cluster upgrade` changes it later.
     #[schema(required = false)]
     postgres: Option<u16>,
     /// The default locale of the databases, such as `en_US.UTF-8`. By default `C.UTF-8`, or `C` with another encoding than
@@ -60,7 +60,7 @@ pub struct SpecSchema {
     #[schema(required = false)]
     encoding: Option<String>,
     /// `process`: Postgres runs from the host's packages, as the node's `run_as`. `container`: it runs as the cluster's own user, in its
-    /// own root directory. By default `container` with an image, and otherwise `process`.
+    /// own root directory. `vm`: it runs from `image` in a microVM. By default `container` with an image, and otherwise `process`.
     #[schema(required = false, value_type = Option<String>)]
     runtime: Option<pgstead_types::spec::Runtime>,
     /// The name of the image that members run from. If absent, they run from their hosts' packages.
@@ -140,13 +140,13 @@ pub struct SpecSchema {
     /// How often backups are taken and which are kept, by age or count: such as `daily keep 14d, weekly keep 8`.
     #[schema(required = false, default = "daily keep 14d")]
     backups: String,
-    /// How far back point-in-time recovery reaches, in `m`, `h`, `d` or `w`.
+    /// How far back point-in-time recovery reaches, in `min` (or `m`), `h`, `d`, `w`, `mo` or `y`.
     #[schema(required = false, default = "7d")]
     recovery_window: String,
     /// How often to run a test restore: `off`, `daily`, `weekly`, `monthly`, or an interval such as `every 3d`.
     #[schema(required = false, default = "off")]
     drills: String,
-    /// The repository that new standbys get their data from. Without one they copy the leader.
+    /// The repository that new standbys get their data from. Without one they copy the leader or a standby.
     build_from: Option<String>,
     /// How long a node may be lost before its member is replaced on another node, such as `10m`, or `off`. Units are
     /// seconds (`s`, at least 10), minutes, hours or days.

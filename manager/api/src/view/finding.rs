@@ -53,12 +53,20 @@ impl FindingView {
             member: member.as_deref(),
             node: node.as_deref().or(host.map(|host| host.name.as_str())),
         };
+        let is_stranded = finding.code == "node_unreachable"
+            && finding.node.is_some_and(|node| {
+                world.record.clusters_on(node).next().is_some() && !super::status::can_move_members(world, node)
+            });
         Self {
             severity: finding.severity,
             code: finding.code.clone(),
             message: finding.message.clone(),
             title: remedies::title(&finding.code, subjects),
-            remedy: remedies::remedy(&finding.code, subjects),
+            remedy: if is_stranded {
+                Some(remedies::of_stranded_node())
+            } else {
+                remedies::remedy(&finding.code, subjects)
+            },
             since: world.record.notices.since(finding).map(|since| since.to_string()),
             cluster,
             member,

@@ -388,8 +388,8 @@ pub struct ForkArgs {
     /// Fork this snapshot (see `pgstead snapshot list`)
     #[arg(long, value_name = "SNAPSHOT")]
     pub snapshot: Option<SnapshotId>,
-    /// Number of members: 1 to 7. The first is created on the node that has the data, and the others are copied from it
-    /// [default: 1]
+    /// Number of members: 1 to 7. The first is created on the node that has the data. The others start from snapshots of the
+    /// source's standbys if possible, and are otherwise copied from the first [default: 1]
     #[arg(long, value_name = "N")]
     pub members: Option<u8>,
     /// Keep the source's passwords for roles other than the owner. Otherwise only the owner and the roles in the spec

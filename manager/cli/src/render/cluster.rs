@@ -313,6 +313,7 @@ fn state(seen: &MemberObserved) -> String {
         _ if seen.asleep => "asleep".to_string(),
         (MemberState::Down, DataState::Absent) => "no data yet".to_string(),
         (MemberState::Down, DataState::Partial) => "copy incomplete".to_string(),
+        (MemberState::Down, DataState::Lost) if seen.working.is_some() => "being rebuilt".to_string(),
         (MemberState::Down, DataState::Lost) => "data lost".to_string(),
         (_, DataState::Foreign) => "foreign data".to_string(),
         (MemberState::Primary, _) if seen.access == Some(Access::Holding) => "primary, holding clients".to_string(),

@@ -56,3 +56,21 @@ pub(crate) fn member_legend() -> Markup {
     let kinds = [("leader", "leader"), ("sync", "synchronous standby"), ("async", "asynchronous"), ("bad", "lost")];
     html! { ul.legend { @for (class, text) in kinds { li { span class={ "pill " (class) } {} (text) } } } }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn a_leader_that_is_down_on_purpose_is_not_red() {
+        let id = "00000000-0000-0000-0000-000000000001";
+        let member = json!({
+            "id": id, "name": "app-1", "node": { "id": id, "name": "db1" }, "role": "leader", "in_sync_set": false,
+            "condition": "down", "if_lost": pgstead_api::view::Impact::Unknown,
+        });
+        let member: StatusMemberView = serde_json::from_value(member).unwrap();
+        let is_red = |health| member_pill(&member, health, Label::State).0.contains("pill bad");
+        assert_eq!([Health::Deleted, Health::Creating, Health::Healthy].map(is_red), [false, false, true]);
+    }
+}

@@ -40,7 +40,18 @@ pub(crate) fn leader_seen<'a>(
     let name = &member.name;
     let standbys = witnesses(cluster, observed, policy, leader);
     let about = |finding: Finding| finding.on_cluster(cluster.id).on_member(leader).on_node(member.node);
-    let presence = observed.presence(member.node, policy);
+    let presence = match observed.presence(member.node, policy) {
+        // The leader's host may have fallen silent together with the last controller. Its standbys know.
+        Presence::Doubtful { .. } if !observed.nodes.contains_key(&member.node) => {
+            let until = observed.since + policy.first_report;
+            if observed.now >= until {
+                Presence::Silent { since: observed.since }
+            } else {
+                Presence::Doubtful { until }
+            }
+        }
+        presence => presence,
+    };
     if presence != Presence::Fresh {
         memory.cut = None;
     }

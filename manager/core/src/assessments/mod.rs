@@ -17,6 +17,7 @@ pub mod leader_lost;
 pub mod lease;
 pub mod link_status;
 pub mod missing_software;
+pub(crate) mod needed_leader;
 pub mod node_roots;
 pub mod promises;
 pub mod rebuild;

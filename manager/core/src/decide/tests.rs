@@ -12,6 +12,7 @@ use std::time::Duration;
 mod election;
 mod far_standbys;
 mod image_changes;
+mod needed_leader;
 mod planned_operations;
 mod pre_stop;
 mod sessions;

@@ -1,7 +1,8 @@
 //! Opens the next epoch when the leader is lost or unhealthy. Repeated losses delay this.
-//! With `on_leader_crash: restart`, the election prefers the crashed leader.
+//! With `on_leader_crash: restart`, or if no commit is possible without it, the election prefers the crashed leader.
 
 use super::new_epoch;
+use crate::assessments::needed_leader::{Need, need_of};
 use crate::assessments::{health, lease, promises};
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -36,6 +37,11 @@ pub(crate) fn after_loss(
         .map(|(_, member, at)| (*member, *at))
         .collect();
     let mut findings = vec![finding];
+    let need = if cluster.is_confirmed() { need_of(cluster, observed, policy, leader) } else { Need::Spare };
+    if let Some(mut plan) = await_return(cluster, observed, policy, memory, (leader, need), reason) {
+        plan.findings.append(&mut findings);
+        return plan;
+    }
     if earlier.len() >= policy.lost_max {
         let text = format!(
             "{} leaders were lost within {} s; look for a common cause",
@@ -53,7 +59,7 @@ pub(crate) fn after_loss(
         }
     }
     let crashed_before = earlier.iter().filter(|(member, _)| *member == leader).count();
-    let restart = cluster.spec.on_leader_crash == OnLeaderCrash::Restart
+    let restart = (cluster.spec.on_leader_crash == OnLeaderCrash::Restart || need != Need::Spare)
         && reason == EpochReason::PostgresEnded
         && crashed_before < RESTARTS_MAX;
     let preferred = restart.then_some(leader);
@@ -65,6 +71,40 @@ pub(crate) fn after_loss(
     }
     plan.findings.extend(findings);
     plan
+}
+
+/// Keeps a leader that is out of reach, if no other could admit clients before its return.
+fn await_return(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &Memory,
+    (leader, need): (MemberId, Need),
+    reason: EpochReason,
+) -> Option<Plan> {
+    let member = cluster.members.get(&leader).filter(|member| !observed.locked_out.contains(&member.node))?;
+    let since = match reason {
+        EpochReason::NodeLost | EpochReason::NodeSilent => {
+            observed.nodes.get(&member.node).map_or(observed.elected, |seen| seen.reported_at)
+        }
+        EpochReason::CutFromStandbys => memory.cut?,
+        _ => return None,
+    };
+    // If too few members could promise, the finding about their promises says more.
+    lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
+    let text = format!(
+        "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way. Bring it back, or accept \
+         commits on one disk with `pgstead cluster update {} --durability available`",
+        cluster.spec.name,
+        name = member.name
+    );
+    let plan = Plan::wait(Finding::error("leader_needed", text).on_cluster(cluster.id).on_member(leader));
+    let until = since + policy.early_copy_after;
+    match need {
+        Need::Irreplaceable => Some(plan),
+        Need::UntilCopied if observed.now < until => Some(plan.until(until)),
+        Need::UntilCopied | Need::Spare => None,
+    }
 }
 
 /// Whether a leader that is replaced for this reason may still serve clients in the meantime.

@@ -4,6 +4,7 @@
 use super::new_epoch::{begin, hold};
 use super::{fetch_wal, forced_failover};
 use crate::assessments::candidate_ranking::{choice, rank};
+use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
 use crate::assessments::{far_standbys, health, home_regions, lease, missing_software, recovered_record};
 use crate::memory::Memory;
@@ -17,8 +18,8 @@ use std::collections::BTreeSet;
 
 /// A leader that is to lead again after its restart gets this many times `preferred_patience` to promise.
 const RESTART_PATIENCE: u32 = 5;
-/// The same for a leader that restarts to change its sync set before its epoch is confirmed. No client is served either way.
-const UNCONFIRMED_PATIENCE: u32 = 60;
+/// The same for a leader without which no client can be served. It counts from the last time at which that leader was seen to start.
+const NEEDED_PATIENCE: u32 = 60;
 
 fn promises(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Promises {
     let fetching = fetch_wal::under_way(cluster, observed, policy, memory);
@@ -107,11 +108,15 @@ pub(crate) fn plan(
     }
     let since = *memory.electable.get_or_insert(observed.now);
     let late = far_standbys::late_followers(cluster, observed, policy, chosen);
-    let awaited = Awaited { reason, preferred, chosen: chosen.incarnation, late: &late };
+    let starts = preferred.is_some_and(|member| is_starting(cluster, observed, policy, member));
+    let started = memory.starts.note(starts, observed.now);
+    let awaited = Awaited { reason, preferred, chosen: chosen.incarnation, late: &late, started };
     if let Some(until) = worth_waiting(cluster, observed, policy, &promises, &awaited, since) {
-        let restarting = cluster.configs.last().map(|config| config.leader).filter(|leader| {
-            reason == EpochReason::SyncSetChange && preferred == Some(leader.member) && !promises.contains_key(leader)
-        });
+        let restarting = cluster
+            .configs
+            .last()
+            .map(|config| config.leader)
+            .filter(|leader| preferred == Some(leader.member) && !promises.contains_key(leader));
         let text = match restarting.and_then(|leader| cluster.members.get(&leader.member)) {
             Some(leader) => {
                 format!("enough members have promised; waiting for {} to restart and lead again", leader.name)
@@ -173,6 +178,8 @@ struct Awaited<'a> {
     chosen: Incarnation,
     /// The members that join the new sync set without their promise.
     late: &'a BTreeSet<Incarnation>,
+    /// When the preferred member was last seen to start.
+    started: Tick,
 }
 
 /// How long to wait for more promises than necessary: the preferred leader's, or those of running standbys, which enlarge the new sync set.
@@ -186,7 +193,7 @@ fn worth_waiting(
     about: &Awaited<'_>,
     since: Tick,
 ) -> Option<Tick> {
-    let Awaited { reason, preferred, chosen, late } = *about;
+    let Awaited { reason, preferred, chosen, late, started } = *about;
     let suspect = cluster.configs.last().map(|config| config.leader.member);
     // Only an asynchronous leader may have left commits on an extra standby alone.
     let matters = |one: &Incarnation| !cluster.is_extra(one.member) || lease::asynchronous_config(cluster).is_some();
@@ -224,10 +231,17 @@ fn worth_waiting(
         _ => None,
     });
     let is_restarting = preferred == suspect && reachable.iter().any(is_preferred);
-    let until = if is_restarting && reason == EpochReason::SyncSetChange && cluster.configs.len() > 1 {
-        // The diverged member that is to leave the set could be elected instead. The leader would then have diverged in its turn, and two
-        // members that restart slowly would replace each other forever.
-        since + policy.preferred_patience * UNCONFIRMED_PATIENCE
+    // Another member could be elected instead, but not confirmed. The leader would then have diverged, and two members that restart
+    // slowly would replace each other forever.
+    let is_unconfirmed = reason == EpochReason::SyncSetChange && cluster.configs.len() > 1;
+    let needed = suspect.filter(|leader| {
+        is_restarting && (is_unconfirmed || need_of(cluster, observed, policy, *leader) != Need::Spare)
+    });
+    let until = if needed.is_some_and(|leader| is_starting(cluster, observed, policy, leader)) {
+        since + policy.recovery_patience
+    } else if needed.is_some_and(|leader| is_unconfirmed || health::is_healthy(cluster, observed, policy, leader)) {
+        // Between the steps of a long start, the member does not count as starting.
+        started.max(since) + policy.preferred_patience * NEEDED_PATIENCE
     } else if is_restarting && matches!(reason, EpochReason::Restart | EpochReason::Woken) {
         // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE
@@ -240,7 +254,7 @@ fn worth_waiting(
     } else {
         return None;
     };
-    (observed.now < until).then_some(until)
+    (observed.now < until.min(since + policy.recovery_patience)).then_some(until)
 }
 
 /// The members that can join the new sync set only after a rebuild: their data is gone or unusable, or the chosen leader has removed WAL

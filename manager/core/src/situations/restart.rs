@@ -3,7 +3,7 @@
 
 use super::{new_epoch, settings};
 use crate::assessments::streaming::streams;
-use crate::assessments::{missing_software, slots, zone_survival};
+use crate::assessments::{missing_software, needed_leader, slots, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -22,7 +22,15 @@ pub(crate) fn plan(
     primary: &PrimarySeen,
 ) -> Plan {
     let began = memory.phase_began(cluster, observed.now);
-    let deadline = began + policy.restart_deadline;
+    let recovers = restart.current.is_some_and(|member| {
+        // An image that hangs at its start is taken back. A clean stop leaves little to recover.
+        cluster.previous_environment().is_none() && needed_leader::is_starting(cluster, observed, policy, member)
+    });
+    let started = memory.starts.note(recovers, observed.now);
+    let deadline = match recovers {
+        true => began + policy.recovery_patience,
+        false => started.max(began) + policy.restart_deadline,
+    };
     let late = observed.now >= deadline;
     if let Some(current) = restart.current {
         let Some(member) = cluster.members.get(&current) else {

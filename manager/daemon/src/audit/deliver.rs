@@ -22,10 +22,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 pub(super) async fn run(consensus: &Consensus<TokioRuntime>, peers: &Peers, outbox: &Arc<Outbox>) {
     loop {
+        let next_count = outbox.add_counts(pgstead_types::Tick::now());
         let events = outbox.oldest(BATCH_MAX);
         let count = events.len();
         if count == 0 {
-            outbox.added.notified().await;
+            let _due = tokio::time::timeout(next_count.unwrap_or(Duration::MAX), outbox.added.notified()).await;
             continue;
         }
         if let Err(why) = deliver(consensus, peers, events).await {

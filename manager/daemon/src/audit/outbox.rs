@@ -2,14 +2,17 @@
 
 use crate::host::files::{ensure_dir, read_json, write_json};
 use pgstead_types::Tick;
-use pgstead_types::access::audit::{DeferredEvent, QUIET_MS};
+use pgstead_types::access::audit::{DeferredEvent, QUIET_MS, REQUEST_REFUSED};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 use tokio::sync::Notify;
 
 /// Further events are dropped and counted. The file is rewritten for each event, and has about 1.5 MB at this length.
 const WAITING_MAX: usize = 5000;
+/// One token's refusals get an event for this many routes in a minute, for each cluster. Further ones are counted with the last.
+const ROUTES_MAX: usize = 10;
 
 pub(super) struct Outbox {
     path: PathBuf,
@@ -24,8 +27,32 @@ pub(super) struct Outbox {
 struct State {
     waiting: VecDeque<DeferredEvent>,
     /// The events of the last minute, delivered or not.
-    recent: VecDeque<(Tick, DeferredEvent)>,
+    recent: VecDeque<Recent>,
     dropped: u64,
+}
+
+struct Recent {
+    at: Tick,
+    event: DeferredEvent,
+    /// The later refusals that got no event of their own.
+    more: u64,
+}
+
+impl State {
+    /// Forgets the events that are a minute old. One that was followed by more refusals leaves an event with their number.
+    fn expire(&mut self, now: Tick) {
+        while let Some(old) = self.recent.pop_front_if(|old| now.since(old.at).as_millis() >= u128::from(QUIET_MS)) {
+            if old.more > 0 && self.waiting.len() < WAITING_MAX {
+                let message = format!(
+                    "{} was refused again; further refusals in that minute: {}",
+                    old.event.request_line(),
+                    old.more
+                );
+                let at = old.event.at.plus(Duration::from_millis(QUIET_MS));
+                self.waiting.push_back(DeferredEvent { at, message, ..old.event });
+            }
+        }
+    }
 }
 
 impl Outbox {
@@ -45,19 +72,26 @@ impl Outbox {
     /// Adds an event in memory. Returns false if it repeats a recent event, or if there is no room.
     pub(super) fn add(&self, event: DeferredEvent, now: Tick) -> bool {
         let mut state = self.state();
-        state.recent.retain(|(at, _)| now.since(*at).as_millis() < u128::from(QUIET_MS));
+        state.expire(now);
         // The password may have changed since the last read, and the new one needs its own mark.
         let says_it = |held: &DeferredEvent| {
             (event.exposes.is_none() || event.exposes == held.exposes)
                 && event.repeats(held.at, &held.kind, &held.message, held.cluster, &held.by)
         };
-        if state.recent.iter().any(|(_, held)| says_it(held)) {
+        let mut alike: Vec<&mut Recent> = state.recent.iter_mut().filter(|held| says_it(&held.event)).collect();
+        if event.kind == REQUEST_REFUSED {
+            let of_route = alike.iter().position(|held| held.event.request_line() == event.request_line());
+            if let Some(place) = of_route.or((alike.len() >= ROUTES_MAX).then(|| alike.len() - 1)) {
+                alike[place].more += 1;
+                return false;
+            }
+        } else if !alike.is_empty() {
             return false;
         }
         if state.recent.len() >= WAITING_MAX {
             state.recent.pop_front();
         }
-        state.recent.push_back((now, event.clone()));
+        state.recent.push_back(Recent { at: now, event: event.clone(), more: 0 });
         if state.waiting.len() >= WAITING_MAX {
             state.dropped += 1;
             tracing::warn!(token = %event.by.name, "too many events wait for a quorum, so this one is only logged: {}", event.message);
@@ -66,6 +100,13 @@ impl Outbox {
         state.waiting.push_back(event);
         self.added.notify_one();
         true
+    }
+
+    /// Adds the counts of refusals that are due. Returns the time after which it must be called again, if at all.
+    pub(super) fn add_counts(&self, now: Tick) -> Option<Duration> {
+        let mut state = self.state();
+        state.expire(now);
+        state.recent.front().map(|oldest| (oldest.at + Duration::from_millis(QUIET_MS)).since(now))
     }
 
     pub(super) fn oldest(&self, count: usize) -> Vec<DeferredEvent> {
@@ -122,6 +163,26 @@ mod tests {
         assert_eq!(waiting.iter().map(|event| event.at.0).collect::<Vec<_>>(), [59_000, 60_000]);
         std::fs::write(&path, "[{").unwrap();
         assert_eq!(Outbox::open(path).counts(), (0, 0), "a damaged file does not stop the daemon");
+    }
+
+    #[test]
+    fn refusals_are_merged_by_their_route_and_counted() {
+        let dir = tempfile::tempdir().unwrap();
+        let outbox = Outbox::open(dir.path().join("waiting.json"));
+        let by = Requester { name: "ci".into(), token: None, address: None, request_id: String::new() };
+        let read = DeferredEvent::password_read(WallTime(0), ClusterId::from_u128(1), "app", by);
+        let refuse = |line: &str| {
+            let (kind, message) = (REQUEST_REFUSED.to_string(), format!("{line} was refused: it needs an owner"));
+            outbox.add(DeferredEvent { kind, message, ..read.clone() }, Tick::default())
+        };
+        assert_eq!(["GET /logs", "DELETE /cart", "GET /logs", "GET /logs"].map(refuse), [true, true, false, false]);
+        assert_eq!((0..50).filter(|number| refuse(&format!("GET /{number}"))).count(), ROUTES_MAX - 2);
+        outbox.remove_oldest(ROUTES_MAX);
+        assert_eq!(outbox.add_counts(Tick::from_millis(1000)), Some(Duration::from_secs(59)));
+        assert_eq!(outbox.add_counts(Tick::from_millis(QUIET_MS)), None);
+        let counts = Vec::from_iter(outbox.oldest(9).into_iter().map(|event| event.message));
+        assert_eq!(counts[0], "GET /logs was refused again; further refusals in that minute: 2");
+        assert!(counts.len() == 2 && counts[1].ends_with(": 42"), "{counts:?}");
     }
 
     #[test]

@@ -53,6 +53,12 @@ pub fn read(files: Files<'_>, share: &Path, library: &Path) -> Installation {
     Installation {
         extensions: files.list(&directory).iter().filter_map(extension).take(NAMES_MAX).collect(),
         libraries: libraries.map(|file| library_key(&file)).take(NAMES_MAX).collect(),
+        text_search_files: files
+            .list(&share.join("tsearch_data"))
+            .into_iter()
+            .filter(|it| is_plain(it))
+            .take(NAMES_MAX)
+            .collect(),
     }
 }
 

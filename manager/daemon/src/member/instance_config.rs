@@ -133,6 +133,7 @@ pub fn upstream(
         host: node.host.clone(),
         port: cluster.ports.postgres,
         round_trip,
+        is_far: !is_near,
         cert_pem: pair.cert_pem,
         key_pem: pair.key_pem,
     })

@@ -34,6 +34,10 @@ use tokio::task::JoinHandle;
 
 /// How often a member is probed while it is changing state. The interval is short compared with a failover, and long compared with a probe.
 const BUSY_PROBE: Duration = Duration::from_millis(20);
+/// From this much silence on, a stream between regions is probed every `SILENT_PROBE`. The probe must raise the receiver's timeout before
+/// that ends, and must report the break in its place.
+const FAR_SILENCE: Duration = Duration::from_secs(1);
+const SILENT_PROBE: Duration = Duration::from_millis(50);
 /// How often the volume and the data of a sleeping member are checked. A wake does not wait for this.
 const ASLEEP_PROBE: Duration = Duration::from_secs(5);
 /// How often a leader is probed just after its promotion.
@@ -560,8 +564,13 @@ impl MemberTask {
                 self.backoff.succeeded(step);
             }
             Err(error) => {
+                let has_begun = !matches!(error, execute::ExecuteError::NoSource(_));
                 let error = chain(&error);
                 tracing::warn!(cluster = %cluster.spec.name, member = %self.member, epoch = %cluster.epoch, action = %step, attempt, %error, "failed");
+                if !has_begun {
+                    self.backoff.put_off(step, error, Tick::now());
+                    return self.observer.forget_probe();
+                }
                 self.backoff.failed(step, error, Tick::now());
                 // The file system may have become read-only after an I/O error. With Postgres down, opening the volume again remounts it.
                 if down {
@@ -591,7 +600,17 @@ impl MemberTask {
         let is_idle = cluster.is_held_by_upgrade()
             && cluster.head().is_some()
             && self.reports.get(self.member).is_some_and(|seen| cluster.seal.is_some() || seen.as_standby().is_none());
-        if busy && !is_idle { BUSY_PROBE } else { self.context.config.timing.probe() }
+        let usual = if busy && !is_idle { BUSY_PROBE } else { self.context.config.timing.probe() };
+        self.far_silence(cluster)
+            .map_or(usual, |silent| usual.min(FAR_SILENCE.saturating_sub(silent).max(SILENT_PROBE)))
+    }
+
+    /// How long this standby had heard nothing from its upstream at the last probe. `None` unless that is in another region.
+    fn far_silence(&self, cluster: &ClusterRecord) -> Option<Duration> {
+        let (source, silent) = self.observer.stream()?;
+        let record = self.context.consensus.record();
+        let region = |member| Some(&record.nodes.get(&cluster.held(member)?.node)?.region);
+        (region(self.member)? != region(source)?).then_some(silent)
     }
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 /// How often a copying node renews its request.
 pub const RENEW_EVERY: Duration = Duration::from_secs(5);
-/// How long a request holds. Several renewals may be lost before a long copy is ended.
-const HOLDS_FOR: Duration = Duration::from_secs(30);
+/// How long a request holds. It outlasts the 30 s for which a copy waits for its line.
+const HOLDS_FOR: Duration = Duration::from_secs(45);
 
 /// The source, the epoch and the copier.
 type Request = (MemberId, Epoch, Incarnation);

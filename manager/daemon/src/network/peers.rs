@@ -56,6 +56,8 @@ pub enum Lane {
     Wal,
     /// The pings that measure a line.
     Ping,
+    /// The pings that show whether a line carries full packets.
+    LargePing,
 }
 
 /// The host and port of a node's daemon.

@@ -82,7 +82,13 @@ fn the_spec_file_page_has_every_key() {
     let changeable = keys::<SpecChange>(&[]);
     let fixed = keys::<ClusterSpec>(&[]).into_iter().filter(|key| !changeable.contains(key));
     let fixed: Vec<String> = fixed.map(|key| format!("`{key}`")).collect();
-    page.set_block("fixed keys", &[format!("These keys cannot be changed later: {}.", fixed.join(", "))]);
+    page.set_block(
+        "fixed keys",
+        &[format!(
+            "`cluster update` cannot change these keys: {}. `cluster upgrade` changes `postgres`.",
+            fixed.join(", ")
+        )],
+    );
     page.assert_current();
 }
 

@@ -1,12 +1,14 @@
 //! The facts that the keepers of shared addresses exchange with the rest of the gateway.
 
+use super::fitness::{Subnet, Surroundings};
 use pgstead_types::ClusterId;
 use pgstead_types::network::addresses::AddressesSeen;
+use pgstead_types::network::lines::Lines;
 use pgstead_types::routes::network::RouteNetwork;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd, RawFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -81,6 +83,17 @@ impl Board {
         if !daemon.is_connected {
             daemon.leaders_found.insert(cluster, is_found);
         }
+    }
+
+    /// Whether this gateway is cut off from the deployment, so that it must not attract clients.
+    pub fn is_isolated(&self, network: &RouteNetwork) -> bool {
+        self.surroundings(network, None).isolation().is_some()
+    }
+
+    pub(super) fn surroundings<'a>(&self, network: &'a RouteNetwork, subnet: Option<Subnet>) -> Surroundings<'a> {
+        static UNKNOWN: LazyLock<Lines> = LazyLock::new(Lines::default);
+        let lines = if self.has_daemon() { &network.lines } else { &*UNKNOWN };
+        Surroundings { network, lines, subnet, has_dead_routes: self.has_dead_routes() }
     }
 
     /// Without the daemon, the lines in the routes are out of date.

@@ -13,6 +13,8 @@ use std::time::Duration;
 const CUT_OFF_PATIENCE: Duration = Duration::from_secs(2);
 /// Every return of an anycast address moves sessions too, so a node must first stay healthy for this long.
 const RECOVERY: Duration = Duration::from_secs(10);
+/// After a line has healed, the news of the other gateways arrives within this time.
+const NEWS_TIME: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 pub enum Unfit {
@@ -64,6 +66,8 @@ pub struct Surroundings<'a> {
     pub lines: &'a Lines,
     /// Set for a floating address.
     pub subnet: Option<Subnet>,
+    /// Whether the daemon is down, and its last routes have led clients to no leader.
+    pub has_dead_routes: bool,
 }
 
 impl Surroundings<'_> {
@@ -105,7 +109,15 @@ impl Surroundings<'_> {
         if self.network.own_node().is_some_and(|own| own.is_draining) && self.has_alternative() {
             return Some(Unfit::Drained);
         }
-        (self.lines.misses_most_voters && !self.reaches_a_leader()).then_some(Unfit::CutOff)
+        self.isolation()
+    }
+
+    /// The reason why clients are better off on other nodes, whether they come by an address or by a name.
+    pub fn isolation(&self) -> Option<Unfit> {
+        if self.lines.misses_most_voters && !self.reaches_a_leader() {
+            return Some(Unfit::CutOff);
+        }
+        (self.has_dead_routes && self.has_alternative()).then_some(Unfit::DeadRoutes)
     }
 
     /// A leader that is cut off from all its standbys does not count. The other side replaces it, and these routes never say so.
@@ -128,6 +140,8 @@ impl Surroundings<'_> {
 pub struct Health {
     cut_off_since: Option<Tick>,
     unfit_at: Option<Tick>,
+    /// When the gateway was last unfit because it was cut off.
+    cut_off_at: Option<Tick>,
 }
 
 impl Health {
@@ -139,11 +153,17 @@ impl Health {
         match trouble.filter(|_| !is_brief) {
             Some(why) => {
                 self.unfit_at = Some(now);
+                self.cut_off_at = (why == Unfit::CutOff).then_some(now);
                 Fitness::Unfit(why)
             }
             None if is_recovering => Fitness::Recovering,
             None => Fitness::Fit,
         }
+    }
+
+    /// False just after a cut, while the other gateways still count as unhealthy only because they were out of reach.
+    pub fn knows_others(&self, now: Tick) -> bool {
+        self.cut_off_at.is_none_or(|at| now.since(at) >= NEWS_TIME)
     }
 
     /// The address has expired although this gateway held it, so the gateway has hung.

@@ -5,12 +5,11 @@
 use super::arp::Arp;
 use super::board::Board;
 use super::election::{Election, Own, RANK_MAX};
-use super::fitness::{Fitness, Health, Subnet, Surroundings, Unfit};
+use super::fitness::{Fitness, Health, Subnet, Unfit};
 use super::frames::{Mac, Word};
 use super::kernel::{Assigned, Kernel, LOOPBACK};
 use pgstead_types::Tick;
 use pgstead_types::network::addresses::{AddressKind, AddressState};
-use pgstead_types::network::lines::Lines;
 use pgstead_types::routes::network::RouteNetwork;
 use rustix::thread::CapabilitySet;
 use std::io;
@@ -216,15 +215,10 @@ impl Keeper {
 
     /// Returns the gateway's fitness, and its rank among the nodes that could hold the address.
     fn judge(&mut self, situation: &Situation<'_>, subnet: Option<Subnet>, device: Option<Unfit>) -> (Fitness, usize) {
-        let (network, unknown) = (situation.network, Lines::default());
-        let lines = if situation.board.has_daemon() { &network.lines } else { &unknown };
-        let around = Surroundings { network, lines, subnet };
-        let trouble = device
-            .or((!situation.can_listen).then_some(Unfit::NotListening))
-            .or(around.trouble())
-            .or((situation.board.has_dead_routes() && around.has_alternative()).then_some(Unfit::DeadRoutes));
-        let fitness = match self.health.judge(trouble, Tick::now()) {
-            Fitness::Recovering if !around.has_alternative() => Fitness::Fit,
+        let (around, now) = (situation.board.surroundings(situation.network, subnet), Tick::now());
+        let trouble = device.or((!situation.can_listen).then_some(Unfit::NotListening)).or(around.trouble());
+        let fitness = match self.health.judge(trouble, now) {
+            Fitness::Recovering if !around.has_alternative() && self.health.knows_others(now) => Fitness::Fit,
             fitness => fitness,
         };
         (fitness, around.rank(self.address))

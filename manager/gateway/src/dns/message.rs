@@ -31,6 +31,8 @@ pub struct Zone<'a> {
     pub hosts: &'a Hosts,
     /// The revision of the routes, which is the zone's serial.
     pub revision: u64,
+    /// A node that is cut off takes all others for dead, and would name only itself.
+    pub is_isolated: bool,
 }
 
 /// `None` for a message that must get no answer.
@@ -80,6 +82,9 @@ fn answer(question: &Query, zone: &Zone<'_>, response: &mut Message) -> Response
     let is_ours = apex.to_ascii().trim_end_matches('.').eq_ignore_ascii_case(domain);
     if !is_ours || question.query_class() != DNSClass::IN || matches!(kind, RecordType::AXFR | RecordType::IXFR) {
         return ResponseCode::Refused;
+    }
+    if zone.is_isolated {
+        return ResponseCode::ServFail;
     }
     let labels = name.iter().count();
     let is_apex = labels == apex.iter().count();

@@ -4,6 +4,7 @@
 
 use super::hosts::{Hosts, keep_resolved};
 use super::transport::{Source, serve_tcp, serve_udp};
+use crate::addresses::Board;
 use crate::processes::Stage;
 use crate::routing_table::RouteTable;
 use pgstead_types::network::dns::DnsSeen;
@@ -26,6 +27,7 @@ const NAMED_MAX: usize = 8;
 
 pub struct DnsServer {
     routes: watch::Receiver<Arc<RouteTable>>,
+    board: Arc<Board>,
     sockets: Mutex<Option<Arc<Sockets>>>,
     seen: watch::Sender<Option<DnsSeen>>,
 }
@@ -42,8 +44,8 @@ fn handover_names(listen: SocketAddr) -> [String; 2] {
 }
 
 impl DnsServer {
-    pub fn new(routes: watch::Receiver<Arc<RouteTable>>) -> Self {
-        Self { routes, sockets: Mutex::default(), seen: watch::Sender::default() }
+    pub fn new(routes: watch::Receiver<Arc<RouteTable>>, board: Arc<Board>) -> Self {
+        Self { routes, board, sockets: Mutex::default(), seen: watch::Sender::default() }
     }
 
     /// `None` while this process is not meant to serve DNS.
@@ -98,7 +100,7 @@ impl DnsServer {
         let sockets = self.ensure_bound(listen).await;
         tracing::info!(%listen, "answers DNS queries");
         let hosts = watch::Sender::new(Hosts::default());
-        let source = Source { routes: self.routes.clone(), hosts: hosts.subscribe() };
+        let source = Source { routes: self.routes.clone(), hosts: hosts.subscribe(), board: self.board.clone() };
         let answering = async {
             let (table, mut hosts) = (self.routes.borrow().clone(), hosts.subscribe());
             let looked_up = async { hosts.wait_for(|hosts| hosts.has_all_of(&table)).await.is_ok() };

@@ -2,6 +2,7 @@
 
 use super::hosts::Hosts;
 use super::message::{PAYLOAD_MAX, Transport, Zone, respond};
+use crate::addresses::Board;
 use crate::routing_table::RouteTable;
 use pgstead_types::Tick;
 use std::collections::VecDeque;
@@ -34,12 +35,18 @@ const ERROR_PAUSE: Duration = Duration::from_millis(100);
 pub struct Source {
     pub routes: watch::Receiver<Arc<RouteTable>>,
     pub hosts: watch::Receiver<Hosts>,
+    pub board: Arc<Board>,
 }
 
 impl Source {
     fn respond(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let (table, hosts) = (self.routes.borrow().clone(), self.hosts.borrow());
-        respond(query, transport, &Zone { network: &table.network, hosts: &hosts, revision: table.revision })
+        let (network, revision) = (&*table.network, table.revision);
+        respond(
+            query,
+            transport,
+            &Zone { network, hosts: &hosts, revision, is_isolated: self.board.is_isolated(network) },
+        )
     }
 }
 

@@ -43,7 +43,7 @@ impl Succession {
             listeners.open(Default::default());
         }
         Self {
-            dns: DnsServer::new(shared.routes.subscribe()),
+            dns: DnsServer::new(shared.routes.subscribe(), shared.addresses.clone()),
             shared,
             state_dir: Arc::new(state_dir),
             listeners: Mutex::new(listeners),

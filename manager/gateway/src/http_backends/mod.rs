@@ -1,5 +1,6 @@
 //! Connections to the HTTP servers of users' applications, and the limits that all replays of a gateway share.
-//! A request goes to a second server only if no byte of it has reached the first.
+//! A request goes to a second server only if no byte of it has reached the first, or if it is idempotent and a reused connection has
+//! ended without an answer (RFC 9112, 9.3.1).
 
 mod body;
 
@@ -9,7 +10,7 @@ use crate::connections::sockets::{MEMBER, ensure_alive_checked};
 use crate::replicas::Breaker;
 use crate::routing_table::RouteTable;
 use http::{Request, Response};
-use hyper::body::Incoming;
+use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::{self, SendRequest};
 use hyper_util::rt::TokioIo;
 use pgstead_types::Tick;
@@ -27,6 +28,8 @@ const CLIENTS_MAX: usize = 2000;
 const KEPT_BYTES_MAX: usize = 64 << 20;
 /// Open connections per server. They save a far request one round trip.
 const IDLE_MAX: usize = 32;
+/// Servers close idle connections after as little as 2 s. A request that crosses that close would be lost.
+const IDLE_TIME_MAX: Duration = Duration::from_millis(1500);
 /// The last server that is left gets this long to accept a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
@@ -39,11 +42,36 @@ pub struct HttpBackends {
 
 #[derive(Default)]
 struct Server {
-    idle: Vec<SendRequest<Outgoing>>,
+    /// With the time of each one's last answer, oldest first.
+    idle: Vec<(SendRequest<Outgoing>, Tick)>,
     breaker: Breaker,
     has_trials: bool,
     /// The number of requests that it got, by which equal servers take turns.
     turns: u64,
+}
+
+impl Server {
+    fn drop_stale(&mut self) {
+        let now = Tick::now();
+        self.idle.retain(|(idle, since)| !idle.is_closed() && now.since(*since) < IDLE_TIME_MAX);
+    }
+
+    fn take_idle(&mut self) -> Option<SendRequest<Outgoing>> {
+        self.drop_stale();
+        self.idle.pop().map(|(idle, _)| idle)
+    }
+}
+
+/// `None` unless the request is idempotent, and its whole body is at hand.
+fn copy_to_repeat(request: &Request<Outgoing>) -> Option<Request<Outgoing>> {
+    let Outgoing { read, rest } = request.body();
+    if !request.method().is_idempotent() || rest.as_ref().is_some_and(|rest| !rest.is_end_stream()) {
+        return None;
+    }
+    let mut copy = Request::new(full(read.clone()));
+    (*copy.method_mut(), *copy.uri_mut()) = (request.method().clone(), request.uri().clone());
+    (*copy.version_mut(), *copy.headers_mut()) = (request.version(), request.headers().clone());
+    Some(copy)
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -71,19 +99,24 @@ impl HttpBackends {
         for (place, address) in order.iter().copied().enumerate() {
             let mut is_new = false;
             while !is_new {
-                let idle = self.with_server(address, |server| server.idle.pop());
+                let idle = self.with_server(address, Server::take_idle);
                 is_new = idle.is_none();
                 let sender = match idle {
                     Some(idle) => Some(idle),
                     None => self.connect(address, place + 1 == order.len()).await,
                 };
                 let Some(mut sender) = sender else { break };
+                let again = if is_new { None } else { copy_to_repeat(&request) };
                 match sender.try_send_request(request).await {
                     Ok(response) => {
                         tokio::spawn(self.clone().keep(address, sender));
                         return Ok((address, response));
                     }
-                    Err(mut failed) => request = failed.take_message().ok_or(SendError::Unanswered(address))?,
+                    Err(mut failed) => {
+                        // What has ended this connection has probably ended the other idle ones too.
+                        self.with_server(address, |server| server.idle.clear());
+                        request = failed.take_message().or(again).ok_or(SendError::Unanswered(address))?;
+                    }
                 }
             }
         }
@@ -124,7 +157,10 @@ impl HttpBackends {
                 server.breaker.on_answer(began, Tick::now());
                 false
             }
-            Err(_) => server.breaker.on_fault(began, Tick::now()) && !std::mem::replace(&mut server.has_trials, true),
+            Err(_) => {
+                server.idle.clear();
+                server.breaker.on_fault(began, Tick::now()) && !std::mem::replace(&mut server.has_trials, true)
+            }
         });
         if starts_trials {
             tracing::warn!(%address, "an HTTP backend does not answer, and comes last until it does");
@@ -140,9 +176,9 @@ impl HttpBackends {
         if sender.ready().await.is_ok()
             && let Some(server) = self.lock().get_mut(&address)
         {
-            server.idle.retain(|idle| !idle.is_closed());
+            server.drop_stale();
             if server.idle.len() < IDLE_MAX {
-                server.idle.push(sender);
+                server.idle.push((sender, Tick::now()));
             }
         }
     }

@@ -251,3 +251,34 @@ async fn a_busy_connection_leaves_a_replaced_gateway_after_its_next_answer() {
     assert!(soon("the connection ends", stream.read_u8()).await.is_err());
     assert!(web.ask("GET /", "", "").await.0.starts_with("HTTP/1.1 200"));
 }
+
+/// The backend ends each connection when a second request arrives on it, like a server whose idle timeout crosses that request.
+#[tokio::test]
+async fn only_an_idempotent_request_is_repeated_when_a_reused_connection_ends() {
+    let (mut web, listener) = (Web::start().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    web.set_backend("us", listener.local_addr().unwrap().port()).await;
+    let ended = Arc::new(Mutex::new(0));
+    let counted = ended.clone();
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            let counted = counted.clone();
+            tokio::spawn(async move {
+                let mut request = [0; 4096];
+                assert!(stream.read(&mut request).await.unwrap() > 0);
+                stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+                let is_reused = stream.read(&mut request).await.is_ok_and(|bytes| bytes > 0);
+                *counted.lock().unwrap() += usize::from(is_reused);
+            });
+        }
+    });
+    for (start, status) in [("GET /", "200"), ("POST /", "502")] {
+        let before = *ended.lock().unwrap();
+        let meets_the_end = async || {
+            let answer = ask(web.port, start, "content-length: 0\r\n", "").await;
+            let has_met = *ended.lock().unwrap() > before;
+            assert!(answer.starts_with(&format!("HTTP/1.1 {}", if has_met { status } else { "200" })), "{answer}");
+            has_met
+        };
+        eventually("a request goes over a reused connection", meets_the_end).await;
+    }
+}

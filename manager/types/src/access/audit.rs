@@ -60,6 +60,11 @@ impl DeferredEvent {
         Self { at, kind: PASSWORD_EXPOSED.into(), message, cluster: Some(cluster), by, exposes: Some(mark) }
     }
 
+    /// The method and the path of a refused request.
+    pub fn request_line(&self) -> &str {
+        self.message.split_once(" was refused").map_or("", |(line, _)| line)
+    }
+
     /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.
     pub fn repeats(&self, at: WallTime, kind: &str, message: &str, cluster: Option<ClusterId>, by: &Requester) -> bool {
         let is_alike = kind == self.kind && cluster == self.cluster && by.token == self.by.token;

@@ -53,6 +53,12 @@ pub struct LineSeen {
     pub loss_percent: u8,
     /// How often the line went down in the last five minutes.
     pub outages: u8,
+    /// Whether small messages are answered, and large ones are not.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drops_large_packets: bool,
+    /// Whether the line has been measured for a minute, and a good share of its pings were lost.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lossy: bool,
 }
 
 /// The lines that a node has measured, or has heard of from its peers: by the host that dials, then by the host that answers.

@@ -175,7 +175,7 @@ pub struct ClusterSpec {
     /// The interval of automatic restore drills: `off`, or for example `weekly`.
     #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
     pub drills: DrillSchedule,
-    /// The repository that new standbys get their data from. Without one they copy the leader.
+    /// The repository that new standbys get their data from. Without one they copy the leader or a standby.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub build_from: Option<String>,
     /// The time after which a member on an unreachable node is replaced by a new member on another node: `10m`, or `off`.

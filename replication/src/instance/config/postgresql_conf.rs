@@ -88,7 +88,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
         set("wal_retrieve_retry_interval", if source.is_some() { "500ms" } else { "50ms" });
         // A WAL receiver requests a keepalive after half of this timeout, and disconnects after all of it. A shorter timeout would break
         // streams at every disk stall. A longer one would make a dead network look like a live stream.
-        let timeout_ms = follow.and_then(|follow| follow.receiver_timeout_ms).unwrap_or(SILENCE_MS_DEFAULT);
+        let timeout_ms = follow.map_or(SILENCE_MS_DEFAULT, |it| it.raised_timeout_ms.unwrap_or(it.usual_timeout_ms()));
         set("wal_receiver_timeout", &format!("{timeout_ms}ms"));
         set("wal_receiver_status_interval", "1s");
     }

@@ -18,9 +18,9 @@ use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{Lsn, Timeline};
 use std::time::Duration;
 
-/// The time limit for `pg_basebackup`. It is practically unlimited, because the duration depends on the size of the data. The caller
-/// cancels a copy by dropping the future.
-const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
+/// The time limit for `pg_basebackup` and `pg_rewind`. It is practically unlimited, because the duration depends on the data and the line.
+/// The caller cancels the work by dropping the future.
+pub(super) const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The methods of compression, in the order of preference. At level 1, zstd compresses a few hundred MB per second on one core.
 const COMPRESSION_METHODS: [&str; 2] = ["zstd", "gzip"];

@@ -1,5 +1,6 @@
 //! Rewinds a diverged data directory to the leader's history with `pg_rewind`.
 
+use super::basebackup::COPY_TIME_MAX;
 use super::progress::percent_in;
 use crate::guard::StopMode;
 use crate::instance::config::postgresql_conf::conf_path;
@@ -19,8 +20,6 @@ use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// A rewind normally copies little. If it takes this long, rebuilding the member is the better way.
-const REWIND_TIME_MAX: Duration = Duration::from_secs(1800);
 /// The time limit for the checkpoint on the leader, and for crash recovery before the rewind.
 const SOURCE_TIME_MAX: Duration = Duration::from_secs(300);
 
@@ -114,7 +113,7 @@ impl Instance {
             }
         };
         let run = config.programs().command(Program::PgRewind, args);
-        let rewound = run.on_line(&on_line).deadline(REWIND_TIME_MAX).output().await;
+        let rewound = run.on_line(&on_line).deadline(COPY_TIME_MAX).output().await;
         remove_upstream_certificates(&self.config(), None)?;
         let output = rewound?;
         let none = said_none.into_inner() || output.stdout.contains("no rewind required");

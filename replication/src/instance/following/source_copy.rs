@@ -6,6 +6,7 @@ use crate::instance::copy::foreign_copy::adopt_foreign_copy;
 use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
+use crate::instance::handle::upstream_source::{COPY_PATIENCE, line_words};
 use crate::instance::wal::wal_directory::finish_wal_link;
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::report::{DataIdentity, DataSeen};
@@ -25,7 +26,7 @@ impl Instance {
         kill_leftover_programs(&config).await?;
         mark_partial(&config, "copy").await?;
         create_data_directory(&config).await?;
-        let conninfo = format!("{} application_name=pgstead_copy", login.write(&config)?);
+        let conninfo = format!("{} {} application_name=pgstead_copy", login.write(&config)?, line_words(COPY_PATIENCE));
         pg_basebackup(&config, &conninfo, &login.server.slot, None, progress).await?;
         finish_wal_link(&config).await?;
         adopt_foreign_copy(&config).await?;

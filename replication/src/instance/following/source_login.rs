@@ -78,7 +78,7 @@ impl Instance {
             None => SourceStream::default(),
         });
         let receiver_timeout_ms = Some(RECEIVER_TIMEOUT_MS);
-        let upstream = Some(Follow { of, host: String::new(), port: 0, receiver_timeout_ms, from_head: false, source });
+        let upstream = Some(Follow { receiver_timeout_ms, source, ..Follow::new(of, String::new(), 0) });
         if applied.wanted.upstream == upstream && applied.unfinished().is_none() {
             return Ok(());
         }

@@ -55,12 +55,40 @@ pub struct Follow {
     /// A longer `wal_receiver_timeout`, if the round trip to the upstream is too long for the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receiver_timeout_ms: Option<u64>,
+    /// Set if the upstream is in another region. See `observe::silent_streams`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub far_round_trip_ms: Option<u64>,
+    /// The `wal_receiver_timeout` while a far stream is silent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub raised_timeout_ms: Option<u64>,
     /// The upstream is a head. It is a standby, so logical slots cannot be synchronized from it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub from_head: bool,
     /// Set on a head. It replaces `host` and `port`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<SourceStream>,
+}
+
+impl Follow {
+    /// An upstream in the same region.
+    pub(crate) fn new(of: Upstream, host: String, port: u16) -> Self {
+        let (receiver_timeout_ms, far_round_trip_ms, raised_timeout_ms) = (None, None, None);
+        Self {
+            of,
+            host,
+            port,
+            receiver_timeout_ms,
+            far_round_trip_ms,
+            raised_timeout_ms,
+            from_head: false,
+            source: None,
+        }
+    }
+
+    /// The silence after which the stream counts as broken.
+    pub(crate) fn usual_timeout_ms(&self) -> u64 {
+        self.receiver_timeout_ms.unwrap_or(pgstead_types::lease::SILENCE_MS_DEFAULT)
+    }
 }
 
 /// A head's `primary_conninfo` and `primary_slot_name`. They hold no secret, and are empty if the head has no server to stream from.
@@ -362,14 +390,7 @@ mod tests {
 
     fn following() -> DynamicConfig {
         let of = Upstream::of(MemberId::from_u128(1), Epoch(1));
-        let upstream = Some(Follow {
-            of,
-            host: "a".to_string(),
-            port: 1,
-            receiver_timeout_ms: None,
-            from_head: false,
-            source: None,
-        });
+        let upstream = Some(Follow::new(of, "a".to_string(), 1));
         DynamicConfig { upstream, ..DynamicConfig::at_start(ClientAccess::Holding) }
     }
 

@@ -5,6 +5,7 @@ use super::applied_config::Follow;
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::connection::{local_sql, role_names};
+use crate::instance::observe::silent_streams::FAR_PATIENCE;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::slowness::stretch;
 use pgstead_nofollow as fs;
@@ -25,6 +26,12 @@ const ADMISSION_TIME_MAX: Duration = Duration::from_secs(5);
 /// `wal_sender_timeout` for members' streams. It only cleans up after vanished standbys and decides no failover, so it can be far above the
 /// receivers' status interval. It does not apply to consumers of logical slots, which may pause for longer.
 pub(crate) const SENDER_TIMEOUT: &str = "10s";
+
+/// How long a stream within a region waits for its line. A new one costs little there.
+const NEAR_PATIENCE: Duration = Duration::from_secs(4);
+
+/// How long a copy or a rewind from the leader waits for its line. No failover depends on it, and a change of leader cancels the work.
+pub(crate) const COPY_PATIENCE: Duration = Duration::from_secs(300);
 
 /// The directory, in the run directory, with a head's password and certificates for its source.
 pub(crate) const SOURCE_CREDENTIALS: &str = "source";
@@ -49,6 +56,9 @@ pub struct UpstreamSource {
     pub host: String,
     pub port: u16,
     pub round_trip: Duration,
+    /// Whether the upstream is in another region.
+    #[serde(default)]
+    pub is_far: bool,
     pub cert_pem: String,
     pub key_pem: Secret,
 }
@@ -56,14 +66,8 @@ pub struct UpstreamSource {
 impl UpstreamSource {
     pub(crate) fn follow(&self) -> Follow {
         let receiver_timeout_ms = far_receiver_timeout_ms(self.round_trip);
-        Follow {
-            of: self.of,
-            host: self.host.clone(),
-            port: self.port,
-            receiver_timeout_ms,
-            from_head: false,
-            source: None,
-        }
+        let far_round_trip_ms = self.is_far.then(|| u64::try_from(self.round_trip.as_millis()).unwrap_or(u64::MAX));
+        Follow { receiver_timeout_ms, far_round_trip_ms, ..Follow::new(self.of, self.host.clone(), self.port) }
     }
 }
 
@@ -78,9 +82,19 @@ fn word(key: &str, value: &str) -> String {
     format!("{key}='{}'", value.replace('\\', "\\\\").replace('\'', "\\'"))
 }
 
+/// The connection parameters that end a connection after `patience` without an answer, regardless of the kernel's defaults. Linux goes
+/// by `tcp_user_timeout` for keepalives too.
+pub(crate) fn line_words(patience: Duration) -> String {
+    format!("keepalives_idle=1 keepalives_interval=1 keepalives_count=3 tcp_user_timeout={}", patience.as_millis())
+}
+
+fn sender_timeout_option(patience: Duration) -> String {
+    session_options::option("wal_sender_timeout", &format!("{}s", patience.as_secs()))
+}
+
 impl Follow {
     /// The connection parameters for the upstream's address and TLS, without the role. They contain only paths, no secret.
-    fn address(&self, config: &InstanceConfig) -> Vec<String> {
+    fn address(&self, config: &InstanceConfig, patience: Duration) -> Vec<String> {
         let [cert, key] =
             certificate_names(self.of.epoch).map(|name| config.run_file(&name).to_string_lossy().into_owned());
         vec![
@@ -93,35 +107,52 @@ impl Follow {
             word("gssencmode", "disable"),
             // `connect_timeout` must allow for the five round trips of a login, and for libpq giving up as much as a second early.
             word("connect_timeout", "6"),
-            // Detect a dead network within seconds, regardless of the kernel's keepalive defaults.
-            word("keepalives_idle", "1"),
-            word("keepalives_interval", "1"),
-            word("keepalives_count", "3"),
-            word("tcp_user_timeout", "4000"),
+            line_words(patience),
         ]
     }
-    fn as_role(&self, config: &InstanceConfig, role: &str, application_name: &str) -> String {
-        self.with_options(config, role, application_name, &session_options::options(config.major, LoginRole::Member))
+    fn stream_patience(&self) -> Duration {
+        if self.far_round_trip_ms.is_some() { FAR_PATIENCE } else { NEAR_PATIENCE }
     }
-    fn with_options(&self, config: &InstanceConfig, role: &str, application_name: &str, options: &str) -> String {
-        let mut words = self.address(config);
+    /// A copy from a standby gives up as soon as a stream does, because the next attempt has another source.
+    fn for_copying(&self, config: &InstanceConfig, role: &str, application_name: &str) -> String {
+        let patience = if self.of.relay.is_some() { self.stream_patience() } else { COPY_PATIENCE };
+        let options = [
+            session_options::options(config.major, LoginRole::Member),
+            sender_timeout_option(patience.max(FAR_PATIENCE)),
+            // The source's own keepalives come every 10 s.
+            session_options::option("tcp_keepalives_count", &(COPY_PATIENCE.as_secs() / 10).to_string()),
+        ];
+        self.with_options(config, (role, application_name), &options.join(" "), patience)
+    }
+    fn with_options(
+        &self,
+        config: &InstanceConfig,
+        (role, application_name): (&str, &str),
+        options: &str,
+        patience: Duration,
+    ) -> String {
+        let mut words = self.address(config, patience);
         words.extend([word("user", role), word("application_name", application_name), word("options", options)]);
         words.join(" ")
     }
     /// The value of `primary_conninfo`. Its `application_name` is the incarnation, which the leader's `synchronous_standby_names` refers
     /// to.
     pub fn conninfo(&self, config: &InstanceConfig) -> String {
-        let time_out = session_options::option("wal_sender_timeout", SENDER_TIMEOUT);
+        let time_out = match self.far_round_trip_ms {
+            Some(_) => sender_timeout_option(FAR_PATIENCE),
+            None => session_options::option("wal_sender_timeout", SENDER_TIMEOUT),
+        };
         let options = format!("{} {time_out}", session_options::streaming_options(config.major));
-        self.with_options(config, role_names::REPLICATION_ROLE, &config.incarnation.to_string(), &options)
+        let login = (role_names::REPLICATION_ROLE, &*config.incarnation.to_string());
+        self.with_options(config, login, &options, self.stream_patience())
     }
     /// The connection string for `pg_basebackup`. Its `application_name` is in no sync set, so the copy acknowledges no commit.
     pub fn copy_conninfo(&self, config: &InstanceConfig) -> String {
-        self.as_role(config, role_names::REPLICATION_ROLE, "pgstead_copy")
+        self.for_copying(config, role_names::REPLICATION_ROLE, "pgstead_copy")
     }
     /// The connection string for `pg_rewind`.
     pub fn rewind_conninfo(&self, config: &InstanceConfig) -> String {
-        format!("{} dbname='postgres'", self.as_role(config, role_names::REWIND_ROLE, "pgstead_rewind"))
+        format!("{} dbname='postgres'", self.for_copying(config, role_names::REWIND_ROLE, "pgstead_rewind"))
     }
 }
 
@@ -289,14 +320,8 @@ mod tests {
             let run_dir = PathBuf::from(format!("/{}", "r".repeat(RUN_DIR_BYTES_MAX - 1)));
             let config = InstanceConfig { major, run_dir, port: 65535, ..config(major) };
             let of = Upstream::of(MemberId::from_u128(u128::MAX), Epoch(99_999));
-            let follow = Follow {
-                of,
-                host: format!("{}.example", "h".repeat(60)),
-                port: 65535,
-                receiver_timeout_ms: None,
-                from_head: false,
-                source: None,
-            };
+            let follow =
+                Follow { far_round_trip_ms: Some(80), ..Follow::new(of, format!("{}.example", "h".repeat(60)), 65535) };
             let text = format!("{} dbname='postgres'", follow.conninfo(&config));
             assert!(text.len() <= CONNINFO_BYTES_MAX, "{major}: {} bytes", text.len());
         }

@@ -14,7 +14,7 @@ use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::proc::ProcessId;
 use crate::slowness::stretch;
 use pgstead_types::report::{PostgresSeen, PrimarySeen, ReceiverSeen, SenderSeen, StandbySeen};
-use pgstead_types::{Incarnation, Lsn, Timeline};
+use pgstead_types::{Incarnation, Lsn, Tick, Timeline};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -30,6 +30,7 @@ const STANDBY: &str = "SELECT json_build_object(\
       'streaming', status = 'streaming', \
       'slots', (SELECT coalesce(json_agg(slot_name), '[]') FROM pg_replication_slots \
         WHERE slot_type = 'physical' AND wal_status IS DISTINCT FROM 'lost'), \
+      'has_heard', last_msg_receipt_time <> last_msg_send_time, \
       'silent_ms', greatest(0, (extract(epoch from clock_timestamp() - last_msg_receipt_time) * 1000)::bigint)) \
      FROM (VALUES (1)) AS one LEFT JOIN pg_stat_wal_receiver ON true";
 
@@ -42,12 +43,14 @@ const PRIMARY: &str = "SELECT json_build_object(\
         WHERE slot_type = 'physical' AND wal_status IS DISTINCT FROM 'lost'), \
      'senders', (SELECT coalesce(json_agg(json_build_object(\
         'pid', pid, 'counts', sync_priority > 0, 'name', application_name, 'streaming', state = 'streaming', \
-        'flushed', flush_lsn, 'replayed', replay_lsn, 'dn', client_dn) ORDER BY backend_start), '[]') \
+        'flushed', flush_lsn, 'replayed', replay_lsn, 'replied', reply_time, 'dn', client_dn) ORDER BY backend_start), '[]') \
         FROM pg_stat_replication LEFT JOIN pg_stat_ssl USING (pid)))";
 
 #[derive(Deserialize)]
 struct ReceiverRow {
     streaming: Option<bool>,
+    /// False until the first message. The silence then includes the login.
+    has_heard: Option<bool>,
     silent_ms: Option<u64>,
     slots: Vec<String>,
 }
@@ -71,6 +74,7 @@ struct SenderRow {
     streaming: Option<bool>,
     flushed: Option<Lsn>,
     replayed: Option<Lsn>,
+    replied: Option<String>,
     dn: Option<String>,
 }
 
@@ -97,7 +101,14 @@ impl Instance {
             };
         };
         match tokio::time::timeout(stretch(PROBE_TIME_MAX), self.observe_postgres(postmaster)).await {
-            Ok(Ok(seen)) => seen,
+            Ok(Ok(seen)) => {
+                if let PostgresSeen::Standby(StandbySeen { receiver: Some(receiver), .. }) = &seen
+                    && let Err(error) = self.fit_receiver_timeout(receiver.silent_ms).await
+                {
+                    tracing::warn!(error = %error.with_causes(), "cannot change the timeout of the WAL receiver");
+                }
+                seen
+            }
             Ok(Err(error)) => unresponsive(error.with_causes()),
             Err(_) => unresponsive(format!("no answer within {PROBE_TIME_MAX:?}")),
         }
@@ -148,11 +159,12 @@ impl Instance {
         } else {
             let doing = "query the status of a primary";
             let text = sql.value(doing, PRIMARY).await?.unwrap_or_default();
-            let row: PrimaryRow = serde_json::from_str(&text)
+            let mut row: PrimaryRow = serde_json::from_str(&text)
                 .map_err(|error| InstanceError::SqlAnswer { doing, answer: format!("{text}: {error}") })?;
             let timeline = timeline_of_file(&row.file).unwrap_or_default();
             self.end_false_senders(sql, &row.senders).await;
             self.end_surplus_senders(sql, &row).await;
+            self.mark_silent_senders(&mut row.senders);
             let promotion = promotion_of(&self.config(), postmaster, timeline, row.flushed)?;
             primary_seen(&config, &applied, row, timeline, promotion)
         }
@@ -198,6 +210,16 @@ fn surplus(senders: &[SenderRow], room: usize) -> Vec<i32> {
 }
 
 impl Instance {
+    /// The sender of a far standby outlasts a break, but must not count as streaming for longer than any other.
+    fn mark_silent_senders(&self, senders: &mut [SenderRow]) {
+        let replies = senders.iter().map(|sender| (sender.pid, sender.replied.clone()));
+        let silent = self.replies.lock().unwrap_or_else(std::sync::PoisonError::into_inner).note(replies, Tick::now());
+        for sender in senders.iter_mut().filter(|it| silent.contains(&it.pid) && it.name.parse::<Incarnation>().is_ok())
+        {
+            sender.streaming = Some(false);
+        }
+    }
+
     async fn end_surplus_senders(&self, sql: &Sql, row: &PrimaryRow) {
         let admitted = self.applied().wanted.admitted.map_or(0, |admitted| admitted.incarnations.len());
         let surplus = surplus(&row.senders, row.senders_max.saturating_sub(SENDERS_OF_MEMBER * (admitted + 1)));
@@ -230,12 +252,14 @@ fn standby_seen(
         Ok((position, expects.flatten()))
     };
     let (position, expects) = read_position().map_err(reading)?;
+    // A far receiver outlives its usual timeout. It is reported as if it had not.
+    let silent_ms = receiver.silent_ms.unwrap_or(0);
+    let far = applied.wanted.upstream.as_ref().filter(|follow| follow.far_round_trip_ms.is_some());
+    let is_broken = receiver.has_heard == Some(true) && far.is_some_and(|far| silent_ms >= far.usual_timeout_ms());
     Ok(PostgresSeen::Standby(StandbySeen {
         upstream: applied.upstream(),
         unfinished: applied.unfinished(),
-        receiver: receiver
-            .streaming
-            .map(|streaming| ReceiverSeen { streaming, silent_ms: receiver.silent_ms.unwrap_or(0) }),
+        receiver: receiver.streaming.map(|streaming| ReceiverSeen { streaming: streaming && !is_broken, silent_ms }),
         replayed: wal.replayed.unwrap_or_default(),
         position,
         expects,
@@ -330,6 +354,7 @@ mod tests {
             streaming: Some(streaming),
             flushed: None,
             replayed: None,
+            replied: None,
             dn,
         };
         let members = || (0..10).map(|pid| row(pid, true, Some(format!("/CN={incarnation}.e3"))));
@@ -350,6 +375,7 @@ mod tests {
             streaming: Some(true),
             flushed: None,
             replayed: None,
+            replied: None,
             dn,
         };
         let dn = |who: Incarnation| Some(format!("/CN={who}.e3"));

@@ -12,12 +12,19 @@ use std::time::Duration;
 const TIME_MAX: Duration = Duration::from_secs(10);
 const DATABASES_MAX: usize = 200;
 
-/// Lists one database's extensions, the shared libraries of its C functions, and the locales of the libc collations that it uses.
+/// Lists one database's extensions, the shared libraries of its C functions, the locales of the libc collations that it uses, and
+/// the files of its own text search dictionaries.
 const IN_DATABASE: &str = "SELECT json_build_object(\
     'extensions', (SELECT coalesce(json_object_agg(extname, extversion), '{}') FROM pg_extension), \
     'locales', ARRAY(SELECT DISTINCT unnest(ARRAY[collcollate, collctype]) FROM pg_collation WHERE collprovider = 'c' AND oid IN \
       (SELECT refobjid FROM pg_depend WHERE refclassid = 'pg_collation'::regclass \
        UNION SELECT attcollation FROM pg_attribute WHERE attcollation >= 10000)), \
+    'text_search_files', ARRAY(SELECT DISTINCT option[2] || CASE option[1] \
+        WHEN 'dictfile' THEN CASE tmplname WHEN 'thesaurus' THEN '.ths' ELSE '.dict' END WHEN 'afffile' THEN '.affix' \
+        WHEN 'stopwords' THEN '.stop' WHEN 'synonyms' THEN '.syn' ELSE '.rules' END \
+      FROM pg_ts_dict d JOIN pg_ts_template t ON t.oid = dicttemplate, \
+        regexp_matches(dictinitoption, '(dictfile|afffile|stopwords|synonyms|rules) = .([a-z0-9_]+)', 'g') option \
+      WHERE d.oid >= 16384 AND tmplname IN ('simple', 'synonym', 'ispell', 'thesaurus', 'snowball', 'unaccent', 'xsyn_template')), \
     'libraries', (SELECT coalesce(json_agg(DISTINCT probin), '[]') FROM pg_proc WHERE prolang = 13 AND probin IS NOT NULL))";
 
 #[derive(Deserialize)]
@@ -25,6 +32,7 @@ struct InDatabase {
     extensions: BTreeMap<String, String>,
     libraries: Vec<String>,
     locales: Vec<String>,
+    text_search_files: Vec<String>,
 }
 
 impl Instance {
@@ -66,6 +74,7 @@ impl Instance {
                 }
             }
             used.locales.extend(found.locales.iter().map(|name| locale_key(name)));
+            used.text_search_files.extend(found.text_search_files.into_iter().take(NAMES_MAX));
             used.libraries.extend(found.libraries.iter().map(|path| library_key(path)));
         }
         while used.extensions.len() > NAMES_MAX {

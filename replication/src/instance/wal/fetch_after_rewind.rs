@@ -7,8 +7,8 @@
 
 use super::timelines;
 use crate::atomic_files::{self, Survives};
-use crate::instance::connection::local_sql::STATEMENT_TIME_MAX;
 use crate::instance::disk::blocking_io::on_disk;
+use crate::instance::handle::upstream_source::COPY_PATIENCE;
 use crate::instance::{InstanceConfig, InstanceError};
 use crate::postgres_programs::Program;
 use pgstead_nofollow as fs;
@@ -108,9 +108,9 @@ async fn ask(
     text: &str,
     with: &[&(dyn ToSql + Sync)],
 ) -> Result<tokio_postgres::Row, InstanceError> {
-    tokio::time::timeout(crate::slowness::stretch(STATEMENT_TIME_MAX), client.query_one(text, with))
+    tokio::time::timeout(COPY_PATIENCE, client.query_one(text, with))
         .await
-        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: STATEMENT_TIME_MAX })?
+        .map_err(|_| InstanceError::SqlTooSlow { doing, waited: COPY_PATIENCE })?
         .map_err(InstanceError::sql(doing))
 }
 

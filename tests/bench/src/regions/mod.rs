@@ -2,6 +2,7 @@
 //!
 //! `PARTS` names some of the parts, `ROUNDS` repeats the changes of leader, and `ROUND_TRIPS` gives the delays a-b, a-c and b-c in ms.
 
+mod bad_lines;
 mod deployment;
 mod leader_changes;
 mod routes;
@@ -14,7 +15,7 @@ use pgstead_cluster_tests::{Lab, Wan};
 use table::Row;
 
 /// Each part with the regions of its nodes.
-const PARTS: [(&str, &str); 8] = [
+const PARTS: [(&str, &str); 13] = [
     ("reads", "abca"),
     ("failover", "abc"),
     ("silence", "abc"),
@@ -23,7 +24,15 @@ const PARTS: [(&str, &str); 8] = [
     ("mesh", "abc"),
     ("copy", "abcc"),
     ("address", "abca"),
+    ("break", "abc"),
+    ("lossy", "abc"),
+    ("broken-copy", "abc"),
+    ("rejoin", "abc"),
+    ("add", "abc"),
 ];
+
+/// The later parts are on bad lines, and have no run without delay.
+const CLEAN_PARTS: usize = 8;
 
 pub fn main() -> anyhow::Result<()> {
     if let Some(why) = Lab::missing() {
@@ -32,11 +41,13 @@ pub fn main() -> anyhow::Result<()> {
     let (distances, rounds) = (Distances::from_env()?, figures::rounds_or(3)?);
     let mut table = table::heading(distances);
     for (part, nodes) in chosen_parts()? {
-        let [near, far] = [Distances::default(), distances].map(|distances| {
+        let run = |distances| {
             eprintln!("{part}, at {distances}");
             in_own_network(part, nodes, distances, rounds).with_context(|| format!("{part}, at {distances}"))
-        });
-        let lines = table::lines(&near?, &far?);
+        };
+        let is_on_bad_lines = PARTS[CLEAN_PARTS..].contains(&(part, nodes));
+        let near = if is_on_bad_lines { Vec::new() } else { run(Distances::default())? };
+        let lines = table::lines(&near, &run(distances)?);
         eprint!("{lines}");
         table.push_str(&lines);
     }
@@ -84,8 +95,18 @@ async fn measure(part: &str, mut deployment: Deployment, rounds: usize) -> anyho
     if part == "mesh" {
         deployment.configure_mesh()?;
     }
-    deployment.start(if part == "copy" { 3 } else { deployment.bed.nodes().len() }).await?;
     match part {
+        "break" | "add" => bad_lines::start(&mut deployment, &["--members-in", "a=1,b=1"]).await?,
+        "lossy" | "rejoin" => bad_lines::start(&mut deployment, &["--survive", "region"]).await?,
+        "broken-copy" => bad_lines::start(&mut deployment, &["--members-in", "a=1"]).await?,
+        _ => deployment.start(if part == "copy" { 3 } else { deployment.bed.nodes().len() }).await?,
+    }
+    match part {
+        "break" => bad_lines::two_sites(&deployment, rounds).await,
+        "lossy" => bad_lines::region_lost(&mut deployment, rounds).await,
+        "broken-copy" => bad_lines::broken_copy(&deployment).await,
+        "rejoin" => bad_lines::rejoin(&deployment).await,
+        "add" => bad_lines::added_member(&deployment).await,
         "reads" => routes::reads(&deployment).await,
         "failover" => leader_changes::killed_hosts(&mut deployment, rounds).await,
         "silence" => leader_changes::silent_region(&deployment).await,

@@ -52,7 +52,8 @@ pub fn heading(distances: Distances) -> String {
 }
 
 pub fn lines(near: &[Row], far: &[Row]) -> String {
-    let line = |(near, far): (&Row, &Row)| {
+    let line = |(place, far): (usize, &Row)| {
+        let Some(near) = near.get(place) else { return format!("| {} | | {} | |\n", far.what, far.figure.cell()) };
         let more = match (&near.figure, &far.figure) {
             (Figure::Times { rounds: base, .. }, Figure::Times { rounds, round_trip }) if !round_trip.is_zero() => {
                 let count = (median_seconds(rounds) - median_seconds(base)) / round_trip.as_secs_f64();
@@ -62,5 +63,5 @@ pub fn lines(near: &[Row], far: &[Row]) -> String {
         };
         format!("| {} | {} | {} | {more} |\n", far.what, near.figure.cell(), far.figure.cell())
     };
-    near.iter().zip(far).map(line).collect()
+    far.iter().enumerate().map(line).collect()
 }

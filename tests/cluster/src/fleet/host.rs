@@ -13,7 +13,7 @@ pub(super) fn software() -> Arc<SoftwareSeen> {
     let extensions = (0..47).map(|number| (format!("extension_{number}"), "1.0".to_string())).collect();
     let libraries = (0..90).map(|number| format!("library_{number}")).collect();
     Arc::new(SoftwareSeen {
-        postgres: [(15, Installation { extensions, libraries })].into(),
+        postgres: [(15, Installation { extensions, libraries, ..Installation::default() })].into(),
         locales: [locale_key("C.UTF-8")].into(),
         memory: Some(MEMORY),
         ..SoftwareSeen::default()

@@ -69,6 +69,41 @@ async fn a_second_file_leaves_the_rights_that_it_would_give_alone() -> anyhow::R
     Ok(())
 }
 
+/// Postgres' own account of a cluster's settings, and of its databases with their owners.
+const ALL_IN_EFFECT: &str = "SELECT concat_ws(' ', current_setting('work_mem'), current_setting('random_page_cost'),
+    current_setting('lock_timeout'), ARRAY(SELECT datname || ':' || datdba::regrole FROM pg_database ORDER BY 1))";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_second_file_leaves_the_databases_and_settings_that_it_would_give_alone() -> anyhow::Result<()> {
+    use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+    let bed = Bed::start(1).await?;
+    let section = |cluster: &str, file: u32| {
+        let luck = |key: &str| BuildHasherDefault::<DefaultHasher>::default().hash_one((file, key));
+        let settings = ["work_mem = '9MB'", "random_page_cost = 1.5", "lock_timeout = '7s'"];
+        let settings = Vec::from_iter(settings.into_iter().filter(|setting| luck(setting) & 1 == 1)).join(", ");
+        let owned =
+            |name: &str| format!("databases.{name}.owner = '{}'", ["app", "ann", "bob"][luck(name) as usize % 3]);
+        let (roles, databases) = ("roles.ann = {}\nroles.bob = {}", ["shop", "stock"].map(owned).join("\n"));
+        format!("[clusters.{cluster}]\nmembers = 1\nsettings = {{ {settings} }}\n{roles}\n{databases}\n")
+    };
+    let mut seen = std::collections::BTreeSet::new();
+    for file in 0..4 {
+        // `old` has had all earlier files. The other cluster has only this one.
+        let fresh = format!("fresh{file}");
+        let text = section("old", file) + &section(&fresh, file);
+        bed.pgstead_with(&["apply", "-", "--yes", "--allow-loss"], &text).await?.output()?;
+        let found = async |cluster: &str| {
+            let row = session(&bed.read_write(cluster).await?).await?.query_one(ALL_IN_EFFECT, &[]).await?;
+            anyhow::Ok(row.get::<_, String>(0))
+        };
+        let wanted = found(&fresh).await?;
+        assert_eq!(found("old").await?, wanted, "{text}");
+        seen.insert(wanted);
+    }
+    ensure!(seen.len() > 2, "the files are too alike: {seen:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked() -> anyhow::Result<()> {
     let bed = Bed::with_cluster(1).await?;

@@ -58,9 +58,13 @@ async fn the_forecasts_come_true_as_one_host_after_the_other_is_lost() -> anyhow
     ensure!(lost.unreachable_since.is_some() && lost.members_replaced_at.is_none(), "no host is spare: {lost:?}");
     let has_remedy = async || {
         let said = bed.pgstead(&["findings", "--cluster", "app"]).await.map_err(|error| error.to_string())?;
-        if said.stdout.contains(&format!("$ pgstead node drain {name}")) { Ok(()) } else { Err(format!("{said:?}")) }
+        if said.stdout.contains("No other host") && !said.stdout.contains("node drain") {
+            Ok(())
+        } else {
+            Err(format!("{said:?}"))
+        }
     };
-    bed.wait_for("the findings offer to drain the lost host", PATIENCE, has_remedy).await?;
+    bed.wait_for("the findings say that no host can take the members", PATIENCE, has_remedy).await?;
 
     bed.kill_node(second)?;
     status_at(&bed, last, "the last node says that there is no quorum", |status| {

@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
 #[derive(Clone, Debug)]
-struct Received {
+pub struct Received {
     headers: BTreeMap<String, String>,
     body: String,
     /// The event's sequence number; `None` for a test message.
@@ -23,11 +23,11 @@ struct Received {
 
 /// The status that the receiver answers now, and all requests that it has got.
 #[derive(Clone)]
-struct Receiver(Arc<Mutex<(u16, Vec<Received>)>>);
+pub struct Receiver(Arc<Mutex<(u16, Vec<Received>)>>);
 
 impl Receiver {
     /// Returns the receiver and its URL.
-    async fn start() -> anyhow::Result<(Self, String)> {
+    pub async fn start() -> anyhow::Result<(Self, String)> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let url = format!("http://{}/in?key=hunter2", listener.local_addr()?);
         let receiver = Self(Arc::new(Mutex::new((204, Vec::new()))));
@@ -64,7 +64,7 @@ impl Receiver {
         self.0.lock().expect("no task panics while it holds the state").0 = status;
     }
 
-    fn all(&self) -> Vec<Received> {
+    pub fn all(&self) -> Vec<Received> {
         self.0.lock().expect("no task panics while it holds the state").1.clone()
     }
 

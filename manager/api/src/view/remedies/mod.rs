@@ -56,6 +56,13 @@ pub(super) fn remedy(code: &str, of: Subjects<'_>) -> Option<RemedyView> {
     Some(RemedyView { text, command: entry.command.and_then(|template| command(template, of)) })
 }
 
+/// For an unreachable node whose members have nowhere to go. A drain would move nothing.
+pub(super) fn of_stranded_node() -> RemedyView {
+    let text = "Bring the host back, and its members rejoin. No other host can take them now: a cluster's only member has no other copy, \
+                and every other member needs a host that has none of its cluster.";
+    RemedyView { text: text.to_string(), command: None }
+}
+
 /// An option whose subject is unknown is left out. Without a subject that it must have, there is no command.
 fn command(template: &str, of: Subjects<'_>) -> Option<String> {
     let mut words = vec!["pgstead".to_string()];

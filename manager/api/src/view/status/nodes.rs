@@ -103,6 +103,11 @@ fn has_spare_host(world: &World<'_>, cluster: &ClusterRecord) -> bool {
     })
 }
 
+/// Whether a drain of the node could move any member.
+pub(in crate::view) fn can_move_members(world: &World<'_>, node: NodeId) -> bool {
+    world.record.clusters_on(node).any(|(cluster, _)| cluster.spec.members > 1 && has_spare_host(world, cluster))
+}
+
 /// A lost leader is replaced by an election, and a cluster's only member is never replaced.
 fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime> {
     let since = silent_since(world, node.id).filter(|_| node.service == NodeService::Open)?;

@@ -11,6 +11,7 @@ use crate::member_state::latest_reports::Reports;
 use crate::network::peers::PeerAddress;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
+use pgstead_replication::instance::UpstreamSource;
 use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, SafetyCopy, Seeded, StartAs};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
@@ -37,6 +38,8 @@ const LISTENERS_WAIT: Duration = Duration::from_millis(100);
 pub enum ExecuteError {
     #[error(transparent)]
     Instance(#[from] InstanceError),
+    #[error("it waits for the leader's Postgres, and leaves its data as it is")]
+    NoSource(#[source] InstanceError),
     #[error(transparent)]
     Setup(#[from] SetupError),
     #[error(transparent)]
@@ -264,7 +267,7 @@ impl Executor<'_> {
         (here?.region != there?.region).then_some(PeerAddress::from(there?))
     }
 
-    pub(super) fn source(&self, of: Upstream) -> Result<pgstead_replication::instance::UpstreamSource, SetupError> {
+    pub(super) fn source(&self, of: Upstream) -> Result<UpstreamSource, SetupError> {
         let mut source = instance_config::upstream(self.context, self.cluster, self.record()?, of)?;
         let measured = self.context.peers.round_trips().settled(pgstead_types::Tick::now());
         let node = self.cluster.members.get(&of.source()).map(|member| member.node);
@@ -444,12 +447,21 @@ impl Executor<'_> {
 
     async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
+        self.await_source(&source).await?;
         self.set_old_data_aside().await?;
         let progress = |percent: u8| self.reports.progress(self.member, percent);
         let backups = &self.context.backups;
         backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
         // This does nothing if the standby has just been restored completely from a repository.
         self.copy_from_nearest(&source, &progress).await
+    }
+
+    /// Old data is touched only once its replacement can begin. A broken line is no fault of the data.
+    async fn await_source(&self, source: &UpstreamSource) -> Result<(), ExecuteError> {
+        if self.notes.get().complete.is_none() {
+            return Ok(());
+        }
+        self.instance.check_admission(source).await.map_err(ExecuteError::NoSource)
     }
 
     /// Before a rebuild, sets the member's old data directory aside if it is complete. It is kept at least until the new copy is complete.
@@ -465,6 +477,7 @@ impl Executor<'_> {
 
     async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
+        self.await_source(&source).await?;
         let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
         // The agent orders a rewind only if the record shows that the histories diverge. So `pg_rewind`'s "no rewind required" is never
         // correct here.

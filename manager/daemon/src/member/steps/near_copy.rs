@@ -103,7 +103,7 @@ impl Executor<'_> {
         Err(format!("{}: {why}", answer.status()))
     }
 
-    /// A failed renewal does not end the copy. `pg_basebackup` fails within seconds if its source is gone.
+    /// A failed renewal does not end the copy. `pg_basebackup` fails within half a minute if its source is gone.
     async fn renew_request(&self, request: &CopyRequest) -> std::convert::Infallible {
         loop {
             tokio::time::sleep(RENEW_EVERY).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 /// The base of the wait after a failed step. The wait doubles with each attempt, up to `RETRY_LONGEST`.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 pub const RETRY_LONGEST: Duration = Duration::from_secs(5);
+const SOURCE_RETRY: Duration = Duration::from_secs(1);
 
 /// Delays the retries of a member's failed step, until the agent chooses a different step. Removing the failed step's partial data can fail
 /// too, and has a separate delay.
@@ -63,6 +64,12 @@ impl RetryBackoff {
         }
     }
 
+    /// Notes that a step could not begin, because its source did not answer. That uses up none of its attempts.
+    pub fn put_off(&mut self, step: Step, error: String, now: Tick) {
+        let attempt = self.attempt(step).saturating_sub(1).max(1);
+        self.failed = Some(Failed { step, attempt, error, retry_at: now + SOURCE_RETRY });
+    }
+
     /// Forgets the failed steps and their retry delays. Called when the agent has nothing left to do for the member.
     pub fn reset(&mut self) {
         *self = Self::default();
@@ -92,6 +99,13 @@ impl RetryBackoff {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waiting_for_a_source_uses_up_no_attempts() {
+        let mut backoff = RetryBackoff::default();
+        (0..9).for_each(|_| backoff.put_off(Step::Rewind, "timed out".into(), Tick::default()));
+        assert_eq!(backoff.working().unwrap().attempt, 1);
+    }
 
     #[test]
     fn waits_grow_to_the_longest() {

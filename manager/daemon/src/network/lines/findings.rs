@@ -18,6 +18,8 @@ enum Fault {
     Broken,
     OneWay,
     Flapping,
+    DropsLargePackets,
+    Lossy,
 }
 
 /// The hosts at the two ends of a fault. For [`Fault::OneWay`], the first end is the one that cannot connect.
@@ -29,6 +31,10 @@ pub fn of_lines(directory: &Directory, matrix: &LineMatrix) -> Vec<Finding> {
     for (from, to, line) in matrix.iter().flat_map(|(from, row)| row.iter().map(move |(to, line)| (*from, *to, line))) {
         let (Some(near), Some(far)) = (directory.nodes.get(&from), directory.nodes.get(&to)) else { continue };
         let Some(fault) = judge(matrix, from, to, line) else { continue };
+        // Within a region, late pings come from busy hosts more often than from the network.
+        if fault == Fault::Lossy && near.region == far.region {
+            continue;
+        }
         let mut pair = [(near.region.as_str(), from), (far.region.as_str(), to)];
         if fault != Fault::OneWay {
             pair.sort();
@@ -57,7 +63,11 @@ fn judge(matrix: &LineMatrix, from: NodeId, to: NodeId, line: &LineSeen) -> Opti
     match line.stays_down {
         true if is_up(&to, &from) => Some(Fault::OneWay),
         true => (matrix.contains_key(&to) || matrix.keys().any(|other| is_up(other, &to))).then_some(Fault::Broken),
-        false => (line.outages >= FLAPS_FROM).then_some(Fault::Flapping),
+        // The kernel of a hung daemon answers probes too, so the far end must be known to run.
+        false if line.drops_large_packets => (matrix.contains_key(&to) || matrix.keys().any(|other| is_up(other, &to)))
+            .then_some(Fault::DropsLargePackets),
+        false if line.outages >= FLAPS_FROM => Some(Fault::Flapping),
+        false => line.is_lossy.then_some(Fault::Lossy),
     }
 }
 
@@ -92,6 +102,19 @@ fn describe(directory: &Directory, fault: Fault, regions: [&str; 2], ends: &Ends
             format!(
                 "{line} works in one direction only: {one} cannot open connections to {other}. Check the firewall in \
                  front of the second, and `host` in its node.toml"
+            ),
+        ),
+        Fault::DropsLargePackets => Finding::warning(
+            "line_drops_large_packets",
+            format!(
+                "{line} carries small packets, but drops large ones. WAL and copies stop on it. Lower the hosts' MTU, or let the \
+                 tunnel between them clamp the TCP segment size"
+            ),
+        ),
+        Fault::Lossy => Finding::info(
+            "line_lossy",
+            format!(
+                "{line} loses or delays packets. Commits, copies and rewinds that cross it are slow; `pgstead network` shows the share"
             ),
         ),
         Fault::Flapping => Finding::warning(
@@ -129,8 +152,15 @@ mod tests {
     use super::*;
     use pgstead_types::{ClusterId, MemberId};
 
-    const UP: LineSeen =
-        LineSeen { state: LineState::Up, stays_down: false, round_trip_us: None, loss_percent: 0, outages: 0 };
+    const UP: LineSeen = LineSeen {
+        state: LineState::Up,
+        stays_down: false,
+        round_trip_us: None,
+        loss_percent: 0,
+        outages: 0,
+        drops_large_packets: false,
+        is_lossy: false,
+    };
     const DOWN: LineSeen = LineSeen { state: LineState::Down, stays_down: true, ..UP };
 
     /// The findings of four hosts in the regions a, b, c and c. Only `heard` have told of their lines. A cluster leads on 1, and has a
@@ -172,5 +202,8 @@ mod tests {
         let one_way = only((4, 3, DOWN));
         assert!(one_way.code == "line_one_way" && one_way.message.contains("n4 cannot open connections to n3"));
         assert_eq!(only((2, 4, LineSeen { outages: 3, ..UP })).code, "line_flapping");
+        assert_eq!(only((2, 4, LineSeen { drops_large_packets: true, ..UP })).code, "line_drops_large_packets");
+        assert_eq!(only((2, 4, LineSeen { is_lossy: true, ..UP })).code, "line_lossy");
+        assert_eq!(found(&[1, 2, 3, 4], &[(3, 4, LineSeen { is_lossy: true, ..UP })]), []);
     }
 }

@@ -23,6 +23,9 @@ const QUEUE_MAX: Duration = Duration::from_secs(1);
 const LATE_BY: Duration = Duration::from_millis(150);
 /// One minute of pings.
 const PINGS_KEPT: usize = 120;
+/// A ping and its answer are two packets, so this share of the pings means half as many lost packets.
+const LOSSY_PERCENT: usize = 3;
+const LARGE_LOST_MAX: u8 = 3;
 pub const OUTAGES_COUNT_FOR: Duration = Duration::from_secs(300);
 
 pub struct Line {
@@ -41,6 +44,8 @@ pub struct Line {
     last_took: Duration,
     /// For each recent ping, whether it was lost.
     lost: VecDeque<bool>,
+    /// The large pings in a row that got no answer, although the far host gave signs of life.
+    large_lost: u8,
 }
 
 /// The answer of a host's kernel to a probe.
@@ -70,12 +75,17 @@ impl Line {
             round_trip: None,
             last_took: Duration::ZERO,
             lost: VecDeque::new(),
+            large_lost: 0,
         }
     }
 
     /// The daemon has answered a ping. `shortest` is the shortest recent round trip.
     pub fn on_answer(&mut self, shortest: Duration, now: Tick) -> Option<Turn> {
         self.round_trip = Some(self.round_trip.map_or(shortest, |held| steadied(held, shortest)));
+        // A daemon that was stopped has answered no pings of any size.
+        if self.is_gone(now) {
+            self.large_lost = 0;
+        }
         (self.answered, self.is_answering) = (now, true);
         self.on_sign_of_life(now)
     }
@@ -88,6 +98,11 @@ impl Line {
         }
         self.lost.push_back(took > round_trip + LATE_BY);
         self.last_took = took;
+    }
+
+    pub fn on_large_ping_ended(&mut self, sent: Tick, is_lost: bool) {
+        let was_up = self.down_since.is_none() && self.outages.back().is_none_or(|at| *at < sent);
+        self.large_lost = if is_lost && was_up { self.large_lost.saturating_add(1) } else { 0 };
     }
 
     pub fn on_probed(&mut self, probed: Probed, now: Tick) -> Option<Turn> {
@@ -142,6 +157,9 @@ impl Line {
             round_trip_us: self.round_trip.map(|took| u32::try_from(took.as_micros()).unwrap_or(u32::MAX)),
             loss_percent: u8::try_from((100 * lost).div_ceil(self.lost.len().max(1))).unwrap_or(100),
             outages: u8::try_from(outages).unwrap_or(u8::MAX),
+            drops_large_packets: self.large_lost >= LARGE_LOST_MAX,
+            // A break costs a ping or two as well.
+            is_lossy: self.lost.len() == PINGS_KEPT && outages == 0 && 100 * lost >= LOSSY_PERCENT * PINGS_KEPT,
         }
     }
 }

@@ -25,6 +25,10 @@ const PUBLISH_EVERY: Duration = Duration::from_millis(250);
 const PING_TIMEOUT: Duration = Duration::from_millis(1500);
 /// This also limits the open probes of a line to about 15.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
+const LARGE_PING_EVERY: Duration = Duration::from_secs(10);
+const LARGE_PING_TIMEOUT: Duration = Duration::from_secs(5);
+/// More than a jumbo frame.
+const LARGE_PING_BYTES: usize = 9500;
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 /// The connections for an election reopen this soon after a node's restart.
 const KEEP_OPEN_EVERY: Duration = Duration::from_secs(2);
@@ -101,7 +105,30 @@ impl LineWatch {
                 }
             }
         };
-        tokio::join!(pings, self.resolve_for_ever(&to, &addresses), self.probe_when_late(to.node, &addresses, &healed));
+        let probes = self.probe_when_late(to.node, &addresses, &healed);
+        tokio::join!(pings, self.resolve_for_ever(&to, &addresses), probes, self.try_large_pings(&to));
+    }
+
+    /// Sends several full packets at once to a node in another region. They have a connection of their own, which they may block.
+    async fn try_large_pings(&self, to: &PeerAddress) {
+        loop {
+            tokio::time::sleep(LARGE_PING_EVERY).await;
+            let (sent, ping) = {
+                let (table, now) = (self.table(), Tick::now());
+                let region = |node| table.directory().nodes.get(&node).map(|host| &host.region);
+                (now, (region(table.me) != region(to.node)).then(|| table.ping_for(to.node, now)))
+            };
+            let Some(ping) = ping else { continue };
+            let mut body = serde_json::to_vec(&ping).expect("a ping is plain data");
+            body.resize(body.len().max(LARGE_PING_BYTES), b' ');
+            let answer = self.peers.post_json(to, Lane::LargePing, PING_PATH, body, LARGE_PING_TIMEOUT).await;
+            // The handshake of a new connection has large packets too.
+            let is_lost = answer.is_err();
+            if is_lost {
+                self.peers.forget_connection(to.node, Lane::LargePing);
+            }
+            self.with_line(to.node, |line| line.on_large_ping_ended(sent, is_lost));
+        }
     }
 
     fn with_line<T>(&self, node: NodeId, change: impl FnOnce(&mut Line) -> T) -> Option<T> {

@@ -24,7 +24,7 @@ fn network() -> RouteNetwork {
 }
 
 fn trouble(network: &RouteNetwork, subnet: Option<Subnet>) -> Option<Unfit> {
-    Surroundings { network, lines: &network.lines, subnet }.trouble()
+    Surroundings { network, lines: &network.lines, subnet, has_dead_routes: false }.trouble()
 }
 
 fn line(state: LineState) -> PeerLine {
@@ -71,7 +71,8 @@ fn a_drained_node_withdraws_unless_it_is_the_last_one() {
 fn the_nodes_of_a_subnet_agree_on_an_order_that_differs_between_addresses() {
     let rank = |node: u128, last: u8| {
         let network = RouteNetwork { here: id(node), ..network() };
-        Surroundings { network: &network, lines: &network.lines, subnet: Some(SUBNET) }.rank([10, 0, 0, last].into())
+        Surroundings { network: &network, lines: &network.lines, subnet: Some(SUBNET), has_dead_routes: false }
+            .rank([10, 0, 0, last].into())
     };
     let mut firsts = std::collections::BTreeSet::new();
     for last in 100..130 {
@@ -109,4 +110,15 @@ fn an_edge_that_serves_no_cluster_attracts_no_clients() {
     assert_eq!(trouble(&network, None), Some(Unfit::NoConsent));
     network.directory.clusters.values_mut().for_each(|cluster| cluster.on_edges = true);
     assert_eq!(trouble(&network, None), None);
+}
+
+#[test]
+fn just_after_a_cut_the_others_health_is_not_known() {
+    let mut health = Health::default();
+    for second in [0, 3] {
+        health.judge(Some(Unfit::CutOff), Tick::from_millis(second * 1000));
+    }
+    assert_eq!([3200, 8000].map(|ms| health.knows_others(Tick::from_millis(ms))), [false, true]);
+    health.judge(Some(Unfit::NotListening), Tick::from_millis(3300));
+    assert!(health.knows_others(Tick::from_millis(3400)));
 }

@@ -20,7 +20,7 @@ fn with_edns(mut query: Message, version: u8) -> Message {
 }
 
 fn send(network: &RouteNetwork, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
-    respond(query, transport, &Zone { network, hosts: &Hosts::default(), revision: 9 })
+    respond(query, transport, &Zone { network, hosts: &Hosts::default(), revision: 9, is_isolated: false })
 }
 
 fn ask_over(network: &RouteNetwork, query: &Message, transport: Transport) -> Message {
@@ -134,7 +134,7 @@ fn a_host_name_is_answered_by_its_addresses_and_fails_without_any() {
     let asked = query("leader.app.pg.internal.", RecordType::A);
     assert_eq!(ask_over(&network, &asked, Transport::Udp).metadata.response_code, ResponseCode::ServFail);
     let hosts = Hosts([("db1".to_string(), vec!["10.9.9.9".parse().unwrap(), "fd00::9".parse().unwrap()])].into());
-    let zone = Zone { network: &network, hosts: &hosts, revision: 1 };
+    let zone = Zone { network: &network, hosts: &hosts, revision: 1, is_isolated: false };
     let answer = respond(&asked.to_vec().unwrap(), Transport::Udp, &zone).unwrap();
     assert_eq!(data(&Message::from_vec(&answer).unwrap()), ["10.9.9.9"]);
 }

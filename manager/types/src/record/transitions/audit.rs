@@ -1,6 +1,6 @@
 //! Adds the sender of a request to the events that the request causes, and keeps the request's `Idempotency-Key`.
 
-use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
+use crate::access::audit::{AuditChange, DeferredEvent, REQUEST_REFUSED, Requester, RetryKey};
 use crate::ids::ClusterId;
 use crate::record::refusal::conflict;
 use crate::record::{Applied, Command, EventRecord, Record, Refusal};
@@ -47,8 +47,11 @@ impl Record {
         if let Some(password) = &new.exposes {
             self.mark_exposed(password.clone());
         }
+        // Each node merges its own refusals, by their routes. The record only leaves out a second delivery.
+        let is_merged = new.kind == REQUEST_REFUSED && self.knows_rights();
         let says_it = |held: &EventRecord| {
-            held.by.as_ref().is_some_and(|by| new.repeats(held.at, &held.kind, &held.message, held.cluster, by))
+            (!is_merged || (held.at == new.at && held.message == new.message))
+                && held.by.as_ref().is_some_and(|by| new.repeats(held.at, &held.kind, &held.message, held.cluster, by))
         };
         if self.events.iter().rev().any(|held| says_it(held)) {
             return;

@@ -29,7 +29,12 @@ impl Record {
             ImageChange::Add(image) => {
                 self.check_new_image(&image.name)?;
                 let message = format!("image {} is {}, with Postgres {}", image.name, image.digest, image.version);
-                self.images.insert(image.name.clone(), Image::clone(image));
+                let mut image = Image::clone(image);
+                // A node of an older build would not keep them.
+                if !self.knows_rights() {
+                    image.installation.text_search_files.clear();
+                }
+                self.images.insert(image.name.clone(), image);
                 self.note(at, "image_added", message, None, None);
             }
             ImageChange::Remove { name } => {

@@ -130,6 +130,33 @@ async fn every_listed_drill_is_tested() -> anyhow::Result<()> {
     let listed = Bed::empty().await?.pgstead(&["drill", "list"]).await?.output()?;
     let names: Vec<String> =
         listed.lines().skip(1).filter_map(|line| Some(line.split(' ').next()?.replace('-', "_"))).collect();
-    ensure!(names == TESTED, "{listed}");
+    let (long, names): (Vec<_>, Vec<_>) = names.into_iter().partition(|name| name.starts_with("bad_lines"));
+    ensure!(names == TESTED && long == ["bad_lines", "bad_lines_two_sites"], "{listed}");
     Ok(())
+}
+
+/// These run whole and with their own limits, because a short form would meet only one break.
+mod long {
+    use super::*;
+
+    async fn passes_whole(name: &str) -> anyhow::Result<()> {
+        let bed = Bed::empty().await?;
+        let said = bed.drill(name, &[], 0).await?;
+        let verdict = bed.verdict()?;
+        ensure!(said.stdout.starts_with("PASSED") && measured(&verdict, "rows_lost") == Some(0), "{said:?}");
+        ensure!(measured(&verdict, "write_gap") > Some(1000), "no break had an effect: {verdict}");
+        bed.has_nothing_left().map_err(Error::msg)
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn bad_lines() -> anyhow::Result<()> {
+        passes_whole("bad-lines").await
+    }
+
+    #[tokio::test]
+    #[ignore = "long"]
+    async fn bad_lines_between_two_sites() -> anyhow::Result<()> {
+        passes_whole("bad-lines-two-sites").await
+    }
 }

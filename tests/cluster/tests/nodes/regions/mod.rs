@@ -1,6 +1,7 @@
 //! Real nodes in several regions, each in a network namespace of its own, with lines that have delay and can break.
 
 mod addresses;
+mod bad_lines;
 mod detours;
 mod edges;
 mod home;

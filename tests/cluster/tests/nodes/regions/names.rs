@@ -140,6 +140,8 @@ fn one_name_leads_to_the_leader_before_and_after_the_loss_of_its_region() -> any
         let by_name = format!("{by_name}&connect_timeout=3");
         wan.cut('a', 'b');
         wan.cut('a', 'c');
+        // A node that is cut off would name only itself. After a failure, resolvers ask another one.
+        answers(&bed, &wan, 1, "b.app.pg.internal", "status: SERVFAIL").await?;
         bed.kill_node(1)?;
         let lost_at = Tick::now();
         until_done(&bed, &wan, &by_name, "insert into kept values (3)").await?;

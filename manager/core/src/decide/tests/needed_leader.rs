@@ -1,0 +1,78 @@
+//! Tests of clusters that cannot take writes without their leader, and of nodes that a new controller has not heard yet.
+
+use super::*;
+use crate::observed::Presence;
+use pgstead_types::report::PostgresSeen;
+use pgstead_types::spec::Durability;
+use pgstead_types::{Tick, Trouble};
+
+fn begins_epoch(world: &mut World) -> Option<Option<pgstead_types::MemberId>> {
+    match world.decide().change {
+        Some(ClusterChange::BeginEpoch { preferred, .. }) => Some(preferred),
+        _ => None,
+    }
+}
+
+fn chosen(world: &mut World) -> Option<Incarnation> {
+    match world.decide().change {
+        Some(ClusterChange::Choose { leader, .. }) => Some(leader),
+        _ => None,
+    }
+}
+
+#[test]
+fn the_only_standby_takes_over_only_if_it_may_commit_alone() {
+    let lost = || two().gone("a").disconnected("b").later(Duration::from_secs(3600));
+    assert_eq!(lost().findings(), ["leader_needed", "leader_lost"]);
+    assert_eq!(begins_epoch(&mut lost().recorded(|record| record.spec.durability = Durability::Available)), Some(None));
+    assert_eq!(begins_epoch(&mut three().gone("a").disconnected("b").disconnected("c")), Some(None));
+}
+
+#[test]
+fn a_broken_line_to_the_only_standby_changes_no_leader() {
+    let mut world = two().disconnected("b");
+    world.decide();
+    assert_eq!(world.later(Duration::from_secs(600)).findings(), ["leader_needed", "cut_from_standbys"]);
+}
+
+#[test]
+fn a_crashed_leader_that_is_needed_leads_again_however_long_it_recovers() {
+    assert_eq!(begins_epoch(&mut two().down("a", None)), Some(Some(member("a"))));
+    assert_eq!(begins_epoch(&mut three().down("a", None)), Some(None));
+    for reason in [EpochReason::PostgresEnded, EpochReason::SyncSetChange] {
+        let recovering = || {
+            let world = two().electing(reason, Some("a")).promised("b", 2, at(2, END));
+            let mut world = world.report("a", |report| report.postgres = PostgresSeen::Starting);
+            assert_eq!(chosen(&mut world), None);
+            world.later(Duration::from_secs(1800))
+        };
+        let mut between_steps = recovering().down("a", None);
+        assert_eq!((chosen(&mut recovering()), chosen(&mut between_steps)), (None, None));
+        assert_eq!(chosen(&mut between_steps.later(Duration::from_secs(121))), Some(incarnation("b", 1)));
+        assert_eq!(chosen(&mut recovering().promised("a", 2, at(2, END + 50))), Some(incarnation("a", 1)));
+        let stuck = Trouble::RecoveryStuck { why: String::new() };
+        assert_eq!(chosen(&mut recovering().report("a", |it| it.troubles.push(stuck))), Some(incarnation("b", 1)));
+    }
+}
+
+#[test]
+fn a_restart_waits_for_a_standby_that_recovers() {
+    let mut world = three().restart(&["a"], Some("b")).report("b", |report| {
+        (report.postgres, report.restarts) = (PostgresSeen::Starting, u32::MAX);
+    });
+    world.decide();
+    assert_eq!(world.later(Duration::from_secs(1800)).decide().change, None);
+}
+
+#[test]
+fn a_node_that_has_not_reported_to_a_new_controller_is_silent_and_not_gone() {
+    let World { mut observed, policy, .. } = three();
+    observed.nodes.remove(&node("b"));
+    observed.since = Tick::from_millis(1000);
+    let mut presence = |ms| {
+        observed.now = Tick::from_millis(ms);
+        observed.presence(node("b"), &policy)
+    };
+    assert_eq!(presence(1500), Presence::Doubtful { until: Tick::from_millis(2600) });
+    assert_eq!(presence(2600), Presence::Silent { since: Tick::from_millis(1000) });
+}
