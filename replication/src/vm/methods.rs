@@ -141,6 +141,7 @@ methods! {
     Works copy_from(source: ref UpstreamSource; progress) -> Done<DataIdentity>;
     Works copy_compressed_from(source: ref UpstreamSource; progress) -> Done<DataIdentity>;
     Works checkpoint_for_copy(leader: ref UpstreamSource, timeline: val Timeline) -> Done<Lsn>;
+    Works is_copy_cheaper(leader: ref UpstreamSource) -> Done<bool>;
     Works rewind_from(source: ref UpstreamSource, divergence: val Divergence; progress) -> Done<DataIdentity>;
     Works make_safety_copy(pool_free: val Bytes; progress) -> Done<SafetyCopy>;
     Works set_data_aside(abandoned: val Option<Incarnation>) now -> Done<bool>;

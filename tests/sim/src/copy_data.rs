@@ -59,7 +59,7 @@ impl World {
         from: MemberId,
         epoch: Epoch,
     ) -> Part {
-        let took = self.rng.ms(200, 2000);
+        let took = self.copy_time.unwrap_or(self.rng.ms(200, 2000));
         if work.step == 0 && work.near_source.is_none() && self.source(n, work, incarnation, from, epoch).is_some() {
             work.near_source = self.ask_near_source(n, incarnation, from, epoch);
             if work.near_source.is_some() {

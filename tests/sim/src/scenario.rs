@@ -317,6 +317,10 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.machines.iter_mut().for_each(|machine| machine.boot_time = span);
             Ok(())
         }
+        ["every", "copy", "takes", span] => {
+            world.copy_time = Some(time(span)?);
+            Ok(())
+        }
         ["switchover", "to", member] => fault(world, member, Fault::Switchover),
         ["ask", "for", "sync", needed, durability] => {
             let needed = needed.parse().map_err(|_| "expected a number of standbys")?;

@@ -19,8 +19,8 @@ pub struct RemoveNodeArgs {
     /// Also give every role whose password pgstead keeps a new one. Applications cannot log in until they have it
     #[arg(long, requires = "compromised")]
     pub rotate_passwords: bool,
-    /// Skip the confirmation prompt
-    #[arg(long, requires = "compromised")]
+    /// Skip the confirmation prompt of --compromised. A plain removal asks nothing
+    #[arg(long)]
     pub yes: bool,
 }
 

@@ -3,7 +3,7 @@
 
 use super::new_epoch;
 use crate::assessments::needed_leader::{Need, need_of};
-use crate::assessments::{health, lease, promises};
+use crate::assessments::{health, lease, promises, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -94,8 +94,9 @@ fn await_return(
     lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
     let text = format!(
         "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way. Bring it back, or accept \
-         commits on one disk with `pgstead cluster update {} --durability available`",
+         commits on one disk with `pgstead cluster update {} --durability available`{}",
         cluster.spec.name,
+        zone_survival::survive_advice(cluster),
         name = member.name
     );
     let plan = Plan::wait(Finding::error("leader_needed", text).on_cluster(cluster.id).on_member(leader));

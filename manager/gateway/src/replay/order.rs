@@ -22,7 +22,12 @@ impl ReplayOrder {
         let text = std::str::from_utf8(header).ok().filter(|text| text.is_ascii() && text.len() <= BYTES_MAX);
         let text = text.ok_or(format!("a backend's fly-replay is not ASCII, or has over {BYTES_MAX} bytes"))?;
         let mut order = Self::default();
-        for (name, value) in text.split(';').filter_map(|field| field.split_once('=')) {
+        let mut is_quoted = false;
+        let ends_field = |letter: char| {
+            is_quoted ^= letter == '"';
+            letter == ';' && !is_quoted
+        };
+        for (name, value) in text.split(ends_field).filter_map(|field| field.split_once('=')) {
             let plain = value.trim().trim_matches('"');
             match name.trim().to_ascii_lowercase().as_str() {
                 "region" => {
@@ -68,6 +73,7 @@ mod tests {
         let source = order.source(([10, 0, 2, 21], 3000).into(), "us", WallTime(7));
         assert_eq!(source, "instance=10.0.2.21:3000;region=us;t=7000;state=captured_write");
         assert_eq!(parse(" Region = \"eu, any\" ; timeout=5s;").unwrap().regions, ["eu", "any"]);
+        assert_eq!(parse("state=\"a;b\";region=eu").unwrap().state.as_deref(), Some("\"a;b\""));
         assert!(parse("elsewhere=true").is_ok_and(|order| order.elsewhere && order.regions == ["any"]));
         assert!(parse("region=;state=x").unwrap_err().contains("names no region"));
         assert!(parse("region=eu;app=other").unwrap_err().contains("app="));

@@ -185,11 +185,10 @@ async fn a_read_stays_near_and_a_write_is_replayed_once_in_the_leaders_region() 
 }
 
 #[tokio::test]
-async fn a_request_that_a_backend_may_have_run_is_never_sent_again() {
+async fn a_write_that_a_backend_may_have_run_is_never_sent_again() {
     let mut web = Web::start().await;
     for (path, status, why, expected) in [
         ("/", "200", "<us got", "us"),
-        ("/crash", "502", "may have run the request", "us"),
         ("/loop", "508", "replayed only once", "us eu"),
         ("/mars", "502", "in mars, which has no other backend", "us"),
     ] {
@@ -197,6 +196,11 @@ async fn a_request_that_a_backend_may_have_run_is_never_sent_again() {
         assert!(answer.starts_with(&format!("HTTP/1.1 {status}")) && answer.contains(why), "{answer}");
         assert!(visits == expected && !answer.contains("fly-replay:"), "{visits}: {answer}");
     }
+    let (answer, visits) = web.ask("POST /crash", "content-length: 0\r\n", "").await;
+    assert!(
+        answer.starts_with("HTTP/1.1 502") && answer.contains("may have run the request") && visits == "us",
+        "{answer}"
+    );
     assert!(web.ask("GET / /", "", "").await.0.starts_with("HTTP/1.1 400"));
 
     // A backend that refuses the connection has run nothing, so the next region takes the request.

@@ -6,6 +6,7 @@ pub mod basebackup;
 pub mod foreign_copy;
 pub mod online_copy;
 mod progress;
+pub mod rejoin_cost;
 pub mod rewind;
 pub mod safety_copy;
 pub mod set_aside;

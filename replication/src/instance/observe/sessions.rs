@@ -3,7 +3,7 @@
 
 use super::unlogged_tables::count_unlogged;
 use crate::instance::connection::local_sql::Sql;
-use crate::instance::connection::role_names::GATEWAY_ROLE;
+use crate::instance::connection::role_names::{GATEWAY_ROLE, REWIND_ROLE};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, PREPARED_NAMED_MAX, SessionsSeen};
 use pgstead_types::slots::SLOTS_SHOWN_MAX;
@@ -27,7 +27,7 @@ impl Instance {
             "SELECT count(*) || ' ' || count(*) FILTER (WHERE age_ms >= {LONG_TRANSACTION_MS}) || ' ' || \
              coalesce(max(age_ms), 0) FROM (SELECT (extract(epoch FROM clock_timestamp() - xact_start) * 1000)::bigint \
              AS age_ms FROM pg_stat_activity WHERE backend_type = 'client backend' AND application_name <> 'pgstead' \
-             AND usename IS DISTINCT FROM '{GATEWAY_ROLE}') s"
+             AND usename IS DISTINCT FROM '{GATEWAY_ROLE}' AND usename IS DISTINCT FROM '{REWIND_ROLE}') s"
         );
         let counts = sql.value("count the sessions", &text).await?.unwrap_or_default();
         let mut numbers = counts.split(' ').map(|number| number.parse().unwrap_or(0));

@@ -24,6 +24,8 @@ pub async fn start(deployment: &mut Deployment, options: &[&str]) -> anyhow::Res
     let session = deployment.gateway(1).await?.connect_within(PATIENCE).await?;
     let rows = format!("select n, md5(n::text) || repeat('x', 200) from generate_series(1, {}) n", megabytes * 3700);
     session.batch_execute(&format!("create table bulk as {rows}")).await?;
+    // Otherwise autovacuum would write every page to the WAL again, during the measurement.
+    session.batch_execute("vacuum (freeze, analyze) bulk").await?;
     deployment.bed.fill_wal_segment(CLUSTER, 14_000_000).await?;
     deployment.set_lines(Some(THIN_BITS_PER_SECOND));
     deployment.lead_from(1).await

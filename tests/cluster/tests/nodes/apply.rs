@@ -84,7 +84,9 @@ async fn a_second_file_leaves_the_databases_and_settings_that_it_would_give_alon
         let owned =
             |name: &str| format!("databases.{name}.owner = '{}'", ["app", "ann", "bob"][luck(name) as usize % 3]);
         let (roles, databases) = ("roles.ann = {}\nroles.bob = {}", ["shop", "stock"].map(owned).join("\n"));
-        format!("[clusters.{cluster}]\nmembers = 1\nsettings = {{ {settings} }}\n{roles}\n{databases}\n")
+        format!(
+            "[clusters.{cluster}]\nmembers = 1\nmemory = '512MB'\nsettings = {{ {settings} }}\n{roles}\n{databases}\n"
+        )
     };
     let mut seen = std::collections::BTreeSet::new();
     for file in 0..4 {

@@ -478,6 +478,11 @@ impl Executor<'_> {
     async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
         let source = self.source(Upstream::of(leader, epoch))?;
         self.await_source(&source).await?;
+        // Without an estimate, the rewind goes ahead.
+        if source.is_far && self.instance.is_copy_cheaper(&source).await.unwrap_or(false) {
+            tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, "is copied: a rewind would send more bytes");
+            return self.clone_data(leader, epoch).await;
+        }
         let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
         // The agent orders a rewind only if the record shows that the histories diverge. So `pg_rewind`'s "no rewind required" is never
         // correct here.

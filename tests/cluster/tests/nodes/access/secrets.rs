@@ -11,8 +11,9 @@ const MARK: &str = "ZZMARKZZ";
 
 /// Logs in to the console, and follows every link.
 async fn search_pages(bed: &Bed, token: &str) -> anyhow::Result<()> {
-    let head =
-        "POST /ui/login HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\nSec-Fetch-Site: same-origin";
+    let head = "POST /ui/login HTTP/1.1\r\nContent-Type: application/x-www-form-urlencoded\r\nOrigin: ";
+    let profile: serde_json::Value = serde_json::from_slice(&std::fs::read(bed.profile())?)?;
+    let head = &format!("{head}{}", profile["servers"][0].as_str().context("the profile names the node")?);
     let login = https::send(bed, 1, None, head, format!("token={token}").as_bytes()).await?.text;
     let cookie = login.lines().find_map(|line| line.strip_prefix("set-cookie: ")?.split(';').next());
     let cookie = cookie.with_context(|| login.clone())?;

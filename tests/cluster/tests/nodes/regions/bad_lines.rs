@@ -88,7 +88,7 @@ fn a_needed_leader_is_awaited_and_leads_again_without_a_rebuild() -> anyhow::Res
 }
 
 #[test]
-fn a_member_that_cannot_reach_the_leader_keeps_its_data_and_is_rewound_later() -> anyhow::Result<()> {
+fn a_member_that_cannot_reach_the_leader_keeps_its_data_and_then_rejoins_the_cheapest_way() -> anyhow::Result<()> {
     in_regions("abc", async |bed, wan| {
         pgstead(&bed, "cluster create app --survive region").await?;
         bed.lead_from(1).await?;
@@ -106,11 +106,13 @@ fn a_member_that_cannot_reach_the_leader_keeps_its_data_and_is_rewound_later() -
             if tries.count() >= 3 { Ok(()) } else { Err(log) }
         };
         bed.wait_for("three connections have failed", SOON, has_waited).await?;
+        let shown = pgstead(&bed, "cluster show app").await?;
+        ensure!(!shown.contains("data lost") && !shown.contains("being rebuilt"), "{shown}");
+        let received = || wan.bytes('b', 'a') + wan.bytes('c', 'a');
+        let before = received();
         wan.shell(1, "nft delete table ip test")?;
         bed.wait_healthy("app", LATER).await?;
-        let log = std::fs::read_to_string(bed.node(1).log())?;
-        let after_wait = log.rsplit_once("leaves its data").map_or("", |(_, after)| after);
-        ensure!(after_wait.contains("action=rewind") && !after_wait.contains("action=clone"), "{log}");
+        ensure!(received() - before < 50 * MB, "{} bytes were sent\n{}", received() - before, bed.describe().await);
         Ok(())
     })
 }
