@@ -38,10 +38,11 @@ fn check_added_members(drill: &Drill) -> Result<(), Mistake> {
     let mut members = usize::from(drill.spec.members);
     for fault in drill.faults.iter().filter(|fault| fault.action == Action::AddMember) {
         members += fault.times;
-        if members > drill.hosts.len() || !drill.spec.members_in.is_empty() {
-            return Err(fault
-                .origin
-                .refuses("add-member needs a host without a member, and a cluster without members_in"));
+        if !drill.spec.members_in.is_empty() {
+            return Err(fault.origin.refuses("add-member cannot tell the new member's region; remove members_in"));
+        }
+        if members > drill.hosts.len() {
+            return Err(fault.origin.refuses("add-member needs a host without a member; add one to `hosts`"));
         }
     }
     Ok(())

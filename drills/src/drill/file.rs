@@ -286,6 +286,9 @@ impl Source<'_> {
                 return Err(self.of(value).refuses(format!("{action} takes no `{key}`; remove this key")));
             }
         }
+        if action == Action::Wait && table.lasts.is_none() {
+            return Err(self.of(&table.action).refuses("wait needs a time; add a key such as for = \"30s\""));
+        }
         let delay = self.time(table.delay.clone())?.unwrap_or(Duration::from_millis(200));
         if let Some(value) = table.delay.filter(|_| delay < Duration::from_millis(1)) {
             return Err(self.of(&value).refuses("that delay slows nothing; expected at least 1ms"));

@@ -64,9 +64,12 @@ pub fn parse_loss_per_million(text: &str) -> Result<u32, String> {
 
 /// From a text such as `20Mbit`.
 pub fn parse_bits_per_second(text: &str) -> Result<u64, String> {
-    let number = text.trim_end_matches("/s").strip_suffix("Mbit").and_then(|number| number.trim().parse::<u64>().ok());
-    let why = || format!("{text:?} is no rate; expected \"1Mbit\" to \"1000Mbit\"");
-    number.filter(|number| (1..=1000).contains(number)).map(|number| number * 1_000_000).ok_or_else(why)
+    let lower = text.to_ascii_lowercase();
+    let in_unit = |(unit, bits): (&str, f64)| {
+        Some(lower.trim_end_matches("/s").strip_suffix(unit)?.trim().parse::<f64>().ok()? * bits)
+    };
+    let bits = [("mbit", 1e6), ("gbit", 1e9)].into_iter().find_map(in_unit).filter(|bits| (1e6..=1e9).contains(bits));
+    bits.map(|bits| bits as u64).ok_or_else(|| format!("{text:?} is no rate; expected \"1Mbit\" to \"1Gbit\""))
 }
 
 impl fmt::Display for Lines {
@@ -77,7 +80,7 @@ impl fmt::Display for Lines {
                 write!(f, " with {} % loss", f64::from(line.loss_per_million) / 10_000.0)?;
             }
             if let Some(rate) = line.bits_per_second {
-                write!(f, " at {} Mbit/s", rate / 1_000_000)?;
+                write!(f, " at {} Mbit/s", rate as f64 / 1e6)?;
             }
             if let Some(longest) = line.longest_break {
                 write!(f, " and breaks of up to {longest:?}")?;

@@ -59,12 +59,15 @@ pub(crate) fn after_loss(
         }
     }
     let crashed_before = earlier.iter().filter(|(member, _)| *member == leader).count();
+    // A lease that has ended during a break of the line says nothing against the leader.
+    let stop = observed.last(cluster, leader).and_then(|report| report.stopped);
+    let is_blameless = need != Need::Spare && stop.is_some_and(|stop| stop.by_lease);
     let restart = (cluster.spec.on_leader_crash == OnLeaderCrash::Restart || need != Need::Spare)
         && reason == EpochReason::PostgresEnded
-        && crashed_before < RESTARTS_MAX;
+        && (crashed_before < RESTARTS_MAX || is_blameless);
     let preferred = restart.then_some(leader);
     let mut plan = new_epoch::begin(cluster, observed, policy, reason, preferred);
-    if plan.change.is_some() && memory.lost.last().is_none_or(|(epoch, ..)| *epoch != cluster.epoch) {
+    if plan.change.is_some() && !is_blameless && memory.lost.last().is_none_or(|(epoch, ..)| *epoch != cluster.epoch) {
         memory.lost.push((cluster.epoch, leader, now));
         let surplus = memory.lost.len().saturating_sub(LOST_KEPT);
         memory.lost.drain(..surplus);
@@ -93,8 +96,8 @@ fn await_return(
     // If too few members could promise, the finding about their promises says more.
     lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
     let text = format!(
-        "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way. Bring it back, or accept \
-         commits on one disk with `pgstead cluster update {} --durability available`{}",
+        "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way. Bring it back, or let a \
+         standby take over and commit alone with `pgstead cluster update {} --durability available`{}",
         cluster.spec.name,
         zone_survival::survive_advice(cluster),
         name = member.name

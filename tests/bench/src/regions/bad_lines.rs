@@ -94,13 +94,20 @@ pub async fn broken_copy(deployment: &Deployment) -> anyhow::Result<Vec<Row>> {
 
 /// The leader's region is cut off while a client writes there.
 pub async fn rejoin(deployment: &Deployment) -> anyhow::Result<Vec<Row>> {
-    let writers = deployment.writers(&[1]).await?;
+    let (writers, old) = (deployment.writers(&[1]).await?, deployment.bed.member_on(CLUSTER, 1).await?);
+    let session = deployment.gateway(1).await?.connect_within(PATIENCE).await?;
     deployment.wan.cut('a', 'b');
     deployment.wan.cut('a', 'c');
+    let _never_acknowledged = tokio::time::timeout(BREAK, session.batch_execute("insert into bulk values (0)")).await;
     deployment.writers(&[2]).await?.remove(0).stop().await;
     let received = || deployment.wan.bytes('b', 'a') + deployment.wan.bytes('c', 'a');
     let before = received();
     deployment.wan.heal();
+    let is_rebuilt = async || match deployment.bed.member_on(CLUSTER, 1).await {
+        Ok(member) if member.incarnation > old.incarnation => Ok(()),
+        _ => Err("it has not".to_string()),
+    };
+    deployment.bed.wait_for("the old leader has diverged", PATIENCE, is_rebuilt).await?;
     deployment.bed.wait_healthy(CLUSTER, 30 * PATIENCE).await?;
     deployment.stop(writers, 2).await?;
     let text = format!("{:.0} MB", (received() - before) as f64 / 1e6);
