@@ -6,6 +6,8 @@ use crate::figures::{ratio, summary};
 use anyhow::Context;
 
 const ROUND_SECONDS: &str = "3";
+/// pgbench's time includes the logins, and 256 of them take several seconds on a slow machine.
+const ROUND_OF_MANY_SECONDS: &str = "8";
 /// The table fits into `shared_buffers`, so no disk takes part.
 const SCALE: &str = "2";
 const FEW: &[&str] = &["-c", "16"];
@@ -28,7 +30,8 @@ impl<'a> Series<'a> {
 
     async fn run_round(&mut self) -> anyhow::Result<()> {
         let before_ns = self.way.pid.map(cpu_ns).transpose()?;
-        let report = self.way.pgbench(&[&["-n", "-S", "-j", "2", "-T", ROUND_SECONDS], self.load].concat()).await?;
+        let seconds = if self.load == FEW { ROUND_SECONDS } else { ROUND_OF_MANY_SECONDS };
+        let report = self.way.pgbench(&[&["-n", "-S", "-j", "2", "-T", seconds], self.load].concat()).await?;
         let figure = |label: &str| {
             let found =
                 report.lines().find_map(|line| line.strip_prefix(label)?.split(' ').next()?.parse::<f64>().ok());
@@ -59,6 +62,7 @@ pub async fn measure(ours: &Deployment, beside: Option<&Deployment>, rounds: usi
     let bouncer_pooled = proxies::pgbouncer(ours, "PgBouncer, pooled", Bouncer::TransactionOverSocket).await?;
     let (direct, gateway, pooled) = (ours.direct(), ours.gateway("gateway")?, ours.pooled("gateway, pooled")?);
     let other = beside.map(|deployment| deployment.gateway("gateway of BESIDE")).transpose()?;
+    let other_pooled = beside.map(|deployment| deployment.pooled("gateway of BESIDE, pooled")).transpose()?;
     let mut all = vec![
         Series::of(&direct, FEW),
         Series::of(&haproxy.way, FEW),
@@ -73,6 +77,7 @@ pub async fn measure(ours: &Deployment, beside: Option<&Deployment>, rounds: usi
         Series::of(&bouncer_pooled.way, MANY_CONNECTING),
     ];
     all.extend(other.iter().map(|way| Series::of(way, FEW)));
+    all.extend(other_pooled.iter().flat_map(|way| [FEW, MANY, MANY_PREPARED].map(|load| Series::of(way, load))));
     for round in 1..=rounds {
         eprintln!("selects: round {round} of {rounds}");
         for series in &mut all {
@@ -85,7 +90,7 @@ pub async fn measure(ours: &Deployment, beside: Option<&Deployment>, rounds: usi
 
 fn print(all: &[Series<'_>], rounds: usize) {
     println!(
-        "\nSelects over TLS: the median of {rounds} rounds of {ROUND_SECONDS} s, with the lowest and the highest.\n"
+        "\nSelects over TLS: the median of {rounds} rounds of {ROUND_SECONDS} s ({ROUND_OF_MANY_SECONDS} s with 256 clients), with the lowest and the highest.\n"
     );
     println!("| through | pgbench | per second | CPU of the proxy, µs each |\n|---|---|--:|--:|");
     for Series { way, load, per_second, cpu_us } in all {
@@ -120,7 +125,7 @@ fn print(all: &[Series<'_>], rounds: usize) {
         ("pooled connects at 256 clients, to PgBouncer", rate(connects, bouncer_connects)),
         ("pooled selects, prepared to simple", rate(prepared, many)),
     ];
-    for other in beside {
+    if let Some(other) = beside.first() {
         rows.push(("BESIDE: selects at 16 clients, to HAProxy", rate(other, haproxy)));
         rows.push(("BESIDE: CPU per select, to PgBouncer", cpu(other, bouncer)));
     }
