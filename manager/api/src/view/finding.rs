@@ -55,7 +55,7 @@ impl FindingView {
         };
         let is_stranded = finding.code == "node_unreachable"
             && finding.node.is_some_and(|node| {
-                world.record.clusters_on(node).next().is_some() && !super::status::can_move_members(world, node)
+                world.record.clusters_on(node).next().is_some() && !super::spare_hosts::can_move_members(world, node)
             });
         Self {
             severity: finding.severity,

@@ -43,6 +43,7 @@ mod shared_port;
 mod sleep;
 mod slots;
 mod snapshot;
+mod spare_hosts;
 mod standby;
 mod status;
 mod stores;

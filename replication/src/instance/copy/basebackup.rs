@@ -7,7 +7,7 @@ use crate::instance::data_directory::{create_data_directory, mark_complete, mark
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
-    UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
+    COPY_TIME_MAX, UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
 };
 use crate::instance::wal::wal_directory::{finish_wal_link, prepare_waldir_option};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
@@ -16,11 +16,6 @@ use crate::run::RunError;
 use crate::slowness::stretch;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use pgstead_types::{Lsn, Timeline};
-use std::time::Duration;
-
-/// The time limit for `pg_basebackup` and `pg_rewind`. It is practically unlimited, because the duration depends on the data and the line.
-/// The caller cancels the work by dropping the future.
-pub(super) const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The methods of compression, in the order of preference. At level 1, zstd compresses a few hundred MB per second on one core.
 const COMPRESSION_METHODS: [&str; 2] = ["zstd", "gzip"];

@@ -1,6 +1,5 @@
 //! Rewinds a diverged data directory to the leader's history with `pg_rewind`.
 
-use super::basebackup::COPY_TIME_MAX;
 use super::progress::percent_in;
 use crate::guard::StopMode;
 use crate::instance::config::postgresql_conf::conf_path;
@@ -9,7 +8,7 @@ use crate::instance::data_directory::{mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
-    UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
+    COPY_TIME_MAX, UpstreamSource, connect_to_source, remove_upstream_certificates, write_upstream_certificates,
 };
 use crate::instance::lifecycle::start_stop::{StartAs, ended_at_start};
 use crate::instance::wal::fetch_after_rewind::{fetch_needed_wal, flushed_on, has_needed_wal};

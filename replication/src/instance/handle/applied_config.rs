@@ -55,7 +55,7 @@ pub struct Follow {
     /// A longer `wal_receiver_timeout`, if the round trip to the upstream is too long for the usual one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub receiver_timeout_ms: Option<u64>,
-    /// Set if the upstream is in another region. See `observe::silent_streams`.
+    /// Set if the upstream is in another region. See `silent_streams`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub far_round_trip_ms: Option<u64>,
     /// The `wal_receiver_timeout` while a far stream is silent.

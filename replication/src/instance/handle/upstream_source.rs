@@ -2,10 +2,10 @@
 //! `pg_rewind`, and the client certificate of each epoch.
 
 use super::applied_config::Follow;
+use super::silent_streams::FAR_PATIENCE;
 use crate::atomic_files::{self, Survives};
 use crate::instance::connection::session_options::{self, LoginRole};
 use crate::instance::connection::{local_sql, role_names};
-use crate::instance::observe::silent_streams::FAR_PATIENCE;
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::slowness::stretch;
 use pgstead_nofollow as fs;
@@ -32,6 +32,10 @@ const NEAR_PATIENCE: Duration = Duration::from_secs(4);
 
 /// How long a copy or a rewind from the leader waits for its line. No failover depends on it, and a change of leader cancels the work.
 pub(crate) const COPY_PATIENCE: Duration = Duration::from_secs(300);
+
+/// The time limit for `pg_basebackup` and `pg_rewind`. It is practically unlimited, because the duration depends on the data and the line.
+/// The caller cancels the work by dropping the future.
+pub(crate) const COPY_TIME_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// The directory, in the run directory, with a head's password and certificates for its source.
 pub(crate) const SOURCE_CREDENTIALS: &str = "source";

@@ -1,6 +1,6 @@
-//! Reads the state of a Postgres for reports and for operators. Five files also act: `probe` terminates WAL senders that endanger
-//! replication, `silent_streams` keeps a far stream open, `queries` cancels a query on request, `rest` prepares a sleep, and `statements`
-//! creates its extension.
+//! Reads the state of a Postgres for reports and for operators. Four files also act: `probe` terminates WAL senders that endanger
+//! replication and keeps a far stream open, `queries` cancels a query on request, `rest` prepares a sleep, and `statements` creates its
+//! extension.
 
 pub mod addresses;
 pub mod collations;
@@ -12,7 +12,6 @@ pub mod queries;
 pub mod query_text;
 pub mod rest;
 pub mod sessions;
-pub mod silent_streams;
 pub mod software_used;
 pub mod statements;
 pub mod statistics;

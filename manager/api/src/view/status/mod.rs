@@ -16,5 +16,4 @@ pub use answer::{
 };
 pub(crate) use findings::FindingFilter;
 pub use findings::all_findings;
-pub(super) use nodes::can_move_members;
 pub(crate) use survey::{ClusterFilter, Survey};

@@ -3,8 +3,9 @@
 use super::answer::StatusNodeView;
 use super::words::count;
 use crate::network::MeasuredLines;
+use crate::view::spare_hosts::has_spare_host;
 use crate::view::{NetworkView, PoolView, RegionLineView, World};
-use pgstead_types::record::{ClusterRecord, Lifecycle, NodeRecord, NodeService};
+use pgstead_types::record::{Lifecycle, NodeRecord, NodeService};
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{ClusterId, NodeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -91,21 +92,6 @@ pub(super) fn unreachable_since(world: &World<'_>, node: NodeId) -> Option<WallT
     let has_reported = world.observed?.nodes.get(&node).is_some_and(|seen| seen.silent_ms.is_some());
     let recorded = world.record.notices.unreachable.get(&node).filter(|_| !has_reported);
     Some(recorded.map_or(since, |recorded| since.min(*recorded)))
-}
-
-/// Whether some host could get one more member of the cluster, if it has the room.
-fn has_spare_host(world: &World<'_>, cluster: &ClusterRecord) -> bool {
-    world.record.nodes.values().any(|node| {
-        node.service == NodeService::Open
-            && world.is_reachable(node.id) == Some(true)
-            && (cluster.spec.regions.is_empty() || cluster.spec.regions.contains(&node.region))
-            && cluster.members.values().all(|member| member.node != node.id)
-    })
-}
-
-/// Whether a drain of the node could move any member.
-pub(in crate::view) fn can_move_members(world: &World<'_>, node: NodeId) -> bool {
-    world.record.clusters_on(node).any(|(cluster, _)| cluster.spec.members > 1 && has_spare_host(world, cluster))
 }
 
 /// A lost leader is replaced by an election, and a cluster's only member is never replaced.

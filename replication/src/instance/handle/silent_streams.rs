@@ -4,7 +4,7 @@
 //! keepalive only after half of `wal_receiver_timeout`, so that must be short while all is well. The probe therefore raises the timeout
 //! when the stream falls silent, and lowers it again after the next message (docs/decisions/0126).
 
-use crate::instance::handle::applied_config::{DynamicConfig, Follow};
+use super::applied_config::{DynamicConfig, Follow};
 use crate::instance::{Instance, InstanceError};
 use pgstead_types::Tick;
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ impl Follow {
 
 impl Instance {
     /// `silent_ms` is the time since the WAL receiver's last message.
-    pub(super) async fn fit_receiver_timeout(&self, silent_ms: u64) -> Result<(), InstanceError> {
+    pub(crate) async fn fit_receiver_timeout(&self, silent_ms: u64) -> Result<(), InstanceError> {
         // A change that is in progress decides about the upstream itself.
         let Ok(_changing) = self.changing.try_lock() else { return Ok(()) };
         let wanted = self.wanted();
@@ -57,7 +57,7 @@ pub(crate) struct Replies(BTreeMap<i32, (Option<String>, Tick)>);
 
 impl Replies {
     /// Takes the replies of all senders, and returns the pids of those whose standby has fallen silent.
-    pub(super) fn note(&mut self, replies: impl Iterator<Item = (i32, Option<String>)>, now: Tick) -> Vec<i32> {
+    pub(crate) fn note(&mut self, replies: impl Iterator<Item = (i32, Option<String>)>, now: Tick) -> Vec<i32> {
         let with_time = |(pid, reply): (i32, Option<String>)| {
             let known = self.0.get(&pid).filter(|(known, _)| *known == reply);
             (pid, (reply, known.map_or(now, |(_, since)| *since)))
