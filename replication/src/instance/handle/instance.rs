@@ -38,7 +38,7 @@ pub struct Instance {
     pub(crate) inherited_stop: Mutex<Option<LastStop>>,
     /// The name of the last WAL sender that posed as a member. See [`Instance::take_false_sender`].
     pub(crate) false_sender: Mutex<Option<String>>,
-    pub(crate) replies: Mutex<super::silent_streams::Replies>,
+    pub(crate) replies: Mutex<super::sender_replies::Replies>,
     /// True if the running Postgres was seen to have the gateways' role. See [`Instance::has_gateway_role`].
     pub(crate) gateway_role_seen: AtomicBool,
     /// Held while the file that tracks copies of logical slots is changed.

@@ -6,8 +6,6 @@
 
 use super::applied_config::{DynamicConfig, Follow};
 use crate::instance::{Instance, InstanceError};
-use pgstead_types::Tick;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The values of `wal_receiver_timeout` while the silence grows. The first is short: if the probe misses a message, the next keepalive is
@@ -17,8 +15,6 @@ const TIMEOUTS_MS: [u64; 3] = [6_000, 15_000, FAR_PATIENCE.as_millis() as u64];
 pub(crate) const FAR_PATIENCE: Duration = Duration::from_secs(30);
 /// A keepalive may be late by one nap of the receiver, which is 100 ms, and a little more.
 const KEEPALIVE_SLACK_MS: u64 = 150;
-/// A standby replies every second. Its WAL sender counts as streaming for this long after the last reply.
-pub(crate) const REPLY_TIME_MAX: Duration = Duration::from_secs(10);
 
 impl Follow {
     /// The raised `wal_receiver_timeout` that a far stream needs after this much silence. `None` for the usual one.
@@ -50,23 +46,6 @@ impl Instance {
     }
 }
 
-/// The last reply of each WAL sender, by pid, and when the probe first saw it. The time in a reply is the standby's, so it only tells
-/// replies apart.
-#[derive(Default)]
-pub(crate) struct Replies(BTreeMap<i32, (Option<String>, Tick)>);
-
-impl Replies {
-    /// Takes the replies of all senders, and returns the pids of those whose standby has fallen silent.
-    pub(crate) fn note(&mut self, replies: impl Iterator<Item = (i32, Option<String>)>, now: Tick) -> Vec<i32> {
-        let with_time = |(pid, reply): (i32, Option<String>)| {
-            let known = self.0.get(&pid).filter(|(known, _)| *known == reply);
-            (pid, (reply, known.map_or(now, |(_, since)| *since)))
-        };
-        self.0 = replies.map(with_time).collect();
-        self.0.iter().filter(|(_, (_, since))| now.since(*since) >= REPLY_TIME_MAX).map(|(pid, _)| *pid).collect()
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -91,15 +70,5 @@ mod tests {
     fn the_usual_timeout_returns_only_with_time_left_for_a_keepalive() {
         let raised = follow(Some(150), Some(15_000));
         assert_eq!([700, 900].map(|ms| raised.calc_raised_timeout_ms(ms)), [None, Some(6000)]);
-    }
-
-    #[test]
-    fn a_sender_is_silent_once_its_reply_has_not_changed_for_ten_seconds() {
-        let mut replies = Replies::default();
-        let mut note = |second: u64, of_two: &str| {
-            let all = [(1, Some(second.to_string())), (2, Some(of_two.to_string()))];
-            replies.note(all.into_iter(), Tick::from_millis(second * 1000))
-        };
-        assert_eq!([note(1, "a"), note(10, "a"), note(11, "a"), note(12, "b")], [vec![], vec![], vec![2], vec![]]);
     }
 }
