@@ -1,6 +1,7 @@
 //! Orders the members that may serve a read-only session: fresh ones first, then near ones, then those with the fewest sessions.
 
 use crate::routing_table::Cluster;
+use pgstead_types::routes::{ClusterRoute, Endpoint};
 use pgstead_types::spec::gateway::Reads;
 use pgstead_types::{MemberId, NodeId};
 use std::time::Duration;
@@ -57,6 +58,13 @@ pub fn distance(cluster: &Cluster, member: MemberId) -> Duration {
 pub fn leader_round_trip(cluster: &Cluster) -> Duration {
     let leader = cluster.route.leader.as_ref().map(|leader| distance(cluster, leader.member));
     leader.filter(|distance| *distance != UNMEASURED).unwrap_or_default()
+}
+
+/// Whether samples go on after the last reader has left. The next reader will have a limit too, and a new login to a far leader is slow.
+pub fn keeps_sampling(route: &ClusterRoute) -> bool {
+    let sessions = &route.sessions;
+    let is_far = |leader: &Endpoint| !sessions.near.contains(&leader.member);
+    sessions.spec.read_max_lag.is_some() && route.leader.as_ref().is_some_and(is_far)
 }
 
 pub fn is_line_down(cluster: &Cluster, member: MemberId) -> bool {

@@ -54,6 +54,11 @@ impl Demand {
         before != (self.period(now), self.since, self.awaited_lsn(now), now < self.waits_until)
     }
 
+    /// Keeps the samples coming without a session, at the longest period.
+    pub fn prolong(&mut self, now: Tick) {
+        (self.leader_until, self.standbys_until) = (now + LINGER, now + LINGER);
+    }
+
     pub fn awaited_lsn(&self, now: Tick) -> Option<Lsn> {
         self.replayed.filter(|_| now < self.waits_until)
     }
@@ -107,6 +112,15 @@ mod tests {
         demand.note(Need::within_at(ms(2000), at(31_000)), None, at(31_000));
         assert_eq!(demand.of_standby(Some(at(31_000)), at(31_000)), Due::After(ms(500)));
         assert_eq!(demand.of_leader(Some(at(31_000)), at(61_000)), Due::Never);
+    }
+
+    #[test]
+    fn prolonged_samples_outlast_the_last_request_at_the_longest_period() {
+        let mut demand = Demand::default();
+        demand.note(Need::within_at(ms(400), at(0)), None, at(0));
+        let now = at(60_000);
+        demand.prolong(now);
+        assert_eq!([demand.of_leader(Some(now), now), demand.of_standby(Some(now), now)], [Due::After(PERIOD_MAX); 2]);
     }
 
     #[test]

@@ -101,6 +101,11 @@ impl Freshness {
         self.quiet_since = None;
     }
 
+    /// Whether the leader has answered a sample on its present connection.
+    pub fn hears_leader(&self) -> bool {
+        self.quiet_since.is_some()
+    }
+
     pub fn meets(&self, member: MemberId, need: Need) -> bool {
         let standby = self.standbys.get(&member);
         standby.and_then(|standby| standby.fresh_as_of) >= need.since

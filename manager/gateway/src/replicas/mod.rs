@@ -28,6 +28,9 @@ use std::time::Duration;
 /// How long a transaction waits for a standby to catch up. A healthy standby needs a few milliseconds.
 const FRESH_WAIT: Duration = Duration::from_millis(100);
 
+/// TCP, the request for TLS, TLS, the login, the count of free slots and the sample take one round trip each. One more is to spare.
+const FIRST_SAMPLE_ROUND_TRIPS: u32 = 7;
+
 /// A standby that has lagged for this long gets sessions only if no other standby serves, however near it is.
 const STALE: Duration = Duration::from_secs(10);
 
@@ -194,10 +197,15 @@ impl Replicas {
         lock(&self.clusters).entry(cluster).or_insert_with(|| Arc::new(Ledger::new(cluster))).clone()
     }
 
-    /// Returns when one of `standbys` meets `need`, when none of them can, or after [`FRESH_WAIT`] and a round trip to the leader.
+    /// Returns when one of `standbys` meets `need`, when none of them can, or after [`FRESH_WAIT`] and the time for a sample of the leader.
     async fn wait_for_one(&self, cluster: &Cluster, standbys: &[MemberId], need: Need) {
         let ledger = self.ledger(cluster.route.cluster);
-        let patience = FRESH_WAIT + choice::leader_round_trip(cluster);
+        let to_leader = choice::leader_round_trip(cluster);
+        // A reader that gave up on the first sample would need just as long to log in to the leader itself.
+        let awaits_login = need.since.is_some()
+            && !ledger.state().freshness.hears_leader()
+            && standbys.iter().any(|member| choice::distance(cluster, *member) < to_leader);
+        let patience = FRESH_WAIT + to_leader * if awaits_login { FIRST_SAMPLE_ROUND_TRIPS } else { 1 };
         let until = Tick::now() + patience;
         let waiting = async {
             loop {

@@ -1,6 +1,7 @@
 //! Takes the samples, in one task and one connection per member. A task ends when no session needs it, or when the routes take its
 //! member's role away. So a leader that is about to stop has no such connection.
 
+use super::choice::keeps_sampling;
 use super::demand::Due;
 use super::ledger::{Ledger, Routes, Sampler, target_of};
 use super::need::Need;
@@ -115,7 +116,11 @@ impl Task {
     }
 
     fn due(&self, asked_at: Option<Tick>) -> Due {
-        let (state, now) = (self.ledger.state(), Tick::now());
+        let is_kept = self.ledger.routed(&self.routes).is_some_and(|cluster| keeps_sampling(&cluster.route));
+        let (mut state, now) = (self.ledger.state(), Tick::now());
+        if is_kept {
+            state.demand.prolong(now);
+        }
         if self.leads.is_some() {
             state.demand.of_leader(asked_at, now)
         } else if state.freshness.is_behind(self.endpoint.member, state.demand.awaited_lsn(now)) {

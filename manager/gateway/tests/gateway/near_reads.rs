@@ -43,3 +43,21 @@ async fn only_nearest_any_prefers_a_near_leader_and_it_stays_read_only() {
     pair.world.push(|_| {}).await;
     eventually("reads are back on the standby", async || is_on_standby(&pair).await).await;
 }
+
+#[tokio::test]
+async fn the_first_reader_with_a_limit_waits_for_the_login_to_a_far_leader() {
+    let mut pair = Pair::start().await;
+    let (leader, standby) = (pair.leader.endpoint().member, pair.standby.endpoint().member);
+    let (id, node, network) =
+        (pair.world.routes.clusters[0].cluster, NodeId::from_u128(9), &mut pair.world.routes.network);
+    let mut listed = network.directory.clusters.remove(&id).unwrap_or_default();
+    listed.members.insert(leader, node);
+    network.directory.clusters.insert(id, listed);
+    network.lines.peers.insert(node, PeerLine { round_trip_us: Some(700_000), ..PeerLine::default() });
+    let limit = Some("30s".parse().unwrap());
+    pair.world.push(|route| (route.sessions.near, route.sessions.spec.read_max_lag) = ([standby].into(), limit)).await;
+    // A login now takes longer than that round trip.
+    pair.leader.sql("alter system set pre_auth_delay = 1").await;
+    pair.leader.reload(&[]).await;
+    assert!(is_on_standby(&pair).await);
+}
