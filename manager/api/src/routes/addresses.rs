@@ -13,6 +13,7 @@ use http::StatusCode;
 use pgstead_types::network::addresses::SharedAddress;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::spec::check_name;
+use pgstead_types::record::Record;
 use std::collections::BTreeSet;
 
 pub(crate) fn routes() -> Vec<Route> {
@@ -55,7 +56,19 @@ async fn put(
     let warning = |node| format!("{node} has not confirmed its new certificates; `sslmode=verify-full` may fail there");
     let Look { record, observed, .. } = Look::take(&*app).await;
     let view = AddressView::new(&record, observed.as_ref(), &name, &address);
-    Ok(Json(AddressView { warnings: unconfirmed.into_iter().map(warning).collect(), ..view }))
+    let warnings = unconfirmed.into_iter().map(warning).chain(shared_port_warning(&record, &address.names));
+    Ok(Json(AddressView { warnings: warnings.collect(), ..view }))
+}
+
+/// Each cluster has its own CA, and the shared port must choose a certificate by the name alone.
+fn shared_port_warning(record: &Record, names: &[String]) -> Option<String> {
+    let port = record.network.shared_port?;
+    let specs = || record.clusters.values().map(|cluster| &cluster.spec).filter(|spec| spec.gateway.shared_port);
+    let name = names.iter().find(|name| !specs().any(|spec| spec.tls.names.contains(*name)))?;
+    Some(format!(
+        "{name} chooses no cluster on the shared port {port}, so `sslmode=verify-full` works with it only on the clusters' own ports. \
+         To give the name to one cluster, run `pgstead cluster update CLUSTER --server-name {name}`"
+    ))
 }
 
 /// Removes a shared address. Gateways give it up, which disconnects its clients.
@@ -69,4 +82,21 @@ async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
     check_name("address name", &name).map_err(Rejected::from)?;
     app.network().change_network(NetworkChange::RemoveAddress { name }).await?;
     Ok(StatusCode::NO_CONTENT)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fake::{APP, record};
+
+    #[test]
+    fn a_name_that_chooses_no_cluster_on_the_shared_port_gets_a_warning() {
+        let (mut record, names) = (record(), ["db.example.com".to_string()]);
+        assert_eq!(shared_port_warning(&record, &names), None);
+        record.network.shared_port = Some(5432);
+        assert!(shared_port_warning(&record, &names).unwrap().contains("--server-name db.example.com"));
+        let spec = &mut record.clusters.get_mut(&APP).unwrap().spec;
+        (spec.gateway.shared_port, spec.tls.names) = (true, names.to_vec());
+        assert_eq!(shared_port_warning(&record, &names), None);
+    }
 }

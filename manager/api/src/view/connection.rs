@@ -162,6 +162,8 @@ impl ConnectionView {
         // List the gateways on the members' nodes first, because the cluster needs those nodes anyway.
         let others = record.keeper_nodes().map(|node| node.host.clone()).filter(|host| !members.contains(host));
         let gateways: Vec<String> = members.iter().cloned().chain(others).chain(entry.edges(record, cluster)).collect();
+        // Sorting must not push a full member out.
+        let members = members.into_iter().take(HOSTS_MAX).collect();
         let (members, gateways) = (entry.sort(record, members), entry.sort(record, gateways));
         let end = |hosts: &[String], port, more: &str| {
             // A host that the shared certificate does not name yet would fail verify-full.

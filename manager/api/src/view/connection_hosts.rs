@@ -2,7 +2,7 @@
 
 use pgstead_types::network::lines::Lines;
 use pgstead_types::network::names::{ClusterName, Meaning};
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -79,8 +79,19 @@ impl<'a> Entry<'a> {
         edges.map(|edge| edge.host.clone()).collect()
     }
 
-    /// Puts near hosts first. Hosts at the same distance keep their order.
+    /// Puts near hosts first, and hosts behind NAT last unless they are in the client's region. Equal hosts keep their order.
     pub(super) fn sort(&self, record: &Record, hosts: Vec<String>) -> Vec<String> {
+        let is_hidden = |node: &&NodeRecord| {
+            record.network.is_behind_nat(node.id) && self.near.is_none_or(|(region, _)| region != node.region)
+        };
+        let meshed = record.network.mesh.iter().flat_map(|mesh| mesh.nodes.keys());
+        let hidden: Vec<&NodeRecord> = meshed.filter_map(|id| record.nodes.get(id)).filter(is_hidden).collect();
+        let (last, first): (Vec<_>, Vec<_>) =
+            hosts.into_iter().partition(|host| hidden.iter().any(|node| node.host == *host));
+        [self.sort_by_distance(record, first), last].concat()
+    }
+
+    fn sort_by_distance(&self, record: &Record, hosts: Vec<String>) -> Vec<String> {
         let Some((from, lines)) = self.near else { return hosts };
         let directory = record.directory_of(&[]);
         let mut listed: BTreeMap<&str, usize> = BTreeMap::new();
@@ -248,5 +259,20 @@ mod tests {
         let hosts = |numbers: &[u8]| numbers.iter().map(|number| format!("n{number}.example")).collect::<Vec<_>>();
         assert_eq!(entry.sort(&record, hosts(&[1, 2, 3])), hosts(&[3, 2, 1]));
         assert_eq!(entry.sort(&record, hosts(&[1, 3, 3, 3, 3])), hosts(&[3, 3, 3, 1, 3]));
+    }
+
+    #[test]
+    fn a_host_behind_nat_comes_last_except_for_its_own_region() {
+        let (mut record, lines) = (in_regions(), Lines::default());
+        let hidden = serde_json::json!({ "number": 1, "has_changed_over": true,
+            "offer": { "public_key": "", "address": "10.0.0.1", "endpoint": null } });
+        let mesh = serde_json::json!({ "network": "10.77.0.0", "mtu": 1280, "is_on": true,
+            "nodes": { crate::fake::node(1).to_string(): hidden } });
+        record.network.mesh = serde_json::from_value(mesh).unwrap();
+        let order = |region: Option<&str>| {
+            let entry = Entry::asked(&record, &record.clusters[&APP], None, region.map(|at| (at, &lines))).unwrap();
+            entry.sort(&record, [1, 2, 3].map(|n| format!("n{n}.example")).into()).concat().replace(".example", "")
+        };
+        assert_eq!([None, Some("c"), Some("a")].map(order), ["n2n3n1", "n3n2n1", "n1n2n3"]);
     }
 }

@@ -55,8 +55,9 @@ pub enum ConnectError {
     Silent { host: String, port: u16 },
     #[error("{host}:{port} takes no connections now: {why}")]
     NotNow { host: String, port: u16, why: String },
-    #[error("{host}:{port} takes no connections now: {why}")]
-    Rejects { host: String, port: u16, why: String },
+    /// The member's own text blames `pg_hba.conf`, which pgstead writes itself.
+    #[error("{host}:{port} holds this client back, as a member does while it is not confirmed as the leader")]
+    Rejects { host: String, port: u16 },
     #[error("{host}:{port} does not trust this node's key yet; check that the daemon runs on that host")]
     Distrusts { host: String, port: u16 },
     #[error("cannot sign a client certificate: {0}")]
@@ -173,7 +174,7 @@ pub async fn greet_over(
     {
         let why = String::from_utf8_lossy(error_field(error, b'M').unwrap_or_default()).into_owned();
         return Err(match error_field(error, b'C') {
-            Some(b"28000") => ConnectError::Rejects { host, port, why },
+            Some(b"28000") => ConnectError::Rejects { host, port },
             _ => ConnectError::NotNow { host, port, why },
         });
     }

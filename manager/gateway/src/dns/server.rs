@@ -8,11 +8,12 @@ use crate::addresses::Board;
 use crate::processes::Stage;
 use crate::routing_table::RouteTable;
 use pgstead_types::network::dns::DnsSeen;
+use pgstead_types::routes::network::RouteNetwork;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::pending;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -172,10 +173,31 @@ impl DnsServer {
 }
 
 fn calc_seen(listen: SocketAddr, table: &RouteTable, hosts: &Hosts) -> DnsSeen {
-    // Resolvers cannot ask a wildcard, so the report has the node's own address instead.
-    let own = table.network.own_node().filter(|_| listen.ip().is_unspecified());
-    let mut own = own.into_iter().flat_map(|node| hosts.addresses(&node.host));
-    let ip = own.find(|address| listen.is_ipv6() || address.is_ipv4()).unwrap_or(listen.ip());
+    let ip = calc_public_address(listen.ip(), &table.network, hosts);
     let unresolved = hosts.unresolved().take(NAMED_MAX).map(str::to_string).collect();
     DnsSeen { address: SocketAddr::new(ip, listen.port()), bind_error: None, unresolved }
+}
+
+/// The address that resolvers ask. The node's `host` stands for a wildcard, and for the node's `listen` address behind a 1:1 NAT.
+fn calc_public_address(listen: IpAddr, network: &RouteNetwork, hosts: &Hosts) -> IpAddr {
+    let own = network.own_node().map(|node| hosts.addresses(&node.host)).unwrap_or_default();
+    let public = match listen.is_unspecified() {
+        true => own.iter().find(|address| listen.is_ipv6() || address.is_ipv4()),
+        false if own.contains(&listen) || network.listen_host.parse() != Ok(listen) => None,
+        false => own.iter().find(|address| address.is_ipv6() == listen.is_ipv6()),
+    };
+    public.copied().unwrap_or(listen)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::network;
+    use super::*;
+
+    #[test]
+    fn resolvers_get_the_host_of_a_node_behind_nat_or_with_a_wildcard() {
+        let network = RouteNetwork { listen_host: "192.168.0.5".into(), ..network() };
+        let asked = |listen: &str| calc_public_address(listen.parse().unwrap(), &network, &Hosts::default()).to_string();
+        assert_eq!(["192.168.0.5", "0.0.0.0", "127.0.0.1"].map(asked), ["10.0.0.1", "10.0.0.1", "127.0.0.1"]);
+    }
 }

@@ -42,9 +42,15 @@ pub fn find<'a>(network: &'a RouteNetwork, domain: &str, name: &str) -> Found<'a
 fn calc_target<'a>(network: &'a RouteNetwork, name: &ClusterName) -> Option<Target<'a>> {
     let directory = &network.directory;
     let (_, cluster) = directory.cluster_named(&name.cluster)?;
+    // Connection strings choose the same port for these names.
+    let or_shared = |own: u16| directory.settings.shared_port.filter(|_| cluster.on_shared_port).unwrap_or(own);
     let (nodes, port) = match &name.meaning {
-        Meaning::ReadWrite { region } => (gateways(network, cluster, region.as_deref())?, cluster.read_write_port),
-        Meaning::ReadOnly { region } => (gateways(network, cluster, region.as_deref())?, cluster.read_only_port),
+        Meaning::ReadWrite { region } => {
+            (gateways(network, cluster, region.as_deref())?, or_shared(cluster.read_write_port))
+        }
+        Meaning::ReadOnly { region } => {
+            (gateways(network, cluster, region.as_deref())?, or_shared(cluster.read_only_port))
+        }
         // Never `last_leader`: that member may be a standby by now.
         Meaning::Leader => {
             let leader = cluster.leader.and_then(|leader| directory.node_of(cluster, leader));
@@ -57,7 +63,6 @@ fn calc_target<'a>(network: &'a RouteNetwork, name: &ClusterName) -> Option<Targ
             (healthy.into_iter().map(|(_, node)| node).collect(), cluster.postgres_port)
         }
     };
-    let port = if port == 0 { directory.settings.shared_port.unwrap_or(port) } else { port };
     Some(Target { cluster, nodes, port })
 }
 
@@ -84,7 +89,10 @@ fn gateways<'a>(
     if !all.iter().any(is_healthy) {
         return Some(all.into_iter().map(|(_, node)| node).collect());
     }
-    let healthy: Vec<_> = all.into_iter().filter(is_healthy).map(|(_, node)| node).collect();
+    let can_be_dialled =
+        |(id, node): &Listed<'_>| !directory.settings.is_behind_nat(**id) || Some(node.region.as_str()) == region;
+    let healthy = prefer(all.into_iter().filter(is_healthy).collect(), can_be_dialled);
+    let healthy: Vec<_> = healthy.into_iter().map(|(_, node)| node).collect();
     let mut chosen: Vec<&DirectoryNode> = prefer(healthy, |node: &&DirectoryNode| !node.is_draining);
     let leader_region = directory.leader_region(cluster);
     if let Some(wanted) = region.or(leader_region) {
@@ -168,6 +176,33 @@ mod tests {
         assert_eq!(named(&network, "app").unwrap(), "a2");
         network.lines.unhealthy_gateways.insert(node(2));
         assert_eq!(named(&network, "app").unwrap(), "a1");
+    }
+
+    #[test]
+    fn a_node_behind_nat_is_named_only_for_its_own_region() {
+        let mut network = without(&[4]);
+        let hidden = serde_json::json!({ "number": 1, "has_changed_over": true,
+            "offer": { "public_key": "", "address": "10.0.0.1", "endpoint": null } });
+        let mesh = serde_json::json!({ "network": "10.77.0.0", "mtu": 1280, "is_on": true,
+            "nodes": { node(1).to_string(): hidden, node(3).to_string(): hidden } });
+        network.directory.settings.mesh = serde_json::from_value(mesh).unwrap();
+        let answers = ["app", "a.app", "b.app", "c.app"].map(|name| named(&network, name).unwrap());
+        assert_eq!(answers, ["a2", "a1 a2", "b3", "a2"]);
+    }
+
+    #[test]
+    fn the_names_of_gateways_have_the_shared_port_once_the_cluster_allows_it() {
+        let ports = |network: &RouteNetwork| {
+            ["app", "b.ro.app", "leader.app"].map(|name| match find(network, DOMAIN, &format!("{name}.{DOMAIN}")) {
+                Found::Name(target) => target.port,
+                _ => 0,
+            })
+        };
+        let mut network = network();
+        network.directory.settings.shared_port = Some(5432);
+        assert_eq!(ports(&network), [6400, 6401, 6402]);
+        network.directory.clusters.get_mut(&APP).unwrap().on_shared_port = true;
+        assert_eq!(ports(&network), [5432, 5432, 6402]);
     }
 
     #[test]

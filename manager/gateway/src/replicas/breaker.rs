@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn a_refusal_of_one_client_is_no_fault() {
         let (host, port) = ("db".to_string(), 1);
-        let rejects = ConnectError::Rejects { host: host.clone(), port, why: String::new() };
+        let rejects = ConnectError::Rejects { host: host.clone(), port };
         assert_eq!(Outcome::of::<()>(&Err(rejects)), Outcome::Unclear);
         assert_eq!(Outcome::of::<()>(&Err(ConnectError::Silent { host, port })), Outcome::Fault);
     }

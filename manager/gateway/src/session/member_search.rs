@@ -93,7 +93,9 @@ pub async fn search(
         let cleared = visitor.try_clear(&cluster).map_err(NoMember::Refused)?;
         let is_lasting = rejected_since.is_some_and(|since| Tick::now().since(since) >= REJECTED_MAX);
         let has_rules = !cluster.route.access.clients.is_default();
-        let rejection = if is_lasting && has_rules { Rejection::IsFinal } else { Rejection::IsHold };
+        // A leader that is cut off holds its clients back for as long as the cut lasts.
+        let is_final = is_lasting && has_rules && !cluster.network().lines.misses_most_voters;
+        let rejection = if is_final { Rejection::IsFinal } else { Rejection::IsHold };
         let max_lag = visitor.choose(&cluster, access).map_err(NoMember::Refused)?.max_lag;
         waking = shared.wakes.ask(&cluster.route);
         let mut targets = shared.replicas.choose(&cluster, access, Need::within(max_lag)).await;
@@ -217,7 +219,11 @@ fn not_served(cluster: &Cluster, access: Access, hold: Duration, why: Option<Con
             format!("cluster {name} has no member to read from now (waited {waited} s); try again")
         }
     };
-    Fatal::new("57P03", message)
+    let error = Fatal::new("57P03", message);
+    match cluster.network().lines.misses_most_voters {
+        true => error.hint("This host is cut off from most of the deployment. Connect to another host."),
+        false => error,
+    }
 }
 
 /// The error for a cluster that an operator has closed. Waiting would not help the client.

@@ -65,6 +65,18 @@ async fn rules_judge_the_real_address_and_end_the_sessions_that_they_refuse() {
     assert_eq!(code(&refusal), "28000");
 }
 
+#[tokio::test]
+async fn a_leader_that_is_cut_off_does_not_blame_the_rules() {
+    // Longer than the time after which a rejection would count as final.
+    let mut cluster = OwnLeaves::start_with(&[], |options| options.hold = Duration::from_secs(3)).await;
+    cluster.world.routes.network.lines.misses_most_voters = true;
+    cluster.set_rules(json!({ "methods": { "erp": "md5" } })).await;
+    let held = cluster.connect_from(7, REFUSED).await.expect_err("no session");
+    let told = held.as_db_error().unwrap();
+    assert!(code(&held) == "57P03" && !told.message().contains("pg_hba"), "{told}");
+    assert!(told.hint().unwrap().contains("cut off"), "{told}");
+}
+
 /// libpq's options for a login as `user` with this certificate.
 fn showing(cluster: &OwnLeaves, user: &str, certificate: &Certificates) -> String {
     let (file, key) =

@@ -31,6 +31,11 @@ impl NetworkSettings {
         self.mesh.as_ref().is_some_and(|mesh| mesh.is_on)
     }
 
+    /// Whether the node is in the mesh without an endpoint. Only clients at its own site may be able to dial it.
+    pub fn is_behind_nat(&self, node: NodeId) -> bool {
+        self.mesh.as_ref().and_then(|mesh| mesh.nodes.get(&node)).is_some_and(|node| node.offer.endpoint.is_none())
+    }
+
     pub fn is_unused(&self) -> bool {
         *self == Self::default()
     }
