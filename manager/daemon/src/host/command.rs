@@ -108,14 +108,13 @@ pub enum ToolError {
 
 fn package_of(program: &str) -> &str {
     match program {
-        "ip" => "iproute2",
         "wg" => "wireguard-tools",
         "nft" => "nftables",
         same => same,
     }
 }
 
-/// Runs `ip`, `wg`, `nft` or `wireguard-go`, and returns its output. Errors show the arguments, so a key must go into `input`.
+/// Runs `wg`, `nft` or `wireguard-go`, and returns its output. Errors show the arguments, so a key must go into `input`.
 #[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
 pub async fn network_tool(program: &'static str, arguments: &[&str], input: &str) -> Result<String, ToolError> {
     use tokio::io::AsyncWriteExt;

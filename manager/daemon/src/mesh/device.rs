@@ -1,10 +1,11 @@
-//! Makes the kernel's state equal to a setup, through `ip`, `wg` and `nft`, and saves what the next start needs.
+//! Makes the kernel's state equal to a setup, through rtnetlink, `wg` and `nft`, and saves what the next start needs.
 //!
 //! The device outlives the daemon. If it goes, its routes go with it, and the traffic takes the way outside the mesh.
 
+use super::kernel::Kernel;
 use super::own::Own;
 use super::plan::{IssuedPlan, Plan};
-use super::setup::{NFT_TABLE, Setup, Steering, calc_setup, device_name};
+use super::setup::{NFT_TABLE, Object, Setup, Steering, calc_setup, device_name};
 use crate::host::command::{ToolError, network_tool};
 use crate::host::files;
 use crate::tasks;
@@ -105,19 +106,19 @@ impl Device {
         Ok(())
     }
 
+    fn kernel(&self) -> anyhow::Result<Kernel> {
+        Kernel::connect(&self.name).context("cannot open a netlink socket")
+    }
+
     async fn create(&self, plan: &Plan) -> anyhow::Result<()> {
-        let network = format!("{}/16", plan.network);
-        let routes = network_tool("ip", &["-4", "route", "show", "root", &network], "").await?;
-        if let Some(route) = routes.lines().next() {
-            bail!(
-                "this host uses {network} already ({}); disable the mesh, and choose another --network",
-                route.trim()
-            );
+        let (kernel, network) = (self.kernel()?, plan.network);
+        if let Some(route) = kernel.find_route_into(network).await.context("cannot read the host's routes")? {
+            bail!("this host uses {network}/16 already ({route}); disable the mesh, and choose another --network");
         }
-        if let Err(kernel) = network_tool("ip", &["link", "add", &self.name, "type", "wireguard"], "").await {
+        if let Err(refusal) = kernel.create_device().await {
             // It detaches, and exits when its device is deleted.
             let started = network_tool("wireguard-go", &[&self.name], "").await;
-            started.with_context(|| format!("the kernel has no WireGuard ({kernel})"))?;
+            started.with_context(|| format!("the kernel has no WireGuard ({refusal})"))?;
         }
         tracing::info!(device = %self.name, "created the mesh's device");
         Ok(())
@@ -181,35 +182,30 @@ impl Device {
             Some(rules) => drop(network_tool("nft", &["-f", "-"], rules).await?),
             None => remove_translation(before).await,
         }
-        let stale =
-            removals(before.objects.iter().filter(|object| !setup.objects.contains(object)).chain(&setup.absent));
-        remove_objects(&stale).await;
-        let mut batch = format!("link set {name} mtu {} up\n", setup.mtu);
-        for (object, arguments) in &setup.objects {
-            batch += &format!("{object} {} {arguments}\n", if *object == "rule" { "add" } else { "replace" });
+        let kernel = self.kernel()?;
+        // One refused object must not keep the others out.
+        let stale = before.objects.iter().filter(|object| !setup.objects.contains(object)).chain(&setup.absent);
+        let mut outcome = remove_objects(&kernel, stale.collect()).await;
+        outcome = outcome.and(kernel.bring_up(setup.mtu).await.with_context(|| format!("cannot bring {name} up")));
+        for object in &setup.objects {
+            outcome = outcome.and(kernel.ensure(object).await.with_context(|| format!("cannot add {object:?}")));
         }
-        let is_harmless = |line: &str| line.ends_with("File exists") || line.starts_with("Command failed");
-        match run_batch(&batch).await {
-            // A rule can only be added, which fails if it is there.
-            Err(ToolError::Failed { stderr, .. }) if !stderr.is_empty() => {
-                match stderr.lines().find(|line| !is_harmless(line)) {
-                    Some(line) => bail!("`ip` cannot set the mesh's addresses, rules and routes: {line}"),
-                    None => Ok(()),
-                }
-            }
-            other => Ok(other.map(drop)?),
-        }
+        outcome
     }
 
     /// Takes everything of the mesh from this host, except the key.
     pub async fn remove(&mut self) -> anyhow::Result<()> {
         let Some(saved) = &self.saved else { return Ok(()) };
         let setup = self.applied.take().unwrap_or_else(|| saved.setup(self.me));
-        let rules = removals(setup.objects.iter().filter(|(object, _)| *object == "rule"));
-        remove_objects(&rules).await;
+        let kernel = self.kernel()?;
+        let rules = setup.objects.iter().filter(|object| matches!(object, Object::Rule(_)));
+        // Without the device, the tables are empty, and a rule that stays has no effect.
+        if let Err(why) = remove_objects(&kernel, rules.collect()).await {
+            tracing::warn!("{why:#}");
+        }
         if self.exists() {
             tokio::time::sleep(LINGER).await;
-            network_tool("ip", &["link", "del", &self.name], "").await?;
+            kernel.remove_device().await.with_context(|| format!("cannot remove {}", self.name))?;
         }
         remove_translation(&setup).await;
         files::ensure_removed(&self.file).with_context(|| format!("cannot remove {}", self.file.display()))?;
@@ -219,19 +215,13 @@ impl Device {
     }
 }
 
-async fn run_batch(batch: &str) -> Result<String, ToolError> {
-    network_tool("ip", &["-4", "-force", "-batch", "-"], batch).await
-}
-
-fn removals<'a>(objects: impl Iterator<Item = &'a (&'static str, String)>) -> String {
-    objects.map(|(object, arguments)| format!("{object} del {arguments}\n")).collect()
-}
-
-async fn remove_objects(batch: &str) {
-    // `ip` fails for each object that is gone already, and goes on.
-    if !batch.is_empty() {
-        let _ = run_batch(batch).await;
+/// Tries all objects, and returns the first failure.
+async fn remove_objects(kernel: &Kernel, objects: Vec<&Object>) -> anyhow::Result<()> {
+    let mut outcome = Ok(());
+    for object in objects {
+        outcome = outcome.and(kernel.ensure_removed(object).await.with_context(|| format!("cannot remove {object:?}")));
     }
+    outcome
 }
 
 async fn remove_translation(setup: &Setup) {

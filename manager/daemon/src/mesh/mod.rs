@@ -9,6 +9,7 @@ mod device;
 mod exchange;
 mod faults;
 mod handle;
+mod kernel;
 mod own;
 mod pair;
 mod plan;

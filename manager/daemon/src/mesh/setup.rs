@@ -6,6 +6,7 @@
 use super::plan::Plan;
 use pgstead_types::NodeId;
 use pgstead_types::network::mesh::{INSIDE_CHECK_PORT, OUTSIDE_CHECK_PORT};
+use pgstead_types::network::ports::PortRange;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,6 +15,8 @@ use std::net::{Ipv4Addr, SocketAddr};
 const TRAFFIC_TABLE: u32 = 7481;
 /// Has a route to every peer, for relayed packets and for checks.
 const PEERS_TABLE: u32 = 7482;
+/// The priority of the last rule, which does nothing. Packets that skip to it stay outside the mesh.
+const OUTSIDE: u32 = 7489;
 pub const NFT_TABLE: &str = "table ip pgstead_mesh";
 
 /// How this node sends to one peer.
@@ -29,15 +32,55 @@ pub struct WireGuardPeer {
     pub allowed_ips: String,
 }
 
+/// A part of the kernel's routing.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Object {
+    /// A probe address on the device, in a /24.
+    Address(Ipv4Addr),
+    Rule(Rule),
+    /// Leads one host into the device.
+    Route { to: Ipv4Addr, source: Ipv4Addr, table: u32 },
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Rule {
+    pub priority: u32,
+    pub packets: Packets,
+    pub action: Action,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Packets {
+    All,
+    ArrivingOn(String),
+    /// The TCP packets that this host sends, with one of these ports at that end.
+    OwnTcp { source: Option<Ipv4Addr>, end: End, ports: PortRange },
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum End {
+    Source,
+    Destination,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Action {
+    Nothing,
+    /// Goes on at the rule with this priority.
+    SkipTo(u32),
+    /// Uses this table of routes.
+    LookUp(u32),
+}
+
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Setup {
     pub mtu: u16,
     /// By public key.
     pub peers: BTreeMap<String, WireGuardPeer>,
-    /// In the order of their creation: an object of `ip`, such as `route`, and its arguments.
-    pub objects: Vec<(&'static str, String)>,
+    /// In the order of their creation.
+    pub objects: Vec<Object>,
     /// The routes that must not exist.
-    pub absent: Vec<(&'static str, String)>,
+    pub absent: Vec<Object>,
     /// Input for `nft`, behind a 1:1 NAT.
     pub translation: Option<String>,
 }
@@ -52,9 +95,9 @@ pub fn calc_setup(plan: &Plan, me: NodeId, local: Ipv4Addr, steering: &BTreeMap<
     let (device, own) = (device_name(me), plan.number(me));
     let mut setup = Setup { mtu: plan.mtu, ..Setup::default() };
     for node in plan.nodes.values() {
-        setup.objects.push(("address", format!("{}/24 dev {device}", plan.probe_address(node.mesh.number, own))));
+        setup.objects.push(Object::Address(plan.probe_address(node.mesh.number, own)));
     }
-    setup.objects.extend(calc_rules(plan, &device, local).into_iter().map(|rule| ("rule", rule)));
+    setup.objects.extend(calc_rules(plan, &device, local).into_iter().map(Object::Rule));
     let first_hop = |peer: NodeId| {
         let relay = steering.get(&peer).and_then(|steering| steering.relay);
         relay.filter(|relay| *relay != me && plan.nodes.contains_key(relay)).unwrap_or(peer)
@@ -68,7 +111,7 @@ pub fn calc_setup(plan: &Plan, me: NodeId, local: Ipv4Addr, steering: &BTreeMap<
         let allowed_ips = Vec::from_iter(probes.into_iter().chain(hosts)).join(",");
         setup.peers.insert(offer.public_key.clone(), WireGuardPeer { endpoint: offer.endpoint, allowed_ips });
 
-        let route = |table: u32| ("route", format!("{}/32 dev {device} src {local} table {table}", offer.address));
+        let route = |table: u32| Object::Route { to: offer.address, source: local, table };
         setup.objects.push(route(PEERS_TABLE));
         match steering.get(&id).is_some_and(|steering| steering.carries_traffic) {
             true => setup.objects.push(route(TRAFFIC_TABLE)),
@@ -81,21 +124,24 @@ pub fn calc_setup(plan: &Plan, me: NodeId, local: Ipv4Addr, steering: &BTreeMap<
 }
 
 /// Only pgstead's own TCP ports go through the mesh. SSH between the hosts does not depend on it.
-fn calc_rules(plan: &Plan, device: &str, local: Ipv4Addr) -> Vec<String> {
-    let own_tcp = "iif lo ipproto 6";
-    let mut rules = vec!["pref 7489 nop".to_string(), format!("pref 7481 iif {device} lookup {PEERS_TABLE}")];
-    for end in ["sport", "dport"] {
-        rules.push(format!("pref 7482 {own_tcp} {end} {OUTSIDE_CHECK_PORT} goto 7489"));
-        rules.push(format!("pref 7483 from {local} {own_tcp} {end} {INSIDE_CHECK_PORT} lookup {PEERS_TABLE}"));
+fn calc_rules(plan: &Plan, device: &str, local: Ipv4Addr) -> Vec<Rule> {
+    let own_tcp = |priority, source, end, ports, action| Rule { priority, packets: Packets::OwnTcp { source, end, ports }, action };
+    let one = |port| PortRange { first: port, last: port };
+    let mut rules = vec![
+        Rule { priority: OUTSIDE, packets: Packets::All, action: Action::Nothing },
+        Rule { priority: 7481, packets: Packets::ArrivingOn(device.to_string()), action: Action::LookUp(PEERS_TABLE) },
+    ];
+    for end in [End::Source, End::Destination] {
+        rules.push(own_tcp(7482, None, end, one(OUTSIDE_CHECK_PORT), Action::SkipTo(OUTSIDE)));
+        rules.push(own_tcp(7483, Some(local), end, one(INSIDE_CHECK_PORT), Action::LookUp(PEERS_TABLE)));
     }
-    let daemons: BTreeSet<String> = plan.nodes.values().map(|node| node.daemon_port.to_string()).collect();
     let (first, last) = plan.cluster_ports;
-    let ranges: BTreeSet<String> =
-        plan.more_ports.iter().map(ToString::to_string).chain([format!("{first}-{last}")]).collect();
-    for ports in daemons.into_iter().chain(ranges) {
+    let daemons = plan.nodes.values().map(|node| one(node.daemon_port));
+    let all: BTreeSet<PortRange> = daemons.chain(plan.more_ports.iter().copied()).chain([PortRange { first, last }]).collect();
+    for ports in all {
         // Peers accept no other source than `local`. A socket that connects has no source yet, and gets `local` from the route.
-        for (source, end) in [(local, "sport"), (local, "dport"), (Ipv4Addr::UNSPECIFIED, "dport")] {
-            rules.push(format!("pref 7484 from {source}/32 {own_tcp} {end} {ports} lookup {TRAFFIC_TABLE}"));
+        for (source, end) in [(local, End::Source), (local, End::Destination), (Ipv4Addr::UNSPECIFIED, End::Destination)] {
+            rules.push(own_tcp(7484, Some(source), end, ports, Action::LookUp(TRAFFIC_TABLE)));
         }
     }
     rules
@@ -122,7 +168,7 @@ mod tests {
         let setup = calc_setup(&plan("abc"), id(1), Ipv4Addr::new(10, 0, 0, 1), &steering);
         assert_eq!(setup.peers["key2"].allowed_ips, "10.77.2.0/24,10.77.1.2/32,10.0.0.2/32,10.0.0.3/32");
         assert_eq!(setup.peers["key3"].allowed_ips, "10.77.3.0/24,10.77.1.3/32");
-        let route = |to: u8| ("route", format!("10.0.0.{to}/32 dev pgstead00000001 src 10.0.0.1 table 7481"));
+        let route = |to: u8| Object::Route { to: [10, 0, 0, to].into(), source: [10, 0, 0, 1].into(), table: 7481 };
         assert!(setup.objects.contains(&route(3)) && !setup.objects.contains(&route(2)));
         assert_eq!((setup.absent, setup.translation), (vec![route(2)], None));
     }

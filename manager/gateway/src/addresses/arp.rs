@@ -1,10 +1,12 @@
 //! The packet socket on which a gateway hears and sends the ARP frames about one floating address.
 
 use super::frames::{self, FRAME_BYTES, Mac, SENDER_IP_AT, TARGET_IP_AT, Word};
-use socket2::{Domain, Protocol, SockAddr, SockFilter, SockRef, Socket, Type};
+use nix::sys::socket::LinkAddr;
+use socket2::{Domain, Protocol, SockFilter, SockRef, Socket, Type};
 use std::io::{self, Read};
 use std::mem::MaybeUninit;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV6};
+use std::net::Ipv4Addr;
+use std::os::fd::AsRawFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -24,15 +26,14 @@ impl Arp {
     pub fn open(device: u32, address: Ipv4Addr) -> io::Result<Self> {
         let protocol = Protocol::from(i32::from(ETH_P_ARP.to_be()));
         let socket = Socket::new(Domain::PACKET, Type::RAW.nonblocking(), Some(protocol))?;
-        socket.attach_filter(&filter(device, address))?;
+        socket.attach_filter(&filter(address))?;
+        // The link address has the protocol 0, which keeps the socket's own.
+        nix::sys::socket::bind(socket.as_raw_fd(), &link_address(device)?)?;
         Ok(Self { socket: UdpSocket::from_std(socket.into())?, device, address })
     }
 
     pub fn say(&self, word: Word, from: Mac) -> io::Result<()> {
-        // Safe Rust cannot build a `sockaddr_ll`. To send a whole frame, Linux reads only its protocol and its device, and a
-        // `sockaddr_in6` has its port and its flow label at those two offsets.
-        let to = SockAddr::from(SocketAddrV6::new(Ipv6Addr::UNSPECIFIED, ETH_P_ARP, self.device, 0));
-        SockRef::from(&self.socket).send_to(&frames::encode(word, from, self.address), &to).map(drop)
+        SockRef::from(&self.socket).send(&frames::encode(word, from, self.address)).map(drop)
     }
 
     /// Returns when [`Self::take_heard`] has a frame.
@@ -52,17 +53,18 @@ impl Arp {
     }
 }
 
-/// A classic BPF program. It accepts the device's frames from `address`, and probes for it. The subnet's other ARP traffic then never
+fn link_address(device: u32) -> io::Result<LinkAddr> {
+    let mut links = nix::ifaddrs::getifaddrs()?.filter_map(|entry| entry.address?.as_link_addr().copied());
+    links.find(|link| link.ifindex() == device as usize).ok_or_else(|| nix::errno::Errno::ENODEV.into())
+}
+
+/// A classic BPF program. It accepts the frames from `address`, and probes for it. The subnet's other ARP traffic then never
 /// wakes the thread that relays sessions.
-fn filter(device: u32, address: Ipv4Addr) -> [SockFilter; 9] {
-    /// `SKF_AD_OFF + SKF_AD_IFINDEX`: the pseudo-offset of the receiving device.
-    const DEVICE_AT: u32 = 0xffff_f008;
+fn filter(address: Ipv4Addr) -> [SockFilter; 7] {
     let load = |offset: u32| SockFilter::new(0x20, 0, 0, offset);
     let skip_by_equality = |value: u32, equal: u8, unequal: u8| SockFilter::new(0x15, equal, unequal, value);
     let accept = |bytes: usize| SockFilter::new(0x06, 0, 0, bytes as u32);
     [
-        load(DEVICE_AT),
-        skip_by_equality(device, 0, 6),
         load(SENDER_IP_AT as u32),
         skip_by_equality(address.to_bits(), 3, 0),
         skip_by_equality(0, 0, 3),

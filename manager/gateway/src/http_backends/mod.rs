@@ -1,6 +1,8 @@
 //! Connections to the HTTP servers of users' applications, and the limits that all replays of a gateway share.
 //! A request goes to a second server only if no byte of it has reached the first, or if it is idempotent and a reused connection has
 //! ended without an answer (RFC 9112, 9.3.1).
+//!
+//! hyper-util's pool cannot do that. It keeps the request when a connection fails, and does not say whether the connection was reused.
 
 mod body;
 

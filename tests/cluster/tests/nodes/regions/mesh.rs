@@ -96,7 +96,11 @@ fn a_session_outlives_the_change_over_a_broken_line_and_the_end_of_the_mesh() ->
 
         firewall(&wan, 2, &drop_udp("udp length > 1400"))?;
         firewall(&wan, 3, &drop_udp(""))?;
+        wan.shell(1, "ip route add blackhole 10.77.200.0/24")?;
         bed.pgstead(&["mesh", "enable", "--mtu", "1420", "--no-wait"]).await?.output()?;
+        let is_taken = |view: &MeshView| format!("{view:?}").contains("already (10.77.200.0/24)");
+        mesh_until(&bed, "the route into the mesh's network is named", is_taken).await?;
+        wan.shell(1, "ip route del blackhole 10.77.200.0/24")?;
         let both = |view: &MeshView| has_finding(view, "mesh_tunnel_down") && has_finding(view, "mesh_mtu_too_large");
         let view = mesh_until(&bed, "the closed port and the wrong MTU are named", both).await?;
         ensure!(view.stage == MeshStage::Proving && view.tunnels.iter().all(|one| !one.carries_traffic), "{view:?}");
@@ -125,7 +129,11 @@ fn a_session_outlives_the_change_over_a_broken_line_and_the_end_of_the_mesh() ->
         let has_left = |view: &MeshView| view.tunnels.iter().filter(|one| one.carries_traffic).count() == 1;
         mesh_until(&bed, "both pairs of n3 have left the mesh", has_left).await?;
         firewall(&wan, 3, "")?;
-        mesh_until(&bed, "they are back", MeshView::is_complete).await?;
+        let is_sound = |view: &MeshView| view.is_complete() && view.nodes.iter().all(|node| node.trouble.is_none());
+        mesh_until(&bed, "they are back", is_sound).await?;
+        // The repairs meanwhile have added no rule twice.
+        let rules = wan.shell(1, "ip rule | grep -c '^7482:.*goto 7489'; ip rule | sort | uniq -d")?;
+        ensure!(rules.split_whitespace().eq(["2"]), "{}", wan.shell(1, "ip rule")?);
 
         bed.pgstead(&["mesh", "disable"]).await?.output()?;
         let is_clean = async || {
