@@ -496,9 +496,16 @@ impl Backend for NodeBackend {
         let record = self.consensus.record();
         let node = record.nodes.get(&to).ok_or(Rejected::NotFound { what: "node", id: to.to_string() })?;
         let address = PeerAddress { node: to, host: node.host.clone(), port: node.port };
-        self.peers.call(&address, Lane::Api, request, FORWARD_TIMEOUT).await.map_err(|error| match error {
-            PeerError::Connect { .. } => Rejected::Unreachable { node: to, why: error.to_string() },
-            PeerError::Timeout(_) | PeerError::Broken(_) => Rejected::Unknown { why: error.to_string() },
+        let answer = self.peers.call(&address, Lane::Forward, request, FORWARD_TIMEOUT).await;
+        answer.map_err(|error| {
+            let why = match self.lines.drops_large_packets(to) {
+                true => format!("{error}; the line to {} drops large packets, so ask another node", node.name),
+                false => error.to_string(),
+            };
+            match error {
+                PeerError::Connect { .. } => Rejected::Unreachable { node: to, why },
+                PeerError::Timeout(_) | PeerError::Broken(_) => Rejected::Unknown { why },
+            }
         })
     }
 

@@ -16,7 +16,7 @@ use crate::tasks;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http2::SendRequest;
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use pgstead_api::servers::authority;
 use pgstead_types::record::NodeRecord;
 use pgstead_types::trust::key_list::ListedKeys;
@@ -39,6 +39,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_millis(1000);
 /// The size limit for a response from another node. Raft's snapshots travel in requests, so this limit does not affect them.
 const ANSWER_MAX: usize = 64 << 20;
 
+/// While a forwarded request waits, its connection is pinged after this much silence, and ends if the ping gets no answer in time.
+/// The ping's answer waits behind a lost packet too. Together they stay well below the 20 s that a client waits.
+const FORWARD_PING_AFTER: Duration = Duration::from_secs(2);
+const FORWARD_PING_TIMEOUT: Duration = Duration::from_secs(6);
+
 /// A replaced connection stays open this long. The controller would take the end of a node's only report connection for its death.
 const REPLACED_STAYS: Duration = Duration::from_secs(5);
 
@@ -52,6 +57,8 @@ pub enum Lane {
     Raft,
     Report,
     Api,
+    /// Clients' requests on their way to the controller. They may take a minute, so the connection itself is checked meanwhile.
+    Forward,
     /// WAL that a member fetches during a change of leader.
     Wal,
     /// The pings that measure a line.
@@ -295,7 +302,7 @@ impl Peers {
             *request.uri_mut() = uri.parse::<http::Uri>().map_err(|error| not_sent(error.to_string()))?;
         }
         *request.version_mut() = http::Version::HTTP_2;
-        let mut link = self.connect(&to).await.map_err(not_sent)?;
+        let mut link = self.connect(&to, Lane::Api).await.map_err(not_sent)?;
         let answer = tokio::time::timeout(timeout, link.sender.send_request(request.map(Full::new))).await;
         let answer =
             answer.map_err(|_| PeerError::Timeout(timeout))?.map_err(|error| PeerError::Broken(error.to_string()))?;
@@ -352,7 +359,7 @@ impl Peers {
     /// The key that a node presents at exactly this address, on a new connection.
     pub async fn key_at(&self, to: &PeerAddress) -> Result<PublicKey, PeerError> {
         let link =
-            self.connect(to).await.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })?;
+            self.connect(to, Lane::Api).await.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })?;
         Ok(link.presented.key.clone())
     }
 
@@ -378,7 +385,7 @@ impl Peers {
         // heartbeat uses the connection.
         let (peers, address) = (self.clone(), to.clone());
         let attempt = tasks::spawn(async move {
-            let connected = peers.connect(&address).await;
+            let connected = peers.connect(&address, lane).await;
             *slot = connected.as_ref().ok().cloned();
             connected
         });
@@ -386,7 +393,7 @@ impl Peers {
         connected.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })
     }
 
-    async fn connect(&self, to: &PeerAddress) -> Result<Link, String> {
+    async fn connect(&self, to: &PeerAddress, lane: Lane) -> Result<Link, String> {
         self.keys.check_id(to.node).map_err(|why| refused(to.node, why))?;
         let local = self.local.filter(|(me, _)| *me == to.node);
         let host = local.map_or_else(|| to.host.clone(), |(_, address)| address.to_string());
@@ -409,7 +416,10 @@ impl Peers {
             }
             let proof = self.keys.check(&presented).map_err(|why| refused(to.node, why))?;
             let presented = Arc::new(presented);
-            let handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+            let mut handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
+            if lane == Lane::Forward {
+                handshake.timer(TokioTimer::new()).keep_alive_interval(FORWARD_PING_AFTER).keep_alive_timeout(FORWARD_PING_TIMEOUT);
+            }
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
             tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));
             Ok(Link { sender, presented })

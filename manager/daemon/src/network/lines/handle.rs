@@ -107,6 +107,12 @@ impl LineWatch {
         super::findings::of_lines(&newest.directory, &self.matrix())
     }
 
+    /// Whether the node answers small pings, and no large ones.
+    pub fn drops_large_packets(&self, node: NodeId) -> bool {
+        let seen = self.table().lines.get(&node).map(|line| line.seen(Tick::now()));
+        seen.is_some_and(|seen| seen.state == LineState::Up && seen.drops_large_packets)
+    }
+
     /// A reachable peer that hears a controller, and that controller, while this node hears none.
     pub fn way_to_controller(&self) -> Option<(NodeId, NodeId)> {
         self.table().way_to_controller(Tick::now())

@@ -4,10 +4,10 @@ use super::directories;
 use super::handle::LineWatch;
 use super::line::{Line, PING_EVERY, Probed, Turn};
 use super::messages::{DIRECTORY_PATH, PING_BYTES_MAX, PING_PATH, Ping};
-use super::targets::{lanes_for_elections, targets, targets_among_workers};
+use super::targets::{Span, lanes_for_elections, span, targets, targets_among_workers};
 use crate::network::peers::{Lane, PeerAddress, PeerError};
 use futures::StreamExt;
-use futures::future::join_all;
+use futures::future::{OptionFuture, join_all};
 use futures::stream::FuturesUnordered;
 use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
@@ -48,19 +48,19 @@ impl LineWatch {
 
     /// Keeps one task for each node to ping, and publishes the lines.
     async fn supervise(&self, published: &Notify) {
-        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<PeerAddress, AbortHandle>::new());
+        let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<PeerAddress, (Span, AbortHandle)>::new());
         loop {
             let (wanted, is_pinging) = self.publish();
-            running.retain(|to, task| {
-                let stays = wanted.contains(to);
+            running.retain(|to, (span, task)| {
+                let stays = wanted.get(to) == Some(&*span);
                 if !stays {
                     task.abort();
                 }
                 stays
             });
             while tasks.try_join_next().is_some() {}
-            for to in wanted {
-                running.entry(to.clone()).or_insert_with(|| tasks.spawn(self.clone().watch_line(to)));
+            for (to, span) in wanted {
+                running.entry(to.clone()).or_insert_with(|| (span, tasks.spawn(self.clone().watch_line(to, span))));
             }
             published.notify_one();
             if is_pinging {
@@ -72,7 +72,7 @@ impl LineWatch {
     }
 
     /// Returns the nodes to ping, and whether this host pings at all.
-    fn publish(&self) -> (BTreeSet<PeerAddress>, bool) {
+    fn publish(&self) -> (BTreeMap<PeerAddress, Span>, bool) {
         let (mut table, now) = (self.table(), Tick::now());
         let (newest, is_pinging) = (table.directories.newest().clone(), table.should_ping(now));
         let wanted = match is_pinging {
@@ -91,10 +91,15 @@ impl LineWatch {
         if **self.lines.borrow() != lines {
             self.lines.send_replace(Arc::new(lines));
         }
-        (wanted, is_pinging)
+        let mut spans = BTreeMap::new();
+        for to in wanted {
+            let span = span(&newest.directory, table.me, to.node);
+            spans.insert(to, span);
+        }
+        (spans, is_pinging)
     }
 
-    async fn watch_line(self, to: PeerAddress) {
+    async fn watch_line(self, to: PeerAddress, span: Span) {
         let (healed, addresses) = (Notify::new(), watch::Sender::new(Vec::new()));
         let pings = async {
             loop {
@@ -106,19 +111,16 @@ impl LineWatch {
             }
         };
         let probes = self.probe_when_late(to.node, &addresses, &healed);
-        tokio::join!(pings, self.resolve_for_ever(&to, &addresses), probes, self.try_large_pings(&to));
+        let large_pings = OptionFuture::from((span == Span::BetweenRegions).then(|| self.try_large_pings(&to)));
+        tokio::join!(pings, self.resolve_for_ever(&to, &addresses), probes, large_pings);
     }
 
     /// Sends several full packets at once to a node in another region. They have a connection of their own, which they may block.
     async fn try_large_pings(&self, to: &PeerAddress) {
         loop {
             tokio::time::sleep(LARGE_PING_EVERY).await;
-            let (sent, ping) = {
-                let (table, now) = (self.table(), Tick::now());
-                let region = |node| table.directory().nodes.get(&node).map(|host| &host.region);
-                (now, (region(table.me) != region(to.node)).then(|| table.ping_for(to.node, now)))
-            };
-            let Some(ping) = ping else { continue };
+            let sent = Tick::now();
+            let ping = self.table().ping_for(to.node, sent);
             let mut body = serde_json::to_vec(&ping).expect("a ping is plain data");
             body.resize(body.len().max(LARGE_PING_BYTES), b' ');
             let answer = self.peers.post_json(to, Lane::LargePing, PING_PATH, body, LARGE_PING_TIMEOUT).await;

@@ -79,12 +79,22 @@ fn addresses(directory: &Directory, me: NodeId, chosen: BTreeSet<NodeId>) -> BTr
 /// The connections to another region that an election needs. They are kept open, because opening one takes two round trips. Any voter may
 /// become the controller. It then sends Raft's messages to every keeper, and every node reports to it.
 pub fn lanes_for_elections(directory: &Directory, me: NodeId, to: NodeId, voters: &BTreeSet<NodeId>) -> Vec<Lane> {
-    let region = |node| directory.nodes.get(&node).map(|node| &node.region);
     let lanes = [
         (voters.contains(&me) && directory.is_keeper(to)).then_some(Lane::Raft),
         voters.contains(&to).then_some(Lane::Report),
     ];
-    lanes.into_iter().flatten().filter(|_| region(me) != region(to)).collect()
+    lanes.into_iter().flatten().filter(|_| span(directory, me, to) == Span::BetweenRegions).collect()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Span {
+    WithinRegion,
+    BetweenRegions,
+}
+
+pub fn span(directory: &Directory, me: NodeId, to: NodeId) -> Span {
+    let region = |node| directory.nodes.get(&node).map(|node| &node.region);
+    if region(me) == region(to) { Span::WithinRegion } else { Span::BetweenRegions }
 }
 
 #[cfg(test)]

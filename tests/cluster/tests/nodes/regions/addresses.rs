@@ -185,8 +185,19 @@ fn bird_announces_an_anycast_address_from_exactly_the_healthy_gateways() -> anyh
         println!("anycast: withdrawn {:.2?} after its host fell silent", Tick::now().since(began));
         holders_become(&bed, &wan, ANYCAST, &[1, 2]).await?;
         routes_become(&bed, &wan, &[1, 2]).await?;
+        let times_held = || -> anyhow::Result<Vec<String>> {
+            let log = std::fs::read_to_string(bed.node(3).data_dir().join("gateway/gateway.log"))?;
+            Ok(log.lines().filter(|line| line.contains(r#"name="db" state="held""#)).map(String::from).collect())
+        };
+        let (before, healed) = (times_held()?.len(), Tick::now());
         wan.shell(ROUTER, "ip link set host3 master region1")?;
+
+        // Just after the repair, the other gateways still seem unhealthy. The address must not return for that moment.
+        holders_become(&bed, &wan, ANYCAST, &NODES).await?;
+        let absent = Tick::now().since(healed);
         bed.nothing_is_lost(writers).await?;
+        let returns = times_held()?.split_off(before);
+        ensure!(returns.len() == 1 && absent.as_secs() >= 8, "back after {absent:?}: {returns:#?}");
 
         for name in ["db", "db6"] {
             address(&bed, &format!("remove {name}")).await?;

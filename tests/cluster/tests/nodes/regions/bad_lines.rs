@@ -2,7 +2,7 @@
 
 use super::in_regions;
 use crate::support::{Bed, LATER, SOON, session};
-use anyhow::ensure;
+use anyhow::{Context, ensure};
 use pgstead_cluster_tests::{Line, Wan};
 use pgstead_types::Tick;
 use std::time::Duration;
@@ -118,15 +118,29 @@ fn a_member_that_cannot_reach_the_leader_keeps_its_data_and_then_rejoins_the_che
 }
 
 #[test]
-fn a_line_that_drops_large_packets_is_named() -> anyhow::Result<()> {
+fn a_line_that_drops_large_packets_holds_no_request_and_is_named_like_a_lossy_one() -> anyhow::Result<()> {
     in_regions("abc", async |bed, wan| {
-        wan.set_line('b', 'c', Line { mtu: Some(1400), ..Line::of_ms(5) });
-        let is_named = async || match pgstead(&bed, "network").await {
-            Ok(shown) if shown.contains("[line_drops_large_packets]") => Ok(shown),
-            other => Err(format!("{other:?}")),
+        let nodes = bed.client()?.nodes().await?;
+        let is_controller = |number: &usize| nodes.iter().any(|node| node.controller && node.name == bed.node(*number).name);
+        let controller = (1..=3).find(is_controller).context("there is no controller")?;
+        let (near, far) = (controller % 3 + 1, (controller + 1) % 3 + 1);
+        // The first request opens the connection to the controller. The answer to the second one does not fit the line.
+        let client = bed.client_of(far)?;
+        client.nodes().await?;
+        wan.set_line(wan.region(near), wan.region(far), Line { loss_percent: 5, ..Line::of_ms(5) });
+        wan.set_line(wan.region(controller), wan.region(far), Line { mtu: Some(1400), ..Line::of_ms(5) });
+        tokio::time::timeout(Duration::from_secs(15), client.nodes()).await.context("the request hangs")??;
+
+        let is_named = async || {
+            let findings = bed.client_of(near).map_err(|error| error.to_string())?.network().await;
+            let findings = findings.map_err(|error| error.to_string())?.findings;
+            let names = |code: &str, end: usize| {
+                let ends = [end, far].map(|number| format!("region {} ", wan.region(number)));
+                findings.iter().any(|one| one.code == code && ends.iter().all(|end| one.message.contains(end)))
+            };
+            let are_both = names("line_drops_large_packets", controller) && names("line_lossy", near);
+            if are_both { Ok(()) } else { Err(format!("{findings:?}")) }
         };
-        let shown = bed.wait_for("the line is named", SOON, is_named).await?;
-        ensure!(shown.contains("the line between region b"), "{shown}");
-        Ok(())
+        bed.wait_for("both lines are named", SOON, is_named).await
     })
 }
