@@ -7,7 +7,7 @@ use super::health::unfit;
 use crate::observed::{Connection, Observed};
 use crate::timeouts::Policy;
 use pgstead_types::NodeId;
-use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, NodeRecord, NodeService};
+use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, NodeService, Request};
 use pgstead_types::report::SenderSeen;
 use std::time::Duration;
 
@@ -65,21 +65,23 @@ pub(crate) fn is_given_up(
     })
 }
 
+/// Whether the member's departure is a move or a repair. Replacing a lost or broken standby is a repair. It does not wait for restarts,
+/// other moves or leaving members, because these may be waiting for that standby.
+pub fn request_to_leave(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed, policy: &Policy) -> Request {
+    let is_broken = cluster.leadership.leader() != Some(member.id) && unfit(cluster, observed).contains(&member.id);
+    let is_repair = (is_lost(cluster, member, observed, policy) || is_broken) && cluster.is_surplus_marked();
+    if is_repair { Request::Repair } else { Request::Move }
+}
+
 /// Why a member cannot begin to leave its node now, in words for the operator.
-///
-/// Replacing a lost or broken standby is a repair. It does not wait for restarts, other moves or leaving members, because these may be
-/// waiting for that standby. No move waits for a change of the spec or a scheduled switchover.
 pub fn obstacle_to_leaving(
     cluster: &ClusterRecord,
     member: &MemberRecord,
     observed: &Observed,
     policy: &Policy,
 ) -> Option<&'static str> {
-    let is_broken = cluster.leadership.leader() != Some(member.id) && unfit(cluster, observed).contains(&member.id);
-    let is_repair = (is_lost(cluster, member, observed, policy) || is_broken) && cluster.is_surplus_marked();
+    let request = request_to_leave(cluster, member, observed, policy);
     match () {
-        () if cluster.lifecycle != Lifecycle::Active => Some("the cluster is deleted"),
-        () if cluster.switchover.is_some() => Some("a switchover is under way; wait for it to end"),
         () if !cluster.may_change_members() => {
             Some("the cluster has no confirmed leader now; its members can move once it has one")
         }
@@ -92,9 +94,8 @@ pub fn obstacle_to_leaving(
         () if cluster.moves().any(|moving| moving.to == member.id) => {
             Some("it is the new member of a move; wait for that to finish")
         }
-        () if is_repair => None,
-        () if cluster.restart.is_some() => Some("a restart is under way; wait for it to end"),
-        () if cluster.moving.is_some() || !cluster.only_moves() => {
+        () if let Some(activity) = cluster.obstacle_to(request) => Some(activity.in_words()),
+        () if request == Request::Move && !cluster.only_moves() => {
             Some("members are already joining or leaving; wait for that to finish")
         }
         () => None,

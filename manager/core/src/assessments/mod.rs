@@ -19,6 +19,7 @@ pub mod link_status;
 pub mod missing_software;
 pub(crate) mod needed_leader;
 pub mod node_roots;
+pub(crate) mod planned_stop;
 pub mod promises;
 pub mod rebuild;
 pub mod recovered_record;

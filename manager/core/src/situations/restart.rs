@@ -3,7 +3,7 @@
 
 use super::{new_epoch, settings};
 use crate::assessments::streaming::streams;
-use crate::assessments::{missing_software, needed_leader, slots, zone_survival};
+use crate::assessments::{missing_software, needed_leader, planned_stop, slots, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
@@ -77,11 +77,17 @@ pub(crate) fn plan(
             None => Plan::change(ClusterChange::RestartLeader { to: leader }),
         };
     }
+    let if_commits_go_on = |stops: MemberId, change: ClusterChange| {
+        match planned_stop::awaited_standby(cluster, observed, primary, stops) {
+            Some(awaited) => wait_for(cluster, &awaited.name, late, deadline),
+            None => Plan::change(change),
+        }
+    };
     let standby = restart.remaining.iter().find(|id| **id != leader);
     if let Some(next) = standby {
         let Some(member) = cluster.members.get(next) else { return Plan::default() };
         if streams(primary, member) {
-            return Plan::change(ClusterChange::RestartMember { member: Some(*next) });
+            return if_commits_go_on(*next, ClusterChange::RestartMember { member: Some(*next) });
         }
         return wait_for(cluster, &member.name, late, deadline);
     }
@@ -139,9 +145,9 @@ pub(crate) fn plan(
                     target,
                 ) =>
         {
-            Plan::change(ClusterChange::RestartMember { member: Some(target.id) })
+            if_commits_go_on(target.id, ClusterChange::RestartMember { member: Some(target.id) })
         }
-        Some(target) => Plan::change(ClusterChange::RestartLeader { to: target.id }),
+        Some(target) => if_commits_go_on(target.id, ClusterChange::RestartLeader { to: target.id }),
         None => wait_for(cluster, "a standby", late, deadline),
     }
 }

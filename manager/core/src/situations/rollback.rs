@@ -121,7 +121,7 @@ pub fn check_accepts_no_clients(
         let leader = cluster.members.get(&leader).map_or("its leader", |member| member.name.as_str());
         format!(
             "{leader} has not said yet that it accepts no clients; if it is lost, fail over to another member \
-             (`pgstead cluster failover {name} --force`), or cancel the rollback (`pgstead cluster rollback {name} \
+             (`pgstead cluster failover {name} --to MEMBER`), or cancel the rollback (`pgstead cluster rollback {name} \
              --cancel`)"
         )
     };

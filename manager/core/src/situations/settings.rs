@@ -1,6 +1,7 @@
 //! Follows a change of Postgres settings: reverts it if a member cannot start, and settles it when all members run with it.
 //! Also starts restarts that wait for the maintenance window.
 
+use crate::assessments::planned_stop::obstacle_to_restart;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
@@ -164,7 +165,7 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
 }
 
 /// Starts a planned restart when the maintenance window opens. It is called when no other change is due.
-pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, operation: OperationId) -> Plan {
+pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, operation: OperationId) -> Plan {
     let again: Tick = observed.now + RECHECK_INTERVAL;
     let Some(window) = cluster.spec.window().ok().flatten() else {
         let text = "a restart is waiting for a maintenance window, but the cluster does not have one any more; set one, or \
@@ -177,7 +178,11 @@ pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, oper
         return Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again);
     }
     if observed.wall >= from {
-        return Plan::change(ClusterChange::BeginPlannedRestart { operation });
+        let Some(why) = obstacle_to_restart(cluster, observed, policy) else {
+            return Plan::change(ClusterChange::BeginPlannedRestart { operation });
+        };
+        let text = format!("the maintenance window is open, but the restart does not begin: {why}");
+        return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id)).until(again);
     }
     let text = format!("every member is restarted in the maintenance window that begins at {from}");
     Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again)

@@ -157,7 +157,7 @@ fn under_running_leader(
         return plan;
     }
     if let Some(planned) = cluster.planned.restart {
-        let mut next = settings::planned_restart(cluster, observed, planned);
+        let mut next = settings::planned_restart(cluster, observed, policy, planned);
         next.findings.extend(plan.findings);
         return next;
     }

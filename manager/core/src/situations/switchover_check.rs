@@ -1,13 +1,12 @@
 //! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
-use super::soft_delete;
 use super::switchover::LAG_MAX;
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
 use crate::assessments::{home_regions, lease, missing_software, slots, streaming};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Standing};
+use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Request, Standing};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Bytes, Finding, Incarnation, MemberId, Severity, Trouble};
 use std::collections::BTreeSet;
@@ -132,14 +131,10 @@ pub fn check_switchover(
     };
     let findings = &mut check.findings;
     let mut block = |code: &str, text: String| findings.push(Finding::error(code, text).on_cluster(cluster.id));
-    if cluster.lifecycle != Lifecycle::Active {
-        block("being_deleted", soft_delete::deleted_message(cluster));
-    }
-    if cluster.switchover.is_some() {
-        block("other_operation", "a switchover is under way; wait for it to end".into());
-    }
-    if cluster.restart.is_some() {
-        block("other_operation", "a restart is under way; wait for it to end".into());
+    match cluster.check_free(Request::ChangeLeader) {
+        Ok(()) => {}
+        Err(why) if cluster.lifecycle != Lifecycle::Active => block("being_deleted", why.to_string()),
+        Err(why) => block("other_operation", why.to_string()),
     }
     if cluster.creating.is_some() {
         block("other_operation", "the cluster is still being created".into());

@@ -3,6 +3,7 @@
 //! `state` has the recorded data, and `command` the entries of the Raft log. `transitions` applies an entry, which is the only way in which
 //! the record changes.
 
+mod activity;
 mod chores;
 mod command;
 mod directory;
@@ -16,6 +17,7 @@ mod shared_events;
 mod state;
 mod transitions;
 
+pub use activity::{Activity, Request};
 pub use chores::Chore;
 pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};

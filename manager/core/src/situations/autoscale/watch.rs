@@ -113,8 +113,8 @@ impl Watch {
         let (resource, held) = (reasoning.resource, moment.size.of(reasoning.resource));
         // Each early return drops the history, so no time without measurements ever counts as a time of low load.
         let (mut forecast, mut window) = self.histories.remove(&resource).unwrap_or_default();
-        if let Some(reason) = moment.cluster.scaling_pause() {
-            return Err((Verdict::Paused, reason.to_string()));
+        if let Some(activity) = moment.cluster.obstacle_to(pgstead_types::record::Request::Resize) {
+            return Err((Verdict::Paused, activity.in_words().to_string()));
         }
         if held < bounds.min {
             reasoning.wanted = Some(bounds.min);

@@ -45,7 +45,7 @@ pub(super) fn plan(
         .or(cluster.updating.filter(|_| is_updated))
         .or(moved.map(|moving| moving.operation));
     match (ended, cluster.planned.restart) {
-        (None, Some(planned)) => settings::planned_restart(cluster, observed, planned),
+        (None, Some(planned)) => settings::planned_restart(cluster, observed, policy, planned),
         _ => Plan { ended: ended.map(|operation| (operation, None)), ..Plan::default() },
     }
 }

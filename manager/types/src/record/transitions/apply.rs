@@ -249,6 +249,9 @@ impl Record {
         let before = held.clone();
         let mut cluster = before.clone();
         let mut outcome = Outcome::default();
+        if self.knows_rights() {
+            cluster.make_way_for_repair(change, &mut outcome);
+        }
         cluster.change(change, &mut outcome)?;
         cluster.check_vm_change(&before.spec)?;
         cluster.fit_size_to_spec(&before.spec);

@@ -342,17 +342,6 @@ impl ClusterRecord {
         }
     }
 
-    pub(crate) fn check_idle(&self) -> Result<(), Refusal> {
-        self.check_active()?;
-        if self.switchover.is_some() {
-            return Err(conflict("a switchover is under way; wait for it to end"));
-        }
-        if self.restart.is_some() {
-            return Err(conflict("a restart is under way; wait for it to end"));
-        }
-        Ok(())
-    }
-
     pub(crate) fn member_name(&self, id: MemberId) -> String {
         self.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone())
     }

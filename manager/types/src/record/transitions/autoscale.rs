@@ -3,8 +3,9 @@
 use super::outcome::Outcome;
 use crate::autoscale::{Mode, Resource, Scaled, ScalingStep, Size};
 use crate::ids::MemberId;
+use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::state::cluster::{ClusterRecord, Lifecycle};
+use crate::record::state::cluster::ClusterRecord;
 use crate::spec::ClusterSpec;
 use crate::spec_values::cpus::Cpus;
 use crate::spec_values::memory::MemorySize;
@@ -30,23 +31,6 @@ impl ClusterRecord {
         self.memory_limit().zip(self.size_of(member).memory).map(|(of_spec, chosen)| of_spec.max(chosen))
     }
 
-    /// The reason why no change of size may begin now.
-    pub fn scaling_pause(&self) -> Option<&'static str> {
-        let is_replaced = self.takes_place.is_some() || self.aside.is_some() || self.seal.is_some();
-        let reasons = [
-            (self.lifecycle != Lifecycle::Active, "the cluster is deleted"),
-            (self.following.is_some(), "the cluster is a standby cluster"),
-            (self.sleeps(), "the cluster sleeps"),
-            (is_replaced || !self.guests.is_empty(), "a rollback, an upgrade or a handover involves the cluster"),
-            (!self.is_confirmed(), "an election is under way"),
-            (self.restart.is_some(), "a restart is under way"),
-            (self.switchover.is_some(), "a switchover is under way"),
-            (self.moving.is_some(), "a member is being moved"),
-            (self.creating.is_some() || self.updating.is_some(), "the cluster does not match its spec yet"),
-        ];
-        reasons.into_iter().find_map(|(applies, reason)| applies.then_some(reason))
-    }
-
     pub(crate) fn take_scaling_step(&mut self, step: &ScalingStep, outcome: &mut Outcome) -> Result<(), Refusal> {
         match step {
             ScalingStep::Resize { resource, to, figures, memory_short_at } => {
@@ -62,9 +46,7 @@ impl ClusterRecord {
     }
 
     fn resize(&mut self, resource: Resource, to: u64, figures: &str, outcome: &mut Outcome) -> Result<(), Refusal> {
-        if let Some(reason) = self.scaling_pause() {
-            return Err(conflict(reason));
-        }
+        self.check_free(Request::Resize)?;
         let (before, key) = (self.scaled.advised.unwrap_or(self.size()), resource.key());
         let (from, after) = (before.of(resource), before.with(resource, to));
         // A cluster below its lower bound may grow as far as its hosts have room.

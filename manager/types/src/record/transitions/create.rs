@@ -182,7 +182,9 @@ impl Record {
         first: &crate::record::MemberRecord,
     ) -> Result<&ClusterRecord, Refusal> {
         let source = self.clusters.get(&forked.cluster).ok_or_else(|| not_found("cluster", forked.cluster))?;
-        source.check_active()?;
+        if !(self.knows_rights() && source.is_kept_by_upgrade()) {
+            source.check_active()?;
+        }
         if forked.first != first.id {
             return Err(conflict("the data of a fork comes with its first member"));
         }

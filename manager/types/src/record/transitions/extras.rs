@@ -4,6 +4,7 @@
 //! to a member that could be removed.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
 use crate::record::OperationKind;
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -44,7 +45,7 @@ impl ClusterRecord {
         early_for: Option<MemberId>,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::AddOrRemove)?;
         if !self.is_confirmed() || self.spec.members < 2 {
             return Err(conflict("an extra standby needs a confirmed leader, and a spec of two or more members"));
         }

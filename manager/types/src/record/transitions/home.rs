@@ -1,6 +1,7 @@
 //! Records a leader's returns to its home regions and an operator's choice of another leader. Also keeps new members within `members_in`.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
 use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict};
@@ -17,7 +18,7 @@ impl ClusterRecord {
         to: MemberId,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::ChangeLeader)?;
         self.begin_switchover(operation, to, false, outcome)?;
         outcome.start = Some((operation, OperationKind::Switchover));
         Ok(())

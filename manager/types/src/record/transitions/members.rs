@@ -3,6 +3,7 @@
 //! The record remembers it until its node reports that the volume is deleted.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
@@ -53,17 +54,9 @@ impl ClusterRecord {
         if asked == self.spec.members && added.is_empty() {
             return Ok(());
         }
-        self.check_idle()?;
+        self.check_free(Request::ChangeMembers)?;
         if !self.may_change_members() {
             return Err(conflict("the cluster has no confirmed leader now; its members can change once it has one"));
-        }
-        if self.planned.scheduled.is_some() {
-            return Err(conflict("a switchover is scheduled; cancel it before the members change"));
-        }
-        if self.moving.is_some() {
-            return Err(conflict(
-                "a member is being moved; wait for the move, or cancel it, before changing the number of members",
-            ));
         }
         let missing = usize::from(asked).saturating_sub(self.full_members().count());
         if added.len() != missing {
@@ -177,7 +170,7 @@ impl ClusterRecord {
 
     /// Removes a leaving member. It must not lead, and neither an election nor a WAL sender may still count on it.
     pub(crate) fn remove_member(&mut self, member: MemberId, lost: bool, outcome: &mut Outcome) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::AddOrRemove)?;
         if !self.is_leaving(member) {
             return Err(conflict("only a member that is leaving can be removed"));
         }

@@ -1,6 +1,7 @@
 //! Records the phases of a minor upgrade. Members get the new version only after the rehearsal, and lose it again at any failure.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::OperationId;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
@@ -17,8 +18,7 @@ impl ClusterRecord {
     pub(crate) fn change_minor(&mut self, change: &MinorChange, outcome: &mut Outcome) -> Result<(), Refusal> {
         match change {
             MinorChange::Begin(upgrade) => {
-                self.check_no_minor_upgrade()?;
-                self.check_idle()?;
+                self.check_free(Request::MinorUpgrade)?;
                 outcome.start = Some((upgrade.operation, OperationKind::RestartCluster));
                 let text = format!("Postgres {} is rehearsed on the fork {}", upgrade.to, upgrade.fork_name);
                 outcome.event("minor_upgrade_requested", text);

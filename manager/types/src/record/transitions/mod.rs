@@ -12,6 +12,7 @@ mod cascade;
 mod certificate_stage;
 mod console;
 mod create;
+mod end_planned_stops;
 mod epoch;
 mod event_data;
 pub(super) mod extras;

@@ -4,6 +4,7 @@
 
 use super::members::DEPARTED_MAX;
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
@@ -80,7 +81,7 @@ impl ClusterRecord {
     /// Builds the change that begins to move a member. It is of the oldest kind that the record accepts now, so that older builds can apply
     /// it.
     pub fn move_entry(&self, operation: OperationId, member: MemberId, added: MemberRecord) -> ClusterChange {
-        let is_pending = self.updating.is_some() || self.planned.scheduled.is_some() || self.restart.is_some();
+        let is_pending = self.obstacle_to(Request::OldMoveEntry).is_some();
         match self.moving {
             _ if is_pending || !self.only_moves() => ClusterChange::ReplaceMember { operation, member, added },
             Some(_) => ClusterChange::AlsoMoveMember { operation, member, added },
@@ -106,8 +107,8 @@ impl ClusterRecord {
 
     /// Checks that the member can be replaced now, and ends the operations that would wait for it.
     pub(super) fn prepare_replacement(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
-        self.check_active()?;
-        if !self.may_change_members() || self.switchover.is_some() {
+        self.check_free(Request::Repair)?;
+        if !self.may_change_members() {
             return Err(conflict("the cluster is changing its leader; its members can move after that"));
         }
         if !self.is_surplus_marked() {
@@ -149,16 +150,9 @@ impl ClusterRecord {
     }
 
     fn check_can_move(&self) -> Result<(), Refusal> {
-        self.check_active()?;
-        self.check_idle()?;
+        self.check_free(Request::OldMoveEntry)?;
         if !self.may_change_members() {
             return Err(conflict("the cluster has no confirmed leader now; its members can move once it has one"));
-        }
-        if self.planned.scheduled.is_some() {
-            return Err(conflict("a switchover is scheduled; cancel it before a member moves"));
-        }
-        if self.updating.is_some() {
-            return Err(conflict("the cluster's spec is being changed; wait for that to finish"));
         }
         self.check_departed()
     }

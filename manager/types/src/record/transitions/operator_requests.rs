@@ -1,6 +1,7 @@
 //! Records operators' requests to change the leader: scheduled switchovers, the last completed switchover, and forced failovers.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::{Incarnation, MemberId, OperationId};
 use crate::position::Epoch;
 use crate::record::refusal::{conflict, not_found};
@@ -68,7 +69,7 @@ impl ClusterRecord {
         to: MemberId,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::ChangeLeader)?;
         match self.planned.scheduled.take() {
             Some(held) if held.operation == operation && held.to.is_none_or(|asked| asked == to) => {
                 if held.to.is_some() {

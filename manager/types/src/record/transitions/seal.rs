@@ -1,6 +1,7 @@
 //! Records a seal: the leader stops cleanly, and no election follows. The stop is that of a switchover from the leader to itself.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::OperationId;
 use crate::position::Position;
 use crate::record::refusal::{Refusal, conflict};
@@ -26,7 +27,7 @@ impl ClusterRecord {
         successor: &Successor,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::ChangeLeader)?;
         let Leadership::Confirmed { leader } = self.leadership else {
             return Err(conflict("the cluster has no confirmed leader now"));
         };

@@ -3,6 +3,7 @@
 
 use super::outcome::Outcome;
 use super::update_spec::note_keys;
+use crate::record::activity::Request;
 use crate::ids::{MemberId, NodeId, OperationId};
 use crate::position::Bytes;
 use crate::record::refusal::conflict;
@@ -183,10 +184,7 @@ impl ClusterRecord {
 
     /// Begins a rolling restart of all members, standbys first. The caller has already started `operation`.
     pub(crate) fn begin_restart(&mut self, operation: OperationId) -> Result<(), Refusal> {
-        self.check_idle()?;
-        if self.members_surplus() > 0 {
-            return Err(conflict("members are leaving the cluster; wait for that to end"));
-        }
+        self.check_free(Request::Restart)?;
         self.restart = Some(Restart {
             operation,
             // An early copy may copy for hours, and goes again if its member is back.

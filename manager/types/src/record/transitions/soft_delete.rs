@@ -1,6 +1,7 @@
 //! Records a reversible deletion: the cluster's members stop, and their volumes are kept so that it can be undeleted.
 
 use super::outcome::Outcome;
+use crate::record::activity::Request;
 use crate::ids::OperationId;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
@@ -28,17 +29,13 @@ impl ClusterRecord {
         deleted: Deleted,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_active()?;
         let name = &self.spec.name;
+        self.check_free(Request::Delete).map_err(|busy| {
+            conflict(format!("{busy}. `pgstead cluster delete {name} --now` does not wait, but keeps no data"))
+        })?;
         if deleted.keep().is_zero() || deleted.keep() > KEEP_MAX {
             return Err(conflict("a deleted cluster can be kept for 1 ms to 90 days; choose a time in that range"));
-        }
-        let under_way = self.creating.is_some() || self.updating.is_some() || self.moving.is_some() || self.begins();
-        if under_way || self.takes_place.is_some() {
-            return Err(conflict(format!(
-                "cluster {name} is being created or changed and cannot be kept in this state; wait for the end of \
-                 that operation, or delete it permanently (`pgstead cluster delete {name} --now`)"
-            )));
         }
         self.fail_pending_requests(&format!("cluster {name} is deleted"), outcome);
         let message = format!("cluster {} deleted; it is kept until {}", self.spec.name, deleted.until);

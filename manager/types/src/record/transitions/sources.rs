@@ -1,5 +1,6 @@
 //! Records imports, and the promotion of any standby cluster.
 
+use crate::record::activity::Request;
 use crate::ids::{ClusterId, OperationId};
 use crate::position::Position;
 use crate::record::command::{ClusterChange, NewCluster, SourceChange};
@@ -184,7 +185,7 @@ impl ClusterRecord {
 
     /// Whether an operator may ask for this cluster's promotion.
     pub fn check_promotable(&self) -> Result<(), Refusal> {
-        self.check_idle()?;
+        self.check_free(Request::ChangeLeader)?;
         let name = &self.spec.name;
         match self.source() {
             None => Err(conflict(format!("cluster {name} is not a standby cluster, so there is nothing to promote"))),

@@ -2,7 +2,7 @@
 //! This file says which they are, and when a decision waits for them.
 
 use crate::position::Bytes;
-use crate::record::{ClusterRecord, Lifecycle, Standing};
+use crate::record::{ClusterRecord, Request};
 use crate::report::{ClientAccess, MemberReport, PostgresSeen, PrimarySeen, SenderSeen};
 use std::time::Duration;
 
@@ -38,24 +38,8 @@ pub fn awaits_positions(cluster: Option<&ClusterRecord>, member: &MemberReport) 
 }
 
 fn is_steady(cluster: &ClusterRecord) -> bool {
-    let has_operation = cluster.switchover.is_some()
-        || cluster.restart.is_some()
-        || cluster.creating.is_some()
-        || cluster.updating.is_some()
-        || cluster.moving.is_some()
-        || cluster.takes_place.is_some()
-        || cluster.conversion.is_some()
-        || cluster.seal.is_some()
-        || cluster.sleeps();
-    // The lag of a cascaded standby or of a standby cluster is the difference between the reports of two nodes.
-    let compares_nodes = !cluster.upstreams.is_empty() || !cluster.guests.is_empty();
-    cluster.lifecycle == Lifecycle::Active
-        && cluster.is_confirmed()
-        && !has_operation
-        && !compares_nodes
-        && !cluster.has_commits_at_risk()
-        && cluster.config().is_some_and(|config| config.target.is_none())
-        && cluster.members.values().all(|member| member.standing == Standing::Settled)
+    // The lag of a cascaded standby is the difference between the reports of two nodes.
+    cluster.obstacle_to(Request::PaceGauges).is_none() && cluster.upstreams.is_empty() && !cluster.has_commits_at_risk()
 }
 
 fn is_steady_primary(cluster: &ClusterRecord, primary: &PrimarySeen) -> bool {

@@ -1,5 +1,6 @@
 //! Finds a cluster's upgrades, and refuses the requests that conflict with one.
 
+use crate::record::activity::Request;
 use crate::ids::ClusterId;
 use crate::maintenance_window::Window;
 use crate::record::refusal::{Refusal, conflict};
@@ -75,14 +76,8 @@ impl Record {
             return Err(self.busy_with(running));
         }
         self.check_can_be_replaced(old)?;
-        old.check_idle()?;
-        if old.planned.minor.running().is_some() {
-            return Err(conflict(format!("a minor upgrade of {name} is under way; wait for it to end")));
-        }
+        old.check_free(if is_undo { Request::UndoUpgrade } else { Request::MajorUpgrade })?;
         self.check_links_for_upgrade(old, asked)?;
-        if old.following.is_some() || old.seal.is_some() {
-            return Err(conflict(format!("cluster {name} is a standby cluster, or is becoming one; promote it first")));
-        }
         if asked.kind != UpgradeKind::Rehearsal {
             self.check_nothing_is_cut(old)?;
         }
@@ -91,11 +86,6 @@ impl Record {
         }
         if to <= from {
             return Err(conflict(format!("cluster {name} runs Postgres {from}; expected a newer version, not {to}")));
-        }
-        if old.creating.is_some() || old.updating.is_some() || old.moving.is_some() {
-            return Err(conflict(format!(
-                "cluster {name} is being created or changed; wait for that operation to end"
-            )));
         }
         if asked.in_window && old.spec.maintenance_window.is_none() {
             return Err(conflict(format!(
