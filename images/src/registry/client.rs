@@ -16,6 +16,9 @@ use tokio::time::timeout;
 /// Registries redirect once or twice, to their storage.
 const REDIRECTS_MAX: usize = 5;
 
+/// The pauses before a request is repeated, after a server has answered that it is unavailable.
+const RETRY_PAUSES: [Duration; 3] = [Duration::from_millis(200), Duration::from_secs(1), Duration::from_secs(3)];
+
 /// A server must send this much within the stall deadline, so a trickle cannot keep a pull alive.
 const PIECE_BYTES: usize = 64 << 10;
 
@@ -146,8 +149,20 @@ impl<'a> Client<'a> {
         token.map(Credentials::Bearer).ok_or(PullError::InvalidToken { host: host_of(&url) })
     }
 
-    /// Follows redirects. The credentials go only to the host and port of `start`, and only until a redirect leaves them.
+    /// Sends a request, and repeats it after a passing failure. It begins at `start` again, because a redirect's signature may expire.
     async fn follow(&self, start: &Url, credentials: &Credentials<'_>) -> Result<Response, PullError> {
+        for pause in RETRY_PAUSES {
+            let response = self.follow_once(start, credentials).await?;
+            if !matches!(response.status().as_u16(), 500 | 502..=504) {
+                return Ok(response);
+            }
+            tokio::time::sleep(pause).await;
+        }
+        self.follow_once(start, credentials).await
+    }
+
+    /// Follows redirects. The credentials go only to the host and port of `start`, and only until a redirect leaves them.
+    async fn follow_once(&self, start: &Url, credentials: &Credentials<'_>) -> Result<Response, PullError> {
         let mut url = start.clone();
         let mut has_left = false;
         for _ in 0..=REDIRECTS_MAX {

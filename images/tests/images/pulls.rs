@@ -44,6 +44,20 @@ async fn a_token_is_fetched_once_and_never_follows_a_redirect() {
 }
 
 #[tokio::test]
+async fn an_unavailable_server_is_asked_again_three_times() {
+    let has_failed = AtomicBool::new(false);
+    let flaky = Registry::start(move |request| {
+        let fails = request.path.contains("/blobs/") && !has_failed.swap(true, Ordering::Relaxed);
+        if fails { reply(503, "", b"") } else { serve(&image(), request) }
+    })
+    .await;
+    flaky.pull(&node(), None).await.unwrap();
+    let down = Registry::start(|_| reply(503, "", b"")).await;
+    assert_fails(down.pull(&node(), None).await, "Status");
+    assert_eq!(down.count(""), 4);
+}
+
+#[tokio::test]
 async fn a_vanity_name_leads_to_a_registry_that_gets_no_login() {
     let real = Registry::start(|request| match (request.path.as_str(), request.authorization.as_deref()) {
         ("/token?scope=repository%3Ateam%2Fpg%3Apull", None) => reply(200, "", br#"{"token":"t0"}"#),

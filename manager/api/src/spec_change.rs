@@ -103,6 +103,12 @@ pub struct SpecChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub replace_after: Option<ReplaceAfter>,
+    /// Whether the successor of a member on a silent node is copied before `replace_after`. `false` also deletes such copies.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub early_copies: Option<bool>,
+    /// Whether the controller may switch the leader over, or move a standby, to take load off a busy node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rebalance: Option<bool>,
     /// How long the cluster may be without a session before it sleeps, such as `30m`, or `off`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
@@ -274,6 +280,8 @@ impl SpecChange {
         spec.drills = self.drills.unwrap_or(spec.drills);
         spec.build_from = self.build_from.clone().or(spec.build_from).filter(|name| name != "none");
         spec.replace_after = self.replace_after.unwrap_or(spec.replace_after);
+        spec.early_copies = self.early_copies.unwrap_or(spec.early_copies);
+        spec.rebalance = self.rebalance.unwrap_or(spec.rebalance);
         spec.sleep_after = self.sleep_after.unwrap_or(spec.sleep_after);
         spec.regions = self.regions.clone().unwrap_or(spec.regions);
         spec.zones_min = self.zones_min.or(spec.zones_min);

@@ -48,6 +48,8 @@ pub fn read(args: &CreateArgs, input: &mut dyn BufRead) -> Result<ClusterSpec, F
     spec.wal_volume_size = args.wal_volume_size.or(spec.wal_volume_size);
     spec.snapshots = args.snapshots.unwrap_or(spec.snapshots);
     spec.replace_after = args.replace_after.unwrap_or(spec.replace_after);
+    spec.early_copies = args.early_copies.unwrap_or(spec.early_copies);
+    spec.rebalance = args.rebalance.unwrap_or(spec.rebalance);
     spec.sleep_after = args.sleep_after.unwrap_or(spec.sleep_after);
     spec.repositories = args.backup.repositories().unwrap_or(spec.repositories);
     spec.backups = args.backup.backups.clone().unwrap_or(spec.backups);

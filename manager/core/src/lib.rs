@@ -26,7 +26,7 @@ pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
 pub use assessments::gateways::{
     may_begin_console, may_begin_fleet, may_begin_moving, may_begin_regions, may_begin_rights, may_begin_runtimes,
-    may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_runtimes,
+    may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_rights, why_no_runtimes,
 };
 pub use assessments::link_status::LinkStatus;
 pub use assessments::replays::replay_findings;

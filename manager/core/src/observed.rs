@@ -2,7 +2,7 @@
 
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::record::{NodeService, ClusterRecord, Record};
 use pgstead_types::report::update::{Applied, NeedsWholeReport, ReportUpdate};
 use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, SenderSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;
@@ -28,6 +28,8 @@ pub struct Observed {
     pub nodes: SharedMap<NodeId, NodeSeen>,
     /// The recorded region and zone of each node.
     pub places: SharedMap<NodeId, Place>,
+    /// The recorded service of each node that is not open.
+    pub out_of_service: SharedMap<NodeId, NodeService>,
     /// The nodes with the full record in a large deployment. Empty if all nodes have it.
     pub keepers: BTreeSet<NodeId>,
     /// The trust serial with which each node's key was recorded.
@@ -172,11 +174,18 @@ impl Observed {
         for id in record.nodes.changed_since(&before.nodes) {
             self.places.remove(&id);
             self.places.extend(record.nodes.get(&id).map(|node| (id, node.place())));
+            self.out_of_service.remove(&id);
+            let closed = record.nodes.get(&id).filter(|node| !node.service.is_open());
+            self.out_of_service.extend(closed.map(|node| (id, node.service)));
         }
         for id in record.trust.node_keys.changed_since(&before.trust.node_keys) {
             self.key_serials.remove(&id);
             self.key_serials.extend(record.trust.node_keys.get(&id).map(|key| (id, key.serial)));
         }
+    }
+
+    pub(crate) fn service_of(&self, node: NodeId) -> NodeService {
+        self.out_of_service.get(&node).copied().unwrap_or_default()
     }
 
     pub(crate) fn forget_old_interruptions(&mut self) {

@@ -57,14 +57,15 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
         PlacementRequest::More { cluster, .. }
         | PlacementRequest::Extra { cluster }
         | PlacementRequest::Replacement { cluster, .. }
+        | PlacementRequest::EarlyCopy { cluster, .. }
         | PlacementRequest::Existing { cluster, .. } => {
             Selection::new(record, facts, spec, request, Some(cluster.postgres_major)).filled(wanted)
         }
     };
-    let major = selection.major;
+    let (major, short) = (selection.major, selection.short.clone());
     let (mut chosen, others) = selection.in_order(wanted);
     if let PlacementRequest::New = request {
-        lead_first(record, spec, &mut chosen);
+        lead_first(record, spec, &short, &mut chosen);
     }
     for (place, judged) in (1..).zip(&mut chosen) {
         judged.chosen = Some(place);
@@ -102,11 +103,11 @@ fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, w
     best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, None))
 }
 
-/// Moves the node for the first leader to the front: the one in the best home region, then the one with the fewest leaders. The earlier
-/// choice wins a tie.
-fn lead_first(record: &Record, spec: &ClusterSpec, chosen: &mut [Judged]) {
+/// Moves the node for the first leader to the front: a node in the best home region, then a node that is not `short` of room, then
+/// the node with the fewest leaders. The earlier choice wins a tie.
+fn lead_first(record: &Record, spec: &ClusterSpec, short: &BTreeSet<NodeId>, chosen: &mut [Judged]) {
     let home = |judged: &Judged| record.nodes.get(&judged.node).map(|node| spec.home_rank(&node.region));
-    let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (home(judged), judged.load.leaders, *place));
+    let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (home(judged), short.contains(&judged.node), judged.load.leaders, *place));
     if let Some((place, _)) = least {
         chosen[..=place].rotate_right(1);
     }

@@ -58,7 +58,7 @@ pub enum SleepStep {
     },
 }
 
-/// A member's readiness for sleep. It has no clock in it, so it changes seldom.
+/// A member's readiness for sleep. It changes seldom, because its only time has whole minutes.
 #[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RestSeen {
@@ -66,6 +66,9 @@ pub struct RestSeen {
     pub attempts: u64,
     /// The member has had no session for `sleep_after`.
     pub is_idle: bool,
+    /// The minute in which the member last had a session, if it has had one since this attempt or epoch began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_session: Option<WallTime>,
     pub reasons: BTreeSet<AwakeReason>,
     /// Set once a closed member has no session and no login under way. For the leader, it is the end of its WAL after a checkpoint, and
     /// every repository has that WAL. For a standby, it is zero.
@@ -78,6 +81,7 @@ pub struct RestSeen {
 pub enum AwakeReason {
     Sessions,
     UnloggedRows,
+    UnloggedSequences,
     LogicalSlots,
     Subscriptions,
     Scheduler,
@@ -99,6 +103,9 @@ impl AwakeReason {
         match self {
             Self::Sessions => format!("{member} has open sessions"),
             Self::UnloggedRows => "unlogged tables have rows, which a stop would lose".into(),
+            Self::UnloggedSequences => {
+                "unlogged sequences are in use, and a stop would reset them; use ALTER SEQUENCE ... SET LOGGED".into()
+            }
             Self::LogicalSlots => "it has logical replication slots".into(),
             Self::Subscriptions => "it has enabled subscriptions".into(),
             Self::Scheduler => "a job scheduler such as pg_cron is loaded".into(),

@@ -108,6 +108,7 @@ impl World {
         controller.observed.revision = record.revision;
         controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
+        controller.observed.out_of_service = crate::extras::out_of_service(&record);
         let with_hooks = (!self.hooks.takes.is_empty())
             .then(|| hooks_delay_no_failover::check(cluster, &controller.observed, &policy, &controller.memory));
         let mut plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
@@ -226,6 +227,7 @@ impl World {
         controller.observed.revision = record.revision;
         controller.observed.forget_locked_out(&record);
         controller.observed.places = crate::cascade::places(&record);
+        controller.observed.out_of_service = crate::extras::out_of_service(&record);
         let plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
         Some(plan.change.is_none() && plan.ended.is_none() && controller.in_flight.is_none())
     }

@@ -5,16 +5,39 @@ use crate::rng::Rng;
 use crate::run::{RunResult, heal, play, settle};
 use crate::world::{CLUSTER, World, member_id, member_record, node_id};
 use pgstead_core::{Facts, Observed, Policy, is_early_copy_due, is_extra_due};
-use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Duty, ExtraStep, Record};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Duty, ExtraStep, NodeService, Record};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::{ClusterSpec, Durability};
+use pgstead_types::{NodeId, SharedMap, WallTime};
 use std::time::Duration;
 
 const NODES: usize = 7;
 const SETTLED: Duration = Duration::from_secs(300);
 const REPLACE_AFTER: Duration = Duration::from_secs(45);
 const EARLY_COPY_AFTER: Duration = Duration::from_secs(15);
+
+pub fn out_of_service(record: &Record) -> SharedMap<NodeId, NodeService> {
+    record.nodes.values().filter(|node| !node.service.is_open()).map(|node| (node.id, node.service)).collect()
+}
+
+/// A script's world of five nodes whose record knows extra standbys. `keys` are pairs of a key of the spec and its value.
+pub fn world_with(keys: &[&str]) -> Option<World> {
+    let mut spec = ClusterSpec::named("app");
+    for pair in keys.chunks(2) {
+        match *pair {
+            ["members", count] => spec.members = count.parse().ok()?,
+            ["warm", count] => spec.warm = count.parse().ok()?,
+            ["replace_after", time] => spec.replace_after = time.parse().ok()?,
+            ["sleep_after", time] => spec.sleep_after = time.parse().ok()?,
+            ["early_copies", value] => spec.early_copies = value.parse().ok()?,
+            _ => return None,
+        }
+    }
+    let mut world = World::of(1, spec, 5);
+    world.run_until(world.now + SETTLED, |world| world.cluster().is_some()).ok()?;
+    world.propose(Command::BeginFleet { at: WallTime(0) });
+    Some(world)
+}
 
 /// The extra standby that the daemon would add now, and its machine.
 pub fn next(record: &Record, observed: &Observed, policy: &Policy, machines: usize) -> Option<(Command, usize)> {

@@ -3,9 +3,9 @@
 
 use crate::faults::{Fault, Phase};
 use crate::invariants::{lost_rows, unsettled};
-use crate::world::{World, member_id};
+use crate::world::{World, member_id, node_id};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, Deleted, EpochReason};
+use pgstead_types::record::{ClusterChange, Command, Deleted, EpochReason, NodeService};
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
 use std::time::Duration;
@@ -97,11 +97,12 @@ pub fn play(script: &Script) -> Played {
             let (members, needed, nodes) = (members.parse().ok(), needed.parse().ok(), nodes.parse().ok());
             members.zip(needed).zip(nodes).map(|((members, k), nodes)| World::new(1, members, Some(k), nodes))
         }
+        ["cluster", "app", "with", keys @ ..] => crate::extras::world_with(keys),
         _ => None,
     };
     let Some(mut world) = world else {
         let failures = vec![format!(
-            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | home REGIONS | cascade | asynchronous cascade nodes M]`, not {first:?}"
+            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | home REGIONS | cascade | asynchronous cascade nodes M]` or `cluster app with KEY VALUE...`, not {first:?}"
         )];
         return Played { transcript: String::new(), failures };
     };
@@ -360,6 +361,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.find_hosts();
             Ok(())
         }
+        ["cordon", node] => {
+            let (at, node) = (WallTime(world.now.as_millis() as i64), node_id(resolve_machine(world, node)?));
+            world.propose(Command::SetNodeService { at, node, service: NodeService::Cordoned });
+            Ok(())
+        }
         ["drain", node] => {
             let node = resolve_machine(world, node)?;
             world.drain(node)
@@ -526,6 +532,12 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         "orphans" => world.machines.iter().map(|machine| machine.orphans).sum::<u32>().to_string(),
         // The number of the leader's recent returns to its home regions.
         "returns" => world.cluster().map_or(0, |cluster| cluster.planned.home.returns).to_string(),
+        "asleep" => if world.cluster().is_some_and(|cluster| cluster.is_asleep()) { "yes" } else { "no" }.to_string(),
+        // A key such as `duty-of-app-2` gives `full member`, `reader` or `warm standby`.
+        _ if key.starts_with("duty-of-") => {
+            let n = resolve_machine(world, &key["duty-of-".len()..])?;
+            world.cluster().map_or("none", |cluster| cluster.duty(member_id(n)).in_words()).to_string()
+        }
         "settled" => if unsettled(world).is_none() { "yes" } else { "no" }.to_string(),
         "finding" => {
             let known = world.findings.iter().any(|finding| finding.starts_with(&format!("{value}:")));

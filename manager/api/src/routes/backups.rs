@@ -195,5 +195,10 @@ async fn restore(
             "only a standby takes delay_s, and it takes neither a target nor from_backup",
         ));
     }
+    // The repositories of a sleeping cluster have every commit. Only a restore in place needs its leader, which hands the clients over.
+    let sleeper = find_cluster(&app.record(), &asked).ok().filter(|source| source.sleeps()).map(|source| source.id);
+    if let Some(source) = sleeper.filter(|_| body.purpose == RestorePurpose::InPlace && !body.dry_run) {
+        app.wake_cluster(source).await?;
+    }
     Ok(Json(app.backups()?.restore(&asked, target, body, &caller).await?))
 }

@@ -106,6 +106,10 @@ pub struct SpecSchema {
     /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
     #[schema(required = false)]
     maintenance_window: Option<String>,
+    /// Lets the controller switch the leader over, or move a standby, to take load off a node that has been busy for 30 minutes. With
+    /// a `maintenance_window`, it does so only in that window.
+    #[schema(required = false, default = false)]
+    rebalance: bool,
     /// How much WAL a replication slot may retain on the leader: a size such as `8GB` (at least 256MB), or `auto` for a
     /// share of the volume's space. Slots that exceed it are invalidated, the furthest behind first.
     #[schema(required = false, default = "auto", value_type = String)]
@@ -152,6 +156,9 @@ pub struct SpecSchema {
     /// seconds (`s`, at least 10), minutes, hours or days.
     #[schema(required = false, default = "10m", value_type = String)]
     replace_after: ReplaceAfter,
+    /// Begins to copy the successor of a member when its node has been silent for a minute, if another node has room for it.
+    #[schema(required = false, default = true)]
+    early_copies: bool,
     /// How long the cluster may be without a session before it is stopped until the next login, such as `30m`, or `off`. Units are
     /// seconds (`s`, at least 10), minutes, hours or days.
     #[schema(required = false, default = "off", value_type = String)]

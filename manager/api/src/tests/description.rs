@@ -78,6 +78,8 @@ fn the_described_spec_has_the_fields_of_the_real_one() {
         snapshots: "every 6h keep 7d".parse().unwrap(),
         replace_after: "1h".parse().unwrap(),
         sleep_after: "30m".parse().unwrap(),
+        early_copies: false,
+        rebalance: true,
         regions: ["eu".to_string()].into(),
         leader_regions: vec!["eu".to_string()],
         members_in: [("eu".to_string(), 3)].into(),

@@ -33,7 +33,7 @@ pub enum RebalanceAction {
     Move,
 }
 
-/// A node's dominant share before a step, and as expected after it.
+/// A node's dominant share before a step, and as expected after it. It leaves out reserved memory where that does not count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ShareChangeView {
     pub node: NodeRef,

@@ -15,6 +15,9 @@ pub struct SleepView {
     pub since: Option<String>,
     /// The present reasons for which the cluster does not fall asleep.
     pub stays_awake_because: Vec<String>,
+    /// The minute in which a member of the awake cluster last had a session, if that is known.
+    #[serde(default)]
+    pub last_session: Option<String>,
     /// Why the last sleep, or the last attempt at it, ended.
     pub ended_because: Option<String>,
     pub wakes: u64,
@@ -46,7 +49,9 @@ impl SleepView {
                 None => reasons.extend([format!("{} is not healthy", member.name)]),
             }
         }
+        let sessions = members.iter().filter_map(|member| world.seen(member.id)?.report.rest.as_ref()?.last_session);
         Some(Self {
+            last_session: sessions.max().map(|at| at.to_string()),
             state,
             since: cluster.sleep.since.map(|at| at.to_string()),
             stays_awake_because: reasons.into_iter().collect(),
@@ -64,7 +69,8 @@ impl SleepView {
             ),
             SleepState::FallingAsleep => "falling asleep".to_string(),
             SleepState::Awake if self.stays_awake_because.is_empty() => {
-                format!("sleeps after {after} without a session")
+                let last = self.last_session.as_ref().map(|at| format!("; it last had one in the minute from {at}"));
+                format!("sleeps after {after} without a session{}", last.unwrap_or_default())
             }
             SleepState::Awake => format!("stays awake, because {}", self.stays_awake_because.join("; ")),
         }

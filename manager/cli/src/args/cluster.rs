@@ -350,6 +350,13 @@ pub struct CreateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off [default: 10m]
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// Begin to copy a member's successor when its node has been silent for a minute. A new cluster has true
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub early_copies: Option<bool>,
+    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. A
+    /// new cluster has false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub rebalance: Option<bool>,
     /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
     #[arg(long, value_name = "TIME")]
     pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
@@ -498,6 +505,13 @@ pub struct UpdateArgs {
     /// How long a node may be lost before its member is replaced on another node, such as 1h; or off
     #[arg(long, value_name = "TIME")]
     pub replace_after: Option<ReplaceAfter>,
+    /// Begin to copy a member's successor when its node has been silent for a minute. A new cluster has true
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub early_copies: Option<bool>,
+    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. A
+    /// new cluster has false
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub rebalance: Option<bool>,
     /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
     #[arg(long, value_name = "TIME")]
     pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,

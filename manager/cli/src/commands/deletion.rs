@@ -80,7 +80,8 @@ fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_
         ),
         None => format!("This permanently deletes cluster {name}, its {count} members and all their data."),
     };
-    let reaches = cluster.backups.iter().filter(|_| cluster.deleted_until.is_none()).map(render::reach_before_deletion);
+    let reaches = cluster.backups.iter().filter(|_| cluster.deleted_until.is_none());
+    let reaches = reaches.map(|one| render::reach_before_deletion(one, cluster.mode));
     let text = std::iter::once(text).chain(reaches).collect::<Vec<_>>().join("\n");
     type_the_name(name, &text, "deleting", screen)
 }

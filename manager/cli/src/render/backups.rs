@@ -1,7 +1,7 @@
 //! Repositories, backups and the plans of restores, for people.
 
 use super::layout::{age, or_dash, pairs, table};
-use pgstead_api::view::{
+use pgstead_api::view::{Mode, 
     ArchiveView, BackupDetailView, BackupView, HeldClusterView, ProtectionView, ReachView, RepositoryView, RestoreView,
 };
 use pgstead_types::Bytes;
@@ -86,9 +86,10 @@ fn spec(spec: &Value) -> String {
 }
 
 /// A line for the prompt of a deletion.
-pub fn reach_before_deletion(view: &ProtectionView) -> String {
+pub fn reach_before_deletion(view: &ProtectionView, mode: Option<Mode>) -> String {
     let name = &view.repository;
     match (&view.restorable, view.wal_age_ms) {
+        _ if mode == Some(Mode::Asleep) => format!("Repository {name} got the last commit before the cluster fell asleep."),
         (Some(range), Some(..=BEHIND_AFTER_MS)) => format!("Repository {name} can restore it up to {}.", range.until),
         (Some(range), _) => {
             format!(
@@ -170,8 +171,9 @@ pub fn restore(view: &RestoreView, width: u16) -> String {
     pairs(facts, width)
 }
 
-pub fn protection(view: &ProtectionView) -> String {
+pub fn protection(view: &ProtectionView, mode: Option<Mode>) -> String {
     let range = match (&view.restorable, view.wal_age_ms) {
+        _ if mode == Some(Mode::Asleep) => "got the last commit before the sleep".to_string(),
         (Some(range), _) => format!("restorable from {} to {}", range.from, range.until),
         (None, Some(_)) => "no complete backup is known".to_string(),
         (None, None) => "no leader reports".to_string(),
@@ -191,16 +193,18 @@ mod tests {
 
     #[test]
     fn the_prompt_of_a_deletion_says_how_far_a_repository_reaches_and_whether_it_is_behind() {
-        let line = |until: Option<&str>, wal_age_ms| {
-            reach_before_deletion(&ProtectionView {
-                repository: "far".into(),
-                restorable: until.map(|until| RangeView { from: "09:00".into(), until: until.into() }),
-                wal_age_ms,
-                proven_at: None,
-                restore_took_ms: None,
-                append_only: false,
-            })
+        let view = |until: Option<&str>, wal_age_ms| ProtectionView {
+            repository: "far".into(),
+            restorable: until.map(|until| RangeView { from: "09:00".into(), until: until.into() }),
+            wal_age_ms,
+            proven_at: None,
+            restore_took_ms: None,
+            append_only: false,
         };
+        let line = |until, wal_age_ms| reach_before_deletion(&view(until, wal_age_ms), None);
+        for render in [reach_before_deletion, protection] {
+            assert!(render(&view(None, None), Some(Mode::Asleep)).contains("got the last commit"));
+        }
         assert_eq!(line(Some("14:03"), Some(3000)), "Repository far can restore it up to 14:03.");
         assert!(line(Some("14:03"), Some(60_000)).contains("IS BEHIND: it can restore only up to 14:03"));
         assert!(line(None, Some(0)).contains("NO COMPLETE BACKUP") && line(None, None).contains("MAY LACK"));

@@ -138,7 +138,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if !view.backups.is_empty() {
         facts.push(("backup policy", view.spec.backups_in_words()));
     }
-    facts.extend(view.backups.iter().map(|one| ("backups", super::backups::protection(one))));
+    facts.extend(view.backups.iter().map(|one| ("backups", super::backups::protection(one, view.mode))));
     if let Some(held) = &view.slots {
         facts.push(("slots", slots::summary(held)));
     }
@@ -190,6 +190,8 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if let Some(window) = &view.spec.maintenance_window {
         facts.push(("maintenance", format!("{window} UTC")));
     }
+    let switches = view.spec.switches_in_words();
+    facts.extend((!switches.is_empty()).then(|| ("automatic", switches.join(", "))));
     if let Some(operation) = view.operation {
         facts.push(("under way", format!("operation {operation}")));
     }

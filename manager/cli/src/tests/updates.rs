@@ -80,3 +80,19 @@ async fn the_same_leader_regions_end_a_suspension_once() {
         assert!(!changes(options).await);
     }
 }
+
+#[tokio::test]
+async fn rebalancing_and_early_copies_are_switched_by_options_and_by_a_file() {
+    let all = deployment().await;
+    let switches = || {
+        let spec = all.fake.record().cluster_named("app").unwrap().spec.clone();
+        (spec.rebalance, spec.early_copies)
+    };
+    assert_eq!(switches(), (false, true));
+    all.run("cluster update app --rebalance --early-copies=false --no-wait").await.result.unwrap();
+    assert_eq!(switches(), (true, false));
+    let shown = all.run("cluster show app").await.out;
+    assert!(shown.contains("rebalance = true, early_copies = false"), "{shown}");
+    all.type_in("cluster update app --file - --no-wait", Some("early_copies = true")).await.result.unwrap();
+    assert_eq!(switches(), (true, true));
+}

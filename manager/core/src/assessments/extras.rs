@@ -23,7 +23,8 @@ pub fn is_early_copy_due(
     observed: &Observed,
     policy: &Policy,
 ) -> bool {
-    let Some(after) = cluster.spec.replace_after.0.filter(|_| takes_extras(record, cluster)) else { return false };
+    let is_allowed = cluster.spec.early_copies && takes_extras(record, cluster);
+    let Some(after) = cluster.spec.replace_after.0.filter(|_| is_allowed) else { return false };
     let early = &cluster.extras.early_copies;
     let needs_successor = |one: &&MemberRecord| {
         standby_silence(cluster, one, observed, policy)

@@ -130,7 +130,12 @@ pub fn why_no_runtimes(record: &Record, observed: &Observed) -> Option<String> {
 
 /// Whether the record may begin the format in which rights follow a cluster's name.
 pub fn may_begin_rights(record: &Record, observed: &Observed) -> bool {
-    record.knows_access() && !record.knows_rights() && why_daemons_lack(RIGHTS, record, observed).is_none()
+    record.knows_access() && !record.knows_rights() && why_no_rights(record, observed).is_none()
+}
+
+/// Names a host that keeps the record from that format, and says what to do.
+pub fn why_no_rights(record: &Record, observed: &Observed) -> Option<String> {
+    why_daemons_lack(RIGHTS, record, observed)
 }
 
 fn why_daemons_lack(form: u32, record: &Record, observed: &Observed) -> Option<String> {

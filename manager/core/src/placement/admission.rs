@@ -45,8 +45,7 @@ pub fn calc_claims(before: &Record, after: &Record, is_broken: impl Fn(&MemberRe
         }
         let replaces_broken = |member: &MemberRecord| {
             let moved = cluster.moves().find(|moving| moving.to == member.id).map(|moving| moving.member);
-            let replaced = moved.or(cluster.extras.early_copies.get(&member.id).copied());
-            replaced.and_then(|old| cluster.members.get(&old)).is_some_and(&is_broken)
+            moved.and_then(|old| cluster.members.get(&old)).is_some_and(&is_broken)
         };
         for member in cluster.members.values() {
             let held = former

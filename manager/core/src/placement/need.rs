@@ -8,7 +8,7 @@ use pgstead_types::spec::ClusterSpec;
 
 pub(super) struct Need {
     pub each: Reservation,
-    /// False for a repair, and for a spec that earlier builds accept.
+    /// False for a repair, and for a spec that earlier builds accept. Always true for an early copy, which the user did not ask for.
     pub must_fit: bool,
 }
 
@@ -24,7 +24,7 @@ impl Need {
         };
         Self {
             each: request.cluster().map_or_else(|| spec.reservation(), with_spec),
-            must_fit: spec.must_fit() && !is_repair,
+            must_fit: (spec.must_fit() && !is_repair) || matches!(request, PlacementRequest::EarlyCopy { .. }),
         }
     }
 }

@@ -21,6 +21,8 @@ pub enum PlacementRequest<'a> {
     Extra { cluster: &'a ClusterRecord },
     /// A replacement for `member`, on node `to` or otherwise on the best node.
     Replacement { cluster: &'a ClusterRecord, member: MemberId, to: Option<NodeId> },
+    /// A successor for `member` while its node may still return. It is placed like a replacement, but always needs room.
+    EarlyCopy { cluster: &'a ClusterRecord, member: MemberId },
     /// An existing member, as if it had no node yet. This only serves to explain its placement.
     Existing { cluster: &'a ClusterRecord, member: MemberId },
 }
@@ -32,6 +34,7 @@ impl<'a> PlacementRequest<'a> {
             Self::More { cluster, .. }
             | Self::Extra { cluster }
             | Self::Replacement { cluster, .. }
+            | Self::EarlyCopy { cluster, .. }
             | Self::Existing { cluster, .. } => Some(cluster),
         }
     }
@@ -46,14 +49,14 @@ impl<'a> PlacementRequest<'a> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } => usize::from(spec.members),
             Self::More { count, .. } => *count,
-            Self::Extra { .. } | Self::Replacement { .. } | Self::Existing { .. } => 1,
+            Self::Extra { .. } | Self::Replacement { .. } | Self::EarlyCopy { .. } | Self::Existing { .. } => 1,
         }
     }
     /// The existing member that is being placed again, and so does not count on its current node.
     pub(super) fn replaced(&self) -> Option<MemberId> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } | Self::Extra { .. } => None,
-            Self::Replacement { member, .. } | Self::Existing { member, .. } => Some(*member),
+            Self::Replacement { member, .. } | Self::EarlyCopy { member, .. } | Self::Existing { member, .. } => Some(*member),
         }
     }
     pub(super) fn is_for_extra(&self) -> bool {
@@ -65,7 +68,7 @@ impl<'a> PlacementRequest<'a> {
         match self {
             Self::Fork { first, .. } => Some(*first),
             Self::Replacement { to, .. } => *to,
-            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Extra { .. } | Self::Existing { .. } => None,
+            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Extra { .. } | Self::EarlyCopy { .. } | Self::Existing { .. } => None,
         }
     }
 }

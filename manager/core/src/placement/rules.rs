@@ -124,6 +124,7 @@ impl<'a> Rules<'a> {
             | PlacementRequest::Fork { .. }
             | PlacementRequest::More { .. }
             | PlacementRequest::Extra { .. }
+            | PlacementRequest::EarlyCopy { .. }
             | PlacementRequest::Replacement { .. } => None,
         };
         let data = match request {
@@ -132,6 +133,7 @@ impl<'a> Rules<'a> {
             | PlacementRequest::Restore { .. }
             | PlacementRequest::More { .. }
             | PlacementRequest::Extra { .. }
+            | PlacementRequest::EarlyCopy { .. }
             | PlacementRequest::Replacement { .. }
             | PlacementRequest::Existing { .. } => None,
         };

@@ -41,7 +41,7 @@ impl Rebalancer<'_> {
         hosts.keys().any(|node| busy.is_due(*node))
     }
 
-    /// With `automatic`, the plan has only nodes that have long been busy, and rested clusters in their maintenance window. `skipped` has
+    /// With `automatic`, the plan has only nodes that have long been busy, and rested clusters that allow a step now. `skipped` has
     /// the clusters that must stay as they are, each with the reason.
     pub fn plan(&self, automatic: Option<&BusyNodes>, skipped: &BTreeMap<ClusterId, String>) -> RebalancePlan {
         let (record, mut hosts, mut notes) = (self.record, self.hosts(), Vec::new());
@@ -59,7 +59,7 @@ impl Rebalancer<'_> {
         }
         let (facts, tired) = (Facts::seen(self.observed, self.policy, self.observed.now), self.changed_within(REST));
         let may_change = |cluster: &ClusterRecord| {
-            automatic.is_none() || (self.is_in_window(cluster) && !tired.contains(&cluster.id))
+            automatic.is_none() || (cluster.spec.rebalance && self.is_in_window(cluster) && !tired.contains(&cluster.id))
         };
         let busy = rank_busy(&hosts).into_iter().filter(|node| automatic.is_none_or(|busy| busy.is_due(*node)));
         let with_choices = busy.filter_map(|node| {
@@ -126,9 +126,10 @@ impl Rebalancer<'_> {
         recent.map(|held| held.cluster).collect()
     }
 
+    /// A cluster without a window may change at any time.
     fn is_in_window(&self, cluster: &ClusterRecord) -> bool {
         let wall = self.observed.wall;
-        cluster.spec.window().ok().flatten().is_some_and(|window| window.next(wall).0 <= wall)
+        cluster.spec.window().is_ok_and(|window| window.is_none_or(|window| window.next(wall).0 <= wall))
     }
 
     fn obstacle(&self, cluster: &ClusterRecord, member: &MemberRecord) -> Option<&'static str> {

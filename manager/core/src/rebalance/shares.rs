@@ -1,6 +1,7 @@
 //! The arithmetic of rebalancing: dominant shares, and the choice of steps that lower them.
 //!
 //! A step only leaves a node that is busy, and never makes its target busy. So under a steady load no step is ever undone.
+//! Use and reserved memory are judged apart, because a switchover changes no reservation.
 
 use pgstead_types::rebalance::{RebalanceStep, Relief, ShareChange};
 use pgstead_types::{ClusterId, NodeId, Tick};
@@ -19,6 +20,7 @@ const GAP: Duration = Duration::from_secs(5 * 60);
 
 /// CPU in use, reserved memory, and the bytes per second of disk and network.
 pub(super) type Load = [u64; 4];
+const MEMORY: usize = 1;
 
 pub(super) fn combine(one: Load, other: Load, by: fn(u64, u64) -> u64) -> Load {
     std::array::from_fn(|at| by(one[at], other[at]))
@@ -40,12 +42,21 @@ impl Host {
         shares.into_iter().max().unwrap_or(0)
     }
 
+    /// The dominant share without reserved memory.
+    fn share_in_use(&self) -> u64 {
+        let mut host = *self;
+        host.load[MEMORY] = 0;
+        host.share()
+    }
+
     fn with(self, load: Load, by: fn(u64, u64) -> u64) -> Self {
         Self { load: combine(self.load, load, by), ..self }
     }
 }
 
 pub(super) type Hosts = BTreeMap<NodeId, Host>;
+
+type Measure = fn(&Host) -> u64;
 
 /// A step that is allowed, and the load that it would take to the node `to`.
 #[derive(Clone, Copy, Debug)]
@@ -56,13 +67,23 @@ pub(super) struct Choice {
     pub load: Load,
 }
 
-/// Chooses steps for the nodes in `choices`, in that order, and leaves the expected loads in `hosts`.
+impl Choice {
+    fn share_of_target(&self, target: &Host) -> u64 {
+        match self.action {
+            Relief::SwitchOver(_) => target.share_in_use(),
+            Relief::Move(_) => target.share(),
+        }
+    }
+}
+
+/// Chooses steps for the nodes in `choices`, first against their use and then against their reservations, and leaves the expected loads in `hosts`.
 pub(super) fn choose_steps(hosts: &mut Hosts, choices: &[(NodeId, Vec<Choice>)]) -> Vec<RebalanceStep> {
     let mut steps = Vec::new();
     // A node that has been relieved may have room for the members of another one. The loop ends, because a cluster gets only one step.
-    while let Some((after, more)) =
-        choices.iter().find_map(|(node, choices)| relieve(hosts.clone(), *node, choices, &steps))
-    {
+    let measures: [Measure; 2] = [Host::share_in_use, Host::share];
+    while let Some((after, more)) = measures.into_iter().find_map(|share| {
+        choices.iter().find_map(|(node, choices)| relieve(hosts.clone(), *node, share, choices, &steps))
+    }) {
         *hosts = after;
         steps.extend(more);
     }
@@ -72,42 +93,47 @@ pub(super) fn choose_steps(hosts: &mut Hosts, choices: &[(NodeId, Vec<Choice>)])
 fn relieve(
     mut hosts: Hosts,
     node: NodeId,
+    share: Measure,
     choices: &[Choice],
     earlier: &[RebalanceStep],
 ) -> Option<(Hosts, Vec<RebalanceStep>)> {
-    let began = Some(hosts.get(&node)?.share()).filter(|share| *share > BUSY_PERCENT)?;
+    let began = Some(share(hosts.get(&node)?)).filter(|share| *share > BUSY_PERCENT)?;
     let mut steps: Vec<RebalanceStep> = Vec::new();
     while let Some(from) =
-        hosts.get(&node).copied().filter(|from| from.share() > BUSY_PERCENT.min(began - GAIN_PERCENT))
+        hosts.get(&node).copied().filter(|from| share(from) > BUSY_PERCENT.min(began - GAIN_PERCENT))
     {
         let free =
             choices.iter().filter(|choice| !earlier.iter().chain(&steps).any(|step| step.cluster == choice.cluster));
         let outcomes = free.filter_map(|choice| {
             let left = from.with(choice.load, u64::saturating_sub);
             let joined = hosts.get(&choice.to)?.with(choice.load, u64::saturating_add);
-            (left.share() < from.share() && joined.share() <= BUSY_PERCENT).then_some((choice, left, joined))
+            (share(&left) < share(&from) && choice.share_of_target(&joined) <= BUSY_PERCENT).then_some((choice, left, joined))
         });
         let best = outcomes.min_by_key(|(choice, left, joined)| {
-            (matches!(choice.action, Relief::Move(_)), left.share().max(joined.share()), joined.share())
+            let joined = choice.share_of_target(joined);
+            (matches!(choice.action, Relief::Move(_)), share(left).max(joined), joined)
         });
         let Some((choice, left, joined)) = best else { break };
-        let [from, to] = [(node, left), (choice.to, joined)].map(|(node, after)| {
-            let before = hosts.insert(node, after).unwrap_or(after);
-            ShareChange { node, before_percent: before.share(), after_percent: after.share() }
-        });
+        let target = hosts.insert(choice.to, joined).unwrap_or(joined);
+        hosts.insert(node, left);
+        let from = ShareChange { node, before_percent: share(&from), after_percent: share(&left) };
+        let [before_percent, after_percent] = [target, joined].map(|host| choice.share_of_target(&host));
+        let to = ShareChange { node: choice.to, before_percent, after_percent };
         steps.push(RebalanceStep { cluster: choice.cluster, action: choice.action, from, to });
     }
-    (hosts.get(&node)?.share() + GAIN_PERCENT <= began).then_some((hosts, steps))
+    (share(hosts.get(&node)?) + GAIN_PERCENT <= began).then_some((hosts, steps))
 }
 
-/// The busy nodes, the busiest first.
+/// The busy nodes, the busiest first. Nodes that are busy only by their reservations come last.
 pub(super) fn rank_busy(hosts: &Hosts) -> Vec<NodeId> {
     let mut busy: Vec<_> = hosts.iter().filter(|(_, host)| host.share() > BUSY_PERCENT).collect();
-    busy.sort_by_key(|(_, host)| Reverse(host.share()));
+    busy.sort_by_key(|(_, host)| Reverse((host.share_in_use() > BUSY_PERCENT, host.share())));
     busy.into_iter().map(|(node, _)| *node).collect()
 }
 
-/// Since when each node has been busy in every sample. A new controller starts without it, and only waits longer.
+/// Since when each node has been busy by its use in every sample. A new controller starts without it, and only waits longer.
+///
+/// Reservations do not count. They last, so any short peak of load on a well-filled node would cause a step.
 #[derive(Clone, Debug, Default)]
 pub struct BusyNodes {
     sampled: Tick,
@@ -117,7 +143,8 @@ pub struct BusyNodes {
 impl BusyNodes {
     pub(super) fn note(&mut self, hosts: &Hosts, now: Tick) {
         let since = |node| self.since.get(&node).copied().filter(|_| now.since(self.sampled) <= GAP).unwrap_or(now);
-        *self = Self { sampled: now, since: rank_busy(hosts).into_iter().map(|node| (node, since(node))).collect() };
+        let busy = hosts.iter().filter(|(_, host)| host.share_in_use() > BUSY_PERCENT);
+        *self = Self { sampled: now, since: busy.map(|(node, _)| (*node, since(*node))).collect() };
     }
 
     pub(super) fn is_due(&self, node: NodeId) -> bool {

@@ -34,6 +34,7 @@ fn busy() -> (World, Record) {
         record.nodes.insert(held.id, held);
     }
     world.record.spec.maintenance_window = Some("Sun 02:00-04:00".into());
+    world.record.spec.rebalance = true;
     record.clusters.insert(world.record.id, world.record.clone());
     (world, record)
 }
@@ -55,7 +56,7 @@ fn the_leader_goes_to_the_emptiest_node_of_its_region_and_only_with_all_measurem
 }
 
 #[test]
-fn the_controller_waits_for_half_an_hour_the_window_and_the_clusters_rest() {
+fn the_controller_waits_for_the_switch_half_an_hour_the_window_and_the_clusters_rest() {
     let ((mut world, mut record), mut busy) = (busy(), BusyNodes::default());
     let sunday = |time: &str| WallTime::parse(&format!("2026-03-01T{time}:00Z")).unwrap();
     for minute in 0..=30 {
@@ -66,8 +67,13 @@ fn the_controller_waits_for_half_an_hour_the_window_and_the_clusters_rest() {
     }
     world.observed.wall = sunday("05:00");
     assert_eq!(actions(&world, &record, Some(&busy)), []);
+    let [mut any_time, mut switched_off] = [record.clone(), record.clone()];
+    any_time.clusters.get_mut(&world.record.id).unwrap().spec.maintenance_window = None;
+    assert_eq!(actions(&world, &any_time, Some(&busy)).len(), 1);
 
     world.observed.wall = sunday("03:00");
+    switched_off.clusters.get_mut(&world.record.id).unwrap().spec.rebalance = false;
+    assert_eq!((actions(&world, &switched_off, Some(&busy)).len(), actions(&world, &switched_off, None).len()), (0, 1));
     for (at, by_hand) in [(sunday("02:58"), 0), (sunday("02:00"), 1)] {
         let (kind, cluster, state) = (OperationKind::Switchover, world.record.id, OperationState::Succeeded { at });
         record.operations.insert(

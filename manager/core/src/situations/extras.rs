@@ -13,7 +13,7 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, ExtraStep, MemberRecord, Moving, Standing,
+    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, ExtraStep, MemberRecord, Moving, NodeService, Standing,
 };
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::{Bytes, Finding, MemberId};
@@ -53,7 +53,7 @@ impl Standbys<'_> {
     }
 
     /// Makes an extra standby a full member if too few standbys are left for a commit or a confirmation. It then joins the sync set like
-    /// any standby, and a lost member leaves as surplus.
+    /// any standby, and a lost member becomes warm or leaves as surplus.
     pub fn fill_in(&self) -> Plan {
         let Self { cluster, observed, policy, leader, .. } = *self;
         if cluster.extras.duties.is_empty() {
@@ -149,12 +149,20 @@ impl Standbys<'_> {
         self.spare().find(|member| is_short && self.is_ready(member)).map(|member| assign(member, Duty::Reader))
     }
 
+    /// Whether a warm standby is lost, and its node is to be emptied. It needs no successor first, so the drain needs no free node.
+    fn is_written_off(&self, member: &MemberRecord) -> bool {
+        matches!(self.observed.service_of(member.node), NodeService::Draining | NodeService::LockedOut)
+            && self.cluster.duty(member.id) == Duty::Warm
+            && self.is_lost(member)
+    }
+
     /// An early copy ends with a report of the silent member. It must not end with the silence, which a new controller counts from zero.
     fn unwanted(&self) -> Option<&MemberRecord> {
         let cluster = self.cluster;
         let is_useless = |member: &&MemberRecord| {
             let silent = cluster.extras.early_copies.get(&member.id);
-            silent.is_some_and(|silent| self.is_reachable(*silent) || self.is_lost(member))
+            silent.is_some_and(|silent| !cluster.spec.early_copies || self.is_reachable(*silent) || self.is_lost(member))
+                || self.is_written_off(member)
                 || home_regions::is_outside(cluster, self.observed, member)
         };
         let mut staying =

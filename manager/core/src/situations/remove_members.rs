@@ -10,13 +10,13 @@ use crate::Connection;
 use crate::assessments::healthy_since::{may_leave_from, trusted_from};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, streams};
-use crate::assessments::{health, home_regions, lease, streaming, zone_survival};
+use crate::assessments::{evacuation, health, home_regions, lease, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, EpochConfig, ExtraStep, MemberRecord, SAFEGUARDS, Standing,
+    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, EpochConfig, ExtraStep, MemberRecord, NodeService, SAFEGUARDS, Standing,
 };
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen};
 use pgstead_types::size::VolumeSize;
@@ -247,9 +247,16 @@ impl<'a> Members<'a> {
             && why_rebuild(self.cluster, self.observed, self.policy, member).is_none()
     }
 
-    /// Whether a surplus member can be the extra standby that the cluster lacks, which saves a copy.
+    /// Whether a surplus member can be the extra standby that the cluster lacks, which saves a copy. An absent member stays too, as
+    /// long as it would not be replaced. So a member changes places with the extra standby that has filled in during its host's reboot.
     fn may_stay_warm(&self, member: &MemberRecord) -> bool {
-        self.cluster.lacks_extras() && self.is_usable(member) && !self.cluster.is_moved(member.id)
+        let Self { cluster, observed, policy, .. } = *self;
+        let is_expected_back = match observed.service_of(member.node) {
+            NodeService::Open => !self.is_reachable(member) && !evacuation::is_given_up(cluster, member, observed, policy),
+            NodeService::Cordoned => true,
+            NodeService::Draining | NodeService::LockedOut => false,
+        };
+        cluster.lacks_extras() && (self.is_usable(member) || is_expected_back) && !cluster.is_moved(member.id)
     }
 
     /// The number of remaining standbys that are full copies, and are in the sync set unless the cluster is asynchronous.

@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::MemberId;
 use pgstead_types::Position;
-use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord};
+use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, NodeService};
 use pgstead_types::report::{MemberReport, PostgresSeen};
 use pgstead_types::sleep::{RestSeen, SleepStage, SleepStep};
 
@@ -152,12 +152,25 @@ pub(crate) fn watch(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
     let mut plan = Plan::default();
     for member in cluster.members.values().filter(|member| observed.presence(member.node, policy) != Presence::Fresh) {
         let heard = observed.nodes.get(&member.node).map_or(observed.elected, |seen| seen.reported_at);
-        if observed.now >= heard + patience || observed.locked_out.contains(&member.node) {
+        let is_replaced = would_be_replaced(cluster, observed, member);
+        if (is_replaced && observed.now >= heard + patience) || observed.locked_out.contains(&member.node) {
             return wake(observed, format!("the node of {} is lost", member.name));
         }
-        plan = plan.until(heard + patience);
+        if is_replaced {
+            plan = plan.until(heard + patience);
+        }
     }
     plan
+}
+
+/// Whether a running cluster would replace the member if its node stayed away. Otherwise a wake could repair nothing.
+fn would_be_replaced(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> bool {
+    cluster.members.len() > 1
+        && match observed.service_of(member.node) {
+            NodeService::Open => cluster.spec.replace_after.0.is_some(),
+            NodeService::Cordoned => false,
+            NodeService::Draining | NodeService::LockedOut => true,
+        }
 }
 
 #[cfg(test)]

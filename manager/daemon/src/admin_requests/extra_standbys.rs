@@ -65,7 +65,7 @@ impl NodeBackend {
     }
 
     /// Begins to copy the successor of a member on a silent node, if that is due. A refusal needs no finding, because the replacement
-    /// reports the same obstacle after `replace_after`.
+    /// after `replace_after` needs no room, and reports any other obstacle.
     pub(super) async fn copy_early(&self, record: &Record, cluster: &ClusterRecord, member: &MemberRecord) {
         let is_due = self
             .controller
@@ -86,7 +86,7 @@ impl NodeBackend {
 
     async fn add_extra(&self, cluster: &ClusterRecord, early_for: Option<MemberId>) -> Result<(), Rejected> {
         let request = match early_for {
-            Some(member) => PlacementRequest::Replacement { cluster, member, to: None },
+            Some(member) => PlacementRequest::EarlyCopy { cluster, member },
             None => PlacementRequest::Extra { cluster },
         };
         let placed = place(&self.consensus.record(), &self.facts()?, &cluster.spec, request).nodes();

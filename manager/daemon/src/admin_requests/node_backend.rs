@@ -238,6 +238,10 @@ impl NodeBackend {
         if spec.warm > 0 {
             self.check_knows_fleet("a spec with warm")?;
         }
+        if let Some(switch) = spec.switches_in_words().first() {
+            let what = format!("a spec with {switch}");
+            self.check_format(pgstead_types::record::RIGHTS, &what, pgstead_core::why_no_rights)?;
+        }
         if spec.project.is_some() {
             self.check_knows_console("a spec with project")?;
         }

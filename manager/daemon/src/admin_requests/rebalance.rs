@@ -1,4 +1,4 @@
-//! Plans rebalancing for an operator, and takes one step at a time in the clusters' maintenance windows.
+//! Plans rebalancing for an operator, and takes one step at a time for the clusters whose specs allow that.
 
 use super::node_backend::NodeBackend;
 use crate::tasks;
@@ -26,8 +26,7 @@ impl NodeBackend {
                 () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
             }
             let (record, Ok(observed)) = (self.consensus.record(), self.observed_now()) else { continue };
-            let is_used =
-                record.knows_fleet() && record.clusters.values().any(|held| held.spec.maintenance_window.is_some());
+            let is_used = record.clusters.values().any(|held| held.spec.rebalance);
             let is_due =
                 is_used && Rebalancer { record: &record, observed: &observed, policy: &self.policy }.sample(&mut busy);
             let is_running =

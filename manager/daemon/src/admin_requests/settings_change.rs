@@ -71,6 +71,12 @@ impl NodeBackend {
         }
     }
 
+    fn has_reported_image(&self, node: NodeId, digest: &str) -> bool {
+        let Some(view) = self.controller.view() else { return false };
+        let software = view.observed.nodes.get(&node).and_then(|seen| seen.report.software.as_ref());
+        software.and_then(|software| software.containers.as_ref()).is_some_and(|seen| seen.images.contains(digest))
+    }
+
     async fn ask_about_settings(
         &self,
         node: NodeId,
@@ -86,7 +92,11 @@ impl NodeBackend {
             database: Some(spec.database.clone()),
             image: self.consensus.record().image_of(spec).cloned(),
         };
-        if node != self.consensus.node() {
+        // A new member waits for its image, which reaches the controller first.
+        let is_checked_here = member.is_none()
+            && question.image.as_ref().is_some_and(|image| !self.has_reported_image(node, &image.digest))
+            && self.settings.has(&question);
+        if node != self.consensus.node() && !is_checked_here {
             let body = serde_json::to_vec(&question).map_err(|error| Rejected::Internal { why: error.to_string() })?;
             match self.ask_node(node, "/internal/settings", body).await {
                 Ok(Some(answer)) => {

@@ -140,6 +140,9 @@ pub struct ClusterSpec {
     /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance_window: Option<String>,
+    /// Whether the controller may switch the leader over, or move a standby, to take load off a busy node.
+    #[serde(default, skip_serializing_if = "is_not")]
+    pub rebalance: bool,
     /// The amount of WAL that a replication slot may retain: `auto`, or a size such as `8GB`.
     #[serde(default, skip_serializing_if = "WalBudget::is_default")]
     pub slot_wal_budget: WalBudget,
@@ -181,6 +184,9 @@ pub struct ClusterSpec {
     /// The time after which a member on an unreachable node is replaced by a new member on another node: `10m`, or `off`.
     #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
     pub replace_after: ReplaceAfter,
+    /// Whether the successor of a member on a silent node is copied before `replace_after` has passed.
+    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
+    pub early_copies: bool,
     /// The time without a session after which the cluster is stopped until its next login: `30m`, or `off`.
     #[serde(default, skip_serializing_if = "SleepAfter::is_off")]
     pub sleep_after: SleepAfter,
@@ -231,6 +237,9 @@ fn is_not(asked: &bool) -> bool {
 fn is_zero(count: &u8) -> bool {
     *count == 0
 }
+fn yes() -> bool {
+    true
+}
 fn three() -> u8 {
     3
 }
@@ -269,6 +278,7 @@ impl ClusterSpec {
             memory: None,
             memory_default: None,
             maintenance_window: None,
+            rebalance: false,
             slot_wal_budget: WalBudget::Auto,
             logical_replication: false,
             volume_size: None,
@@ -282,6 +292,7 @@ impl ClusterSpec {
             drills: DrillSchedule::default(),
             build_from: None,
             replace_after: ReplaceAfter::default(),
+            early_copies: true,
             sleep_after: SleepAfter::default(),
             regions: BTreeSet::new(),
             leader_regions: Vec::new(),
@@ -294,6 +305,12 @@ impl ClusterSpec {
             roles: Roles::new(),
             databases: Databases::new(),
         }
+    }
+
+    /// The switches for automatic work that differ from their defaults. They need the format version [`crate::record::RIGHTS`].
+    pub fn switches_in_words(&self) -> Vec<&'static str> {
+        let all = [(self.rebalance, "rebalance = true"), (!self.early_copies, "early_copies = false")];
+        all.into_iter().filter_map(|(is_set, text)| is_set.then_some(text)).collect()
     }
 
     /// Whether any backup option differs from its default.
@@ -578,6 +595,17 @@ mod tests {
         }
         assert!(matches!(of("4GB", &[("wal_keep_size", "10GB")]), Err(SpecError::WalVolumeTooSmall { .. })));
         assert!(!serde_json::to_string(&ClusterSpec::named("app")).unwrap().contains("wal_volume"));
+    }
+
+    #[test]
+    fn a_switch_is_stored_only_if_it_differs_from_its_default() {
+        for (key, default) in [("rebalance", false), ("early_copies", true)] {
+            for value in [default, !default] {
+                let spec: ClusterSpec = serde_json::from_str(&format!(r#"{{"name":"app","{key}":{value}}}"#)).unwrap();
+                let is_stored = serde_json::to_string(&spec).unwrap().contains(key);
+                assert_eq!((is_stored, !spec.switches_in_words().is_empty()), (value != default, value != default));
+            }
+        }
     }
 
     #[test]

@@ -45,12 +45,13 @@ impl Instance {
         Ok((0..REASONS.len()).filter(holds).map(|at| REASONS[at].0).collect())
     }
 
-    /// On a primary, looks for unlogged rows. This logs in to every database.
+    /// On a primary, looks for unlogged rows and used unlogged sequences. This logs in to every database.
     pub async fn unlogged_reason(&self) -> Result<Option<AwakeReason>, InstanceError> {
         let config = self.config();
         let unlogged = count_unlogged(&config, &Sql::connect(&config).await?).await?;
         let unchecked = (unlogged.unchecked > 0).then_some(AwakeReason::Unchecked);
-        Ok((unlogged.tables > 0).then_some(AwakeReason::UnloggedRows).or(unchecked))
+        let sequences = (unlogged.sequences > 0).then_some(AwakeReason::UnloggedSequences);
+        Ok((unlogged.tables > 0).then_some(AwakeReason::UnloggedRows).or(sequences).or(unchecked))
     }
 
     /// Whether a backend is still logging in. One that began before a reload uses the earlier `pg_hba.conf`.

@@ -122,6 +122,8 @@ fn explain(said: &str, details: &[String]) -> Obstacle {
     }
     let remedy = if problem.contains("No space left") {
         "grow the cluster's volume or its pool"
+    } else if problem.contains("Copying old pg_") {
+        "pg_upgrade copies these files with `cp` in `/bin/sh`; check that the new image or host has both"
     } else if problem.contains("out of shared memory") {
         "raise max_locks_per_transaction in the cluster's settings"
     } else if problem.contains("not found in the new cluster") {
@@ -139,6 +141,12 @@ fn explain(said: &str, details: &[String]) -> Obstacle {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failed_copy_names_the_programs_that_it_needs() {
+        let said = "Deleting files from new pg_xact     ok\nCopying old pg_xact to new server    \n*failure*\n";
+        assert!(explain(said, &[]).remedy.contains("`cp`"));
+    }
 
     #[test]
     fn a_failed_statement_is_named_without_its_text() {

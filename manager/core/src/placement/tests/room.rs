@@ -85,7 +85,30 @@ fn a_full_node_takes_repairs_and_restores_but_no_move_or_fork() {
     all.fact(2).unfit = vec![old.id];
     assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
     (all.fact(2).unfit, all.fact(2).reachable) = (Vec::new(), false);
-    assert!(fits(&all, replacement) && all.admits(app, moved).is_ok() && all.admits(app, copied_early).is_ok());
+    assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
+    assert!(!fits(&all, PlacementRequest::EarlyCopy { cluster, member: old.id }) && all.admits(app, copied_early).is_err());
+}
+
+#[test]
+fn an_early_copy_needs_room_even_if_its_spec_would_only_get_a_warning() {
+    let mut all = hosts(4);
+    let app = all.put(sized("app", 2, 0, 8), &[1, 2]);
+    all.put(sized("other", 1, 0, 20), &[3]);
+    all.fact(2).reachable = false;
+    let cluster = &all.record.clusters[&app].clone();
+    let request = PlacementRequest::EarlyCopy { cluster, member: cluster.member_on(id(2)).unwrap().id };
+    let placed = |all: &Nodes| place(&all.record, &all.facts(), &cluster.spec, request).nodes();
+    assert_eq!(placed(&all).unwrap().0, [id(4)]);
+    all.put(sized("last", 1, 0, 20), &[4]);
+    assert!(placed(&all).is_err());
+}
+
+#[test]
+fn the_first_leader_avoids_an_overcommitted_node() {
+    let mut all = hosts(2);
+    all.put(sized("a", 2, 0, 4), &[1, 2]);
+    all.fact(2).capacity = Some(NodeCapacity::of(Cpus::whole(8), Bytes(6 << 30)));
+    assert_eq!(all.place(&sized("app", 2, 0, 4)).nodes().unwrap().0, [id(1), id(2)]);
 }
 
 #[test]

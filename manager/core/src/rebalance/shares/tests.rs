@@ -87,6 +87,33 @@ fn a_switchover_comes_before_a_move_that_would_gain_more() {
     assert_eq!(actions, [Relief::SwitchOver(MemberId::from_u128(2))]);
 }
 
+fn reserve(hosts: &mut Hosts, percents: [u64; 3]) {
+    for (host, percent) in hosts.values_mut().zip(percents) {
+        (host.load[MEMORY], host.capacity[MEMORY]) = (percent, 100);
+    }
+}
+
+#[test]
+fn reserved_memory_stands_in_the_way_of_a_move_but_not_of_a_switchover() {
+    let (mut hosts, mut choices) = fleet(&[(node(0), 45), (node(0), 45)]);
+    reserve(&mut hosts, [95; 3]);
+    let steps = choose_steps(&mut hosts.clone(), &choices);
+    assert_eq!(Vec::from_iter(steps.iter().map(|step| (step.from.after_percent, step.to.after_percent))), [(45, 45)]);
+    choices[0].1.iter_mut().for_each(|choice| choice.action = Relief::Move(MemberId::from_u128(9)));
+    assert_eq!(choose_steps(&mut hosts, &choices), []);
+}
+
+#[test]
+fn reserved_memory_alone_is_relieved_only_on_request() {
+    let ((mut hosts, _), mut busy) = (fleet(&[]), BusyNodes::default());
+    reserve(&mut hosts, [141, 0, 0]);
+    (0..60).for_each(|minute| busy.note(&hosts, Tick::from_millis(minute * 60_000)));
+    assert!(!busy.is_due(node(0)));
+    let (cluster, action) = (ClusterId::from_u128(1), Relief::Move(MemberId::from_u128(1)));
+    let choice = Choice { cluster, action, to: node(1), load: [0, 47, 0, 0] };
+    assert_eq!(choose_steps(&mut hosts, &[(node(0), vec![choice])]).len(), 1);
+}
+
 #[test]
 fn a_daily_peak_or_a_slow_square_wave_takes_one_step() {
     assert_eq!(replay(|minute, _| Some(if (600..720).contains(&(minute % 1440)) { 30 } else { 5 })), [630]);

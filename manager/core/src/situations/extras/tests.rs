@@ -1,7 +1,7 @@
 //! Readers and warm standbys in the steady state and in elections.
 
-use crate::observed::testing::{END, World, at, lag, member, set, world};
-use pgstead_types::record::{ClusterChange, Duty, EpochReason, ExtraStep};
+use crate::observed::testing::{END, World, at, lag, member, node, set, world};
+use pgstead_types::record::{ClusterChange, Duty, EpochReason, ExtraStep, NodeService};
 use std::time::Duration;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -90,6 +90,40 @@ fn an_extra_standby_fills_in_only_when_commits_would_wait() {
     ));
 }
 
+/// `w` has filled in for `b`, whose node is away. `b` has left the sync set.
+fn filled_in(service: NodeService, away: Duration) -> World {
+    let mut world = lose(with_warm(&["b"]), "b").later(away);
+    world.apply(assigned("w", Duty::Full)).unwrap();
+    world.apply(ClusterChange::MarkLeaving { member: member("b"), instead_of: None }).unwrap();
+    world.record.configs[0].sync_set = set(&["w"], 1);
+    world.observed.out_of_service.insert(node("b"), service);
+    let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["w"], 1)));
+    world.decide();
+    world.later(MINUTE)
+}
+
+#[test]
+fn an_absent_member_stays_warm_until_replace_after_and_while_its_node_is_cordoned() {
+    let (stays, leaves) = (assigned("b", Duty::Warm), ClusterChange::RemoveMember { member: member("b"), lost: true });
+    for (service, away, change) in [
+        (NodeService::Open, MINUTE, &stays),
+        (NodeService::Open, 20 * MINUTE, &leaves),
+        (NodeService::Cordoned, 20 * MINUTE, &stays),
+        (NodeService::Draining, MINUTE, &leaves),
+    ] {
+        let mut world = filled_in(service, away);
+        assert_eq!(world.decide_and_apply().unwrap().as_ref(), Some(change), "{service:?} for {away:?}");
+    }
+}
+
+#[test]
+fn the_drain_of_a_lost_node_needs_no_successor_for_a_warm_standby() {
+    let mut world = lose(with_warm(&["b"]), "w").later(MINUTE);
+    assert_eq!(world.decide().change, None);
+    world.observed.out_of_service.insert(node("w"), NodeService::Draining);
+    assert_eq!(world.decide().change, Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None }));
+}
+
 #[test]
 fn an_extra_standby_that_has_diverged_is_rebuilt_to_fill_in_long_before_the_leader_is_replaced() {
     let promoted = with_warm(&["b"]).gone("a").chosen("b", set(&["a"], 1)).promotes("b").noted("b");
@@ -116,6 +150,8 @@ fn an_early_copy_stays_until_the_silent_member_reports() {
         })
     };
     assert_eq!(lose(early(), "b").decide().change, None);
+    let mut switched_off = lose(early(), "b").recorded(|record| record.spec.early_copies = false);
+    assert_eq!(switched_off.decide().change, Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None }));
     let mut back = early();
     back.memory.healthy.clear();
     assert_eq!(back.decide_and_apply(), Ok(Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None })));

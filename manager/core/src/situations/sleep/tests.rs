@@ -1,7 +1,7 @@
 //! Tests the controller's steps into sleep and out of it.
 
-use crate::observed::testing::{World, at, incarnation, lag, member, set, world};
-use pgstead_types::record::{ClusterChange, EpochReason, Leadership};
+use crate::observed::testing::{World, at, incarnation, lag, member, node, set, world};
+use pgstead_types::record::{ClusterChange, EpochReason, Leadership, NodeRecord, NodeService, Record};
 use pgstead_types::report::CleanStop;
 use pgstead_types::sleep::{AwakeReason, RestSeen, SleepStep, TIMELINES_KEPT};
 use pgstead_types::{Lsn, Position, Timeline, WallTime};
@@ -111,6 +111,43 @@ fn decay_wakes_the_cluster_and_a_short_absence_does_not() {
     wakes_because(asleep().later(Duration::from_secs(60)).silent("b", Duration::from_secs(31)), "is lost");
     wakes_because(asleep().lost_data("b"), "not healthy");
     wakes_because(with_reason(asleep(), AwakeReason::Drain), "drained");
+}
+
+#[test]
+fn a_lost_node_wakes_the_cluster_only_if_its_member_would_be_replaced() {
+    let lost = |service: NodeService| {
+        let mut world = asleep().later(Duration::from_secs(60)).silent("a", Duration::from_secs(31));
+        let held = NodeRecord {
+            id: node("a"),
+            name: "a".into(),
+            host: String::new(),
+            port: 1,
+            region: "eu".into(),
+            zone: "a".into(),
+            postgres_majors: vec![15],
+            pools: Vec::new(),
+            joined_at: WallTime(0),
+            service: NodeService::Cordoned,
+        };
+        // The controller learns of the cordon, and then of the given service.
+        let mut before = Record::default();
+        for held in [held.clone(), NodeRecord { service, ..held }] {
+            let mut record = before.clone();
+            record.revision = world.observed.revision;
+            record.nodes.insert(held.id, held);
+            world.observed.follow_record(&before, &record);
+            before = record;
+        }
+        world
+    };
+    let never_replaced = |service| lost(service).recorded(|cluster| cluster.spec.replace_after.0 = None);
+    let single = lost(NodeService::Open).recorded(|cluster| cluster.members.retain(|id, _| *id == member("a")));
+    let single = single.recorded(|cluster| cluster.spec.members = 1);
+    for mut world in [lost(NodeService::Cordoned), never_replaced(NodeService::Open), single] {
+        assert_eq!(world.decide(), crate::plan::Plan::default());
+    }
+    wakes_because(lost(NodeService::Open), "is lost");
+    wakes_because(never_replaced(NodeService::Draining), "is lost");
 }
 
 #[test]

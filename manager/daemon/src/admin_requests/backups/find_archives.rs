@@ -5,8 +5,11 @@ use crate::backups::peer_requests::Nodes;
 use anyhow::anyhow;
 use pgstead_api::backend::Rejected;
 use pgstead_backups::{Archive, Catalog, Repository};
+use pgstead_types::WallTime;
+use pgstead_types::backups::Moment;
 use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord};
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 use tokio::time::timeout;
 
@@ -20,6 +23,8 @@ pub struct Source {
     pub catalog: Catalog,
     /// Whether the cluster may have commits that this repository lacks, because its leader could not send them.
     pub is_behind: bool,
+    /// The times from the start of the cluster's sleep until the request. The repository has every commit before them.
+    pub asleep: Option<RangeInclusive<Moment>>,
 }
 
 /// Finds the cluster in the record that has this id or name.
@@ -75,7 +80,10 @@ async fn read(
     source: &str,
 ) -> anyhow::Result<Option<Source>> {
     let sender = live.filter(|cluster| cluster.spec.repositories.contains(&repository.name)).map(|cluster| cluster.id);
-    let is_behind = match live.filter(|cluster| cluster.check_active().is_ok()) {
+    let has_all = sender.is_some() && live.is_some_and(ClusterRecord::has_sent_last_commit);
+    let since = live.filter(|cluster| has_all && cluster.is_asleep()).and_then(|cluster| cluster.sleep.since);
+    let asleep = since.map(|since| Moment::from(since)..=Moment::from(WallTime::now()));
+    let is_behind = match live.filter(|cluster| cluster.check_active().is_ok() && !has_all) {
         Some(cluster) => !nodes.flush(cluster.id, &repository.name, FLUSH_TIME_MAX).await,
         None => false,
     };
@@ -85,7 +93,7 @@ async fn read(
         let repository = Repository::open(&repository)?;
         let archive =
             sender.map_or_else(|| repository.find(&asked), |cluster| Ok(Some(repository.archive(cluster))))?;
-        archive.map(|archive| Ok(Source { catalog: Catalog::read(&archive)?, archive, is_behind })).transpose()
+        archive.map(|archive| Ok(Source { catalog: Catalog::read(&archive)?, archive, is_behind, asleep })).transpose()
     });
     timeout(LIST_TIME_MAX, list).await.map_err(|_| {
         anyhow!("the repository was not listed within {LIST_TIME_MAX:?}; `pgstead backup fetch` has no such limit")

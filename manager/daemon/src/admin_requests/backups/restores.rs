@@ -69,7 +69,8 @@ impl NodeBackend {
         if let Some(live) = live {
             check_history(live, &plan)?;
         }
-        if replaced.as_ref().is_some_and(|replaced| !replaced.is_confirmed()) {
+        // A dry run wakes no cluster.
+        if replaced.as_ref().is_some_and(|held| !(held.is_confirmed() || (asked.dry_run && held.is_asleep()))) {
             return Err(refused(
                 "the cluster has no leader that could hand over its clients; use `pgstead cluster restore` with a new name",
             ));
@@ -225,7 +226,7 @@ impl NodeBackend {
             let (target, is_behind) = (target.clone(), found.as_ref().is_ok_and(|source| source.is_behind));
             let (record, name, from_backup) = (self.consensus.record(), repository.clone(), asked.from_backup);
             let planned = async {
-                let Source { archive, catalog, .. } = found?;
+                let Source { archive, catalog, asleep, .. } = found?;
                 // Fail the restore drill if the repository's `FORMAT` object is damaged. The drill would pass by using the repository's key
                 // from the record, but a real restore after the loss of all hosts has no record.
                 if let Some(object) = catalog.damaged_format.first().filter(|_| purpose == RestorePurpose::Drill) {
@@ -237,6 +238,11 @@ impl NodeBackend {
                     let target = match purpose {
                         RestorePurpose::Standby => standby_plan::first_backup(&catalog, delay)?,
                         _ => target.unwrap_or_else(|| default_target(purpose, &catalog, from_backup)),
+                    };
+                    // A sleeping cluster sends no signs of life, so its restorable times end where its sleep begins.
+                    let target = match target {
+                        Target::Time(at) if asleep.is_some_and(|asleep| asleep.contains(&at)) => Target::Latest,
+                        other => other,
                     };
                     let named = archive.cluster;
                     let (archive, catalog, mut plan) = plan_across(archive, catalog, &target)?;

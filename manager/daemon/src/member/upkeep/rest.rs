@@ -7,7 +7,7 @@ use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, Leadership, NodeService};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::sleep::{AwakeReason, RestSeen, SleepStage};
-use pgstead_types::{ClusterId, Epoch, Lsn, Tick};
+use pgstead_types::{ClusterId, Epoch, Lsn, Tick, WallTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -173,12 +173,17 @@ impl Sampler {
     async fn await_idle(&self, after: Duration) {
         let own = OwnLogins::watch(&self.instance.config());
         let (mut logins, mut used_at, mut unused_samples, mut unlogged) = (Logins::default(), Tick::now(), 0, None);
+        let mut last_session = None;
         loop {
             tokio::time::sleep((after / 10).min(SAMPLE_EVERY_MAX)).await;
             let mut reasons = self.reasons().await;
             let count = self.instance.client_logins(&own).await;
             reasons.extend(count.as_ref().err().map(|error| self.unchecked(error)));
-            if count.is_ok_and(|count| logins.are_new(count)) || reasons.contains(&AwakeReason::Sessions) {
+            // The first count starts the idle time, but shows no login.
+            let (can_compare, has_session) = (logins.known.is_some(), reasons.contains(&AwakeReason::Sessions));
+            if count.is_ok_and(|count| logins.are_new(count)) || has_session {
+                let minute = WallTime(WallTime::now().0 / 60_000 * 60_000);
+                last_session = (can_compare || has_session).then_some(minute).or(last_session);
                 (used_at, unused_samples) = (Tick::now(), 0);
             } else {
                 unused_samples += 1;
@@ -193,7 +198,8 @@ impl Sampler {
             if unused_samples == 1 {
                 used_at = Tick::now();
             }
-            self.publish(RestSeen { is_idle: Tick::now().since(used_at) >= after, reasons, ..RestSeen::default() });
+            let is_idle = Tick::now().since(used_at) >= after;
+            self.publish(RestSeen { is_idle, last_session, reasons, ..RestSeen::default() });
         }
     }
 

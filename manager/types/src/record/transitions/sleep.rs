@@ -21,6 +21,11 @@ impl ClusterRecord {
         self.lifecycle == Lifecycle::Active && matches!(self.leadership, Leadership::Asleep { .. })
     }
 
+    /// True from the leader's stop for sleep until the wake. Each of the cluster's repositories has every commit in that time.
+    pub fn has_sent_last_commit(&self) -> bool {
+        self.sleeps() && self.sleep.stage != Some(SleepStage::Closing)
+    }
+
     /// Recorded work that needs a running Postgres. It keeps the cluster awake, and wakes a sleeping one.
     pub fn obstacle_to_sleep(&self) -> Option<&'static str> {
         let minor = &self.planned.minor;

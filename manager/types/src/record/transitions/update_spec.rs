@@ -44,6 +44,7 @@ impl ClusterRecord {
         kept.snapshots = self.spec.snapshots;
         kept.replace_after = self.spec.replace_after;
         kept.sleep_after = self.spec.sleep_after;
+        (kept.rebalance, kept.early_copies) = (self.spec.rebalance, self.spec.early_copies);
         kept.regions.clone_from(&self.spec.regions);
         kept.leader_regions.clone_from(&self.spec.leader_regions);
         kept.members_in.clone_from(&self.spec.members_in);
@@ -68,7 +69,7 @@ impl ClusterRecord {
                 "only members, cpu, cpu_limit, weight, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
                  volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
                  recovery_window, drills, build_from, replace_after, sleep_after, regions, leader_regions, members_in, zones_min, storage_class, \
-                 placement_weights, io_limits, autoscale, clients, tls and gateway of a running cluster can change; settings are \
+                 placement_weights, rebalance, early_copies, io_limits, autoscale, clients, tls and gateway of a running cluster can change; settings are \
                  changed separately, and everything else was fixed when it was made",
             ));
         }
@@ -213,5 +214,6 @@ fn placed(spec: &ClusterSpec) -> String {
     let list = |key: &str, text: String| if text.is_empty() { text } else { format!(", {key} = {text}") };
     let home = list("leader_regions", spec.leader_regions.join(",")) + &list("members_in", spec.members_in_as_text());
     let resources = spec.resources_in_words().iter().fold(String::new(), |all, key| all + ", " + key);
-    format!("{survive}{regions}{home}{zones}{class}{weights}{resources}")
+    let switches = spec.switches_in_words().iter().fold(String::new(), |all, key| all + ", " + key);
+    format!("{survive}{regions}{home}{zones}{class}{weights}{resources}{switches}")
 }

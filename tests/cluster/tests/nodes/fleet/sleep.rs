@@ -5,7 +5,7 @@ use anyhow::{Context, ensure};
 use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use pgstead_cluster_tests::{Setup, Target};
 use pgstead_types::sleep::TIMELINES_KEPT;
-use pgstead_types::{Severity, Tick};
+use pgstead_types::{Severity, Tick, WallTime};
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -60,6 +60,8 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
     tokio::time::sleep(Duration::from_secs(5)).await;
     let last_login = Tick::now();
     bed.insert(1).await?;
+    let names_session = |view: &ClusterView| view.sleep.as_ref().is_some_and(|sleep| sleep.last_session.is_some());
+    until_view(&bed, "the view has the time of the last session", names_session).await?;
     let asleep = until_view(&bed, "the cluster sleeps", |view| view.mode == Some(Mode::Asleep)).await?;
     ensure!(Tick::now().since(last_login) >= Duration::from_secs(10), "the short session was missed");
     until_no_process(&bed).await?;
@@ -69,7 +71,7 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
     check.read_to_end(&mut Vec::new()).await?;
     bed.expect_output("status", &["(asleep)"]).await?;
     ensure!(bed.client()?.status().await?.verdict.writes == "No cluster is awake.");
-    bed.expect_output("cluster show app", &["asleep since"]).await?;
+    bed.expect_output("cluster show app", &["asleep since", "got the last commit"]).await?;
     bed.run_command("backup list app").await?;
     let is_calm = |view: &ClusterView| {
         view.health == Health::Healthy && view.findings.iter().all(|one| one.severity == Severity::Info)
@@ -85,7 +87,11 @@ async fn an_idle_cluster_sleeps_without_a_process_or_an_alert_and_only_a_login_w
     put_to_sleep(&bed).await?;
     pooled.batch_execute("insert into t values (3)").await?;
     put_to_sleep(&bed).await?;
-    bed.restores("--members 1", "1 2 3").await
+    let revision = bed.client()?.cluster("app").await?.revision;
+    bed.run_command(&format!("cluster restore app then --at {} --dry-run", WallTime::now())).await?;
+    bed.restores("--members 1", "1 2 3").await?;
+    ensure!(bed.client()?.cluster("app").await?.revision == revision, "a restore has woken the cluster");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -109,7 +115,8 @@ async fn each_reason_keeps_the_cluster_awake_and_ends_no_session() -> anyhow::Re
         ),
         (subscribe.as_str(), "subscriptions", "alter subscription s disable"),
         ("begin; prepare transaction 'p'", "prepared transactions", "commit prepared 'p'"),
-        ("create unlogged table u as select 1", "unlogged", "table u"),
+        ("create unlogged sequence q; select nextval('q')", "unlogged sequences", "alter sequence q set logged"),
+        ("create unlogged table u as select 1", "unlogged tables", "table u"),
     ] {
         run(begin).await?;
         bed.expect_refusal("cluster sleep app", why).await?;

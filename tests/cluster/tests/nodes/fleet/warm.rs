@@ -68,6 +68,7 @@ async fn a_warm_standby_becomes_a_reader_is_drained_and_replaces_a_lost_host_wit
     let members = bed.client_of_any(&bed.others(leader))?.cluster("app").await?.members;
     let now = members.iter().find(|member| member.volume == warm.volume).context("the warm standby is gone")?;
     ensure!(now.duty.is_full() && now.in_sync_set && now.role == Role::Standby, "{now:?}");
+    ensure!(node_of(&extras(&bed, &[Duty::Warm]).await?[0])? == leader, "the absent member has not stayed");
     let checked = check(&target, &writers.stop().await.acknowledged).await?;
     ensure!(checked.acknowledged > 0 && checked.lost.is_empty(), "{checked:?}");
     Ok(())
