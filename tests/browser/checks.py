@@ -13,6 +13,11 @@ PAGE_BYTES_MAX = 150_000
 # Only a failing test waits this long.
 TIMEOUT_MS = 120_000
 LOOKS = [(1440, "light"), (390, "dark"), (1440, "dark"), (390, "light")]
+# The texts of the map's members that overflow their pills, and of the events' cells that end beyond the screen.
+CUT_OFF = """() => [
+    ...[...document.querySelectorAll(".map .pill")].filter((pill) => pill.scrollWidth > pill.clientWidth + 1),
+    ...[...document.querySelectorAll(".journal td")].filter((cell) => cell.getBoundingClientRect().right > innerWidth),
+].slice(0, 3).map((element) => element.textContent)"""
 
 expect.set_options(timeout=TIMEOUT_MS)
 
@@ -104,6 +109,7 @@ class Tab:
             found += [f"{width} {scheme}: {violation}" for violation in violations[:5]]
             if page.evaluate("document.documentElement.scrollWidth > innerWidth"):
                 found.append(f"{width} {scheme}: the page scrolls sideways")
+            found += [f"{width} {scheme}: cut off: {text}" for text in page.evaluate(CUT_OFF)]
             if pictures:
                 page.screenshot(path=f"{pictures}-{width}-{scheme}.png", full_page=True, caret="initial")
         page.set_viewport_size({"width": 1440, "height": 900})

@@ -118,7 +118,7 @@ def look_around(tab):
     pages += [f"clusters/app{name}" for name in ["", "/charts", "/backups", "/settings", "/events", "/connect"]]
     for number, path in enumerate(pages):
         tab.go(f"/ui/{path}")
-        check(tab, path.replace("/", "-"), [LOOKS[number % 2]])
+        check(tab, path.replace("/", "-"), [LOOKS[1 if path == "events" else number % 2]])
 
 
 def watch_a_failover(browser, tab, urls, token):
@@ -154,6 +154,7 @@ def watch_a_failover(browser, tab, urls, token):
 
     tab.go("/ui")
     expect(tab.page.locator("main")).to_contain_text("n1 is unreachable")
+    expect(tab.page.locator("#map tfoot")).to_contain_text(re.compile(r"No host can take app-\d. Bring n1 back"))
     check(tab, "overview-host-lost", LOOKS[:2])
 
 

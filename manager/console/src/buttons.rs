@@ -3,7 +3,7 @@
 use crate::visit::{Visit, lacking_role};
 use crate::widgets::{Icon, paths};
 use maud::{Markup, html};
-use pgstead_api::view::{ClusterView, Health, Mode, Phase};
+use pgstead_api::view::{ClusterView, Health, Mode, Phase, StatusNodeView};
 use pgstead_types::access::tokens::Role;
 
 /// An action on a cluster.
@@ -73,8 +73,11 @@ pub(crate) fn drain_obstacle(visit: &Visit) -> Option<String> {
     lacking_role(visit.role, Role::Operator).or(of_scope)
 }
 
-pub(crate) fn drain(visit: &Visit, node: &str) -> Markup {
-    button("Drain…", &format!("{}/drain", paths::host(node)), drain_obstacle(visit), true)
+pub(crate) fn drain(visit: &Visit, node: &StatusNodeView) -> Markup {
+    let of_token = drain_obstacle(visit);
+    let is_about_token = of_token.is_some();
+    let of_host = node.all_members_stranded.then(|| "A drain could move none of its members now.".to_string());
+    button("Drain…", &format!("{}/drain", paths::host(&node.name)), of_token.or(of_host), is_about_token)
 }
 
 /// A disabled button still takes the focus, so that a keyboard or a finger can bring up the reason.

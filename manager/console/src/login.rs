@@ -10,6 +10,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Form, Router};
 use http::{HeaderMap, StatusCode, header};
 use maud::{Markup, html};
+use pgstead_api::Code;
 use pgstead_api::origin::Origin;
 use pgstead_types::{Secret, WallTime};
 use serde::Deserialize;
@@ -32,13 +33,26 @@ impl Login {
     }
 }
 
-async fn ask(headers: HeaderMap, Query(login): Query<Login>) -> Response {
+/// Why the API no longer accepts the token in the browser's cookie, as after a revocation.
+async fn why_ended(console: &Console, headers: &HeaderMap, origin: Option<Origin>) -> Option<String> {
+    let token = SessionKey::of(&console.backend.record())?.token_in(headers, WallTime::now())?;
+    let refusal = identify(console, token, origin).await.err()?;
+    (refusal.code() == Some(Code::Unauthorized)).then(|| refusal.text())
+}
+
+async fn ask(
+    State(console): State<Console>,
+    origin: Option<Extension<Origin>>,
+    headers: HeaderMap,
+    Query(login): Query<Login>,
+) -> Response {
     // A link in an alert comes from another site, so the browser has withheld the cookie. It sends it if our own page asks again.
     let is_from_elsewhere = headers.get("sec-fetch-site").is_some_and(|site| site == "cross-site");
     let head = html! {
         @if is_from_elsewhere { meta http-equiv="refresh" content={ "0; url=" (login.next()) }; }
     };
-    frame::outside(StatusCode::OK, "Log in", head, form(&login, None))
+    let ended = why_ended(&console, &headers, origin.map(|origin| origin.0)).await;
+    frame::outside(StatusCode::OK, "Log in", head, form(&login, ended.as_deref()))
 }
 
 async fn log_in(

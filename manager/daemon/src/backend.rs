@@ -164,6 +164,8 @@ impl Backend for NodeBackend {
         observations.findings.extend(self.drills.findings(&record));
         observations.findings.extend(pgstead_core::minor_findings(&record));
         observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
+        let is_reachable = |node: NodeId| observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
+        observations.replaceable = self.replaceable(&record, &view.observed, &is_reachable);
         observations.archives = status::reported(&record, &view.observed, now);
         observations.archives.sort_by_key(|seen| seen.cluster);
         Some(observations)

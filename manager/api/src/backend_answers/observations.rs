@@ -34,6 +34,9 @@ pub struct Observations {
     pub storage: BTreeMap<NodeId, StorageSeen>,
     /// The state of each cluster's backups, as its current leader's node reports it. Sorted by cluster.
     pub archives: Vec<ArchiveSeen>,
+    /// For the members on unreachable nodes: whether placement has a successor. An answer is a few seconds old. After a large loss it may
+    /// be minutes old, or missing.
+    pub replaceable: BTreeMap<MemberId, bool>,
 }
 
 /// A node as the controller sees it.

@@ -248,6 +248,7 @@ pub fn observations(record: &Record) -> Observations {
         dns: Default::default(),
         addresses: BTreeMap::new(),
         archives: Vec::new(),
+        replaceable: BTreeMap::new(),
         at: WallTime(1_700_000_100_000),
         controller_age_ms: 100_000,
         nodes: (1..=3).map(|n| (node(n), seen(n))).collect(),

@@ -1,10 +1,12 @@
 //! Findings with names instead of ids.
 
 use super::World;
+use super::lost_members::{Prospect, prospects};
 use super::remedies::{self, RemedyView, Subjects};
 use crate::backend_answers::finding_list::Subject;
 use crate::schema::ToSchema;
 use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::notices::NODE_UNREACHABLE;
 use pgstead_types::{Finding, Severity};
 use serde::{Deserialize, Serialize};
 
@@ -53,25 +55,31 @@ impl FindingView {
             member: member.as_deref(),
             node: node.as_deref().or(host.map(|host| host.name.as_str())),
         };
-        let is_stranded = finding.code == "node_unreachable"
-            && finding.node.is_some_and(|node| {
-                world.record.clusters_on(node).next().is_some() && !super::spare_hosts::can_move_members(world, node)
-            });
+        let case = case_of(world, finding, named.or(held.map(|(cluster, _)| cluster)));
         Self {
             severity: finding.severity,
             code: finding.code.clone(),
             message: finding.message.clone(),
-            title: remedies::title(&finding.code, subjects),
-            remedy: if is_stranded {
-                Some(remedies::of_stranded_node())
-            } else {
-                remedies::remedy(&finding.code, subjects)
-            },
+            title: remedies::title(&finding.code, case, subjects),
+            remedy: remedies::remedy(&finding.code, case, subjects),
             since: world.record.notices.since(finding).map(|since| since.to_string()),
             cluster,
             member,
             node,
         }
+    }
+}
+
+/// The circumstance for which the table of remedies may have a line of its own.
+fn case_of(world: &World<'_>, finding: &Finding, cluster: Option<&ClusterRecord>) -> Option<&'static str> {
+    let Some(node) = finding.node.filter(|_| finding.code == NODE_UNREACHABLE) else {
+        return cluster.filter(|cluster| cluster.members.len() == 1).map(|_| "only_member");
+    };
+    let all = Vec::from_iter(prospects(world, node).into_iter().map(|(.., prospect)| prospect));
+    match () {
+        () if all.is_empty() => Some("no_members"),
+        () if all.iter().all(|prospect| *prospect == Prospect::OnlyCopy) => Some("only_copies"),
+        () => all.iter().all(|prospect| prospect.is_stranded()).then_some("no_host"),
     }
 }
 

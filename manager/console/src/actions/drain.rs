@@ -7,7 +7,7 @@ use super::proposal::{Proposal, Subject};
 use crate::buttons::drain_obstacle;
 use crate::frame::Section;
 use crate::visit::{Part, Visit};
-use crate::widgets::{Card, Tone, finding, paths, prose, scrolling, units};
+use crate::widgets::{Card, Tone, finding_group, merged, paths, prose, scrolling, units};
 use axum::extract::Path;
 use axum::response::Response;
 use http::Method;
@@ -155,7 +155,7 @@ pub(super) async fn progress(visit: Visit, Path(name): Path<String>) -> Response
     let findings = node.as_ref().map(|node| node.findings.as_slice()).unwrap_or_default();
     let more = html! {
         @if !findings.is_empty() {
-            (Card::new("Findings").body(html! { @for one in findings.iter().take(FINDINGS_SHOWN) { (finding(one, visit.now)) } }))
+            (Card::new("Findings").body(html! { @for group in merged(findings).iter().take(FINDINGS_SHOWN) { (finding_group(group, visit.now)) } }))
         }
     };
     let stage = node.map(|node| {

@@ -22,11 +22,18 @@ pub(crate) fn host_state(node: &StatusNodeView, now: WallTime) -> (Tone, String)
 
 /// What happens next to the members of an unreachable host.
 pub(crate) fn replacement(node: &StatusNodeView, now: WallTime) -> String {
-    match node.members_replaced_at.as_deref().and_then(units::parse) {
+    let subject = if node.stranded.is_some() { "Its other members" } else { "Its members" };
+    let promise = node.members_replaced_at.as_deref().and_then(units::parse).map(|at| match at > now {
+        true => format!("{subject} are replaced in {}.", units::age(units::ms_between(now, at))),
+        false => format!("{subject} are due to be replaced."),
+    });
+    match (&node.stranded, promise) {
         _ if node.members == 0 => "It has no members.".into(),
-        Some(at) if at > now => format!("Its members are replaced in {}.", units::age(units::ms_between(now, at))),
-        Some(_) => "Its members are due to be replaced.".into(),
-        None => "Nothing replaces its members. Bring it back, or add a host.".into(),
+        (Some(stranded), Some(promise)) => format!("{stranded} {promise}"),
+        (Some(stranded), None) => stranded.clone(),
+        (None, Some(promise)) => promise,
+        (None, None) if node.service == NodeServiceView::Draining => "It is being drained.".into(),
+        (None, None) => "No replacement is scheduled.".into(),
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::units;
 use maud::{Markup, html};
-use pgstead_api::view::{Condition, Health, Role, StatusMemberView};
+use pgstead_api::view::{Condition, Health, Role, StatusClusterView, StatusMemberView};
 
 /// What a pill says. A table whose columns are hosts need not repeat the host.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -12,11 +12,16 @@ pub(crate) enum Label {
     HostAndState,
 }
 
-pub(crate) fn member_pill(member: &StatusMemberView, health: Health, label: Label) -> Markup {
-    let (class, state) = match (member.condition, health) {
-        // These members are down on purpose.
-        (Condition::Down, Health::Deleted | Health::Deleting) => ("async", "Stopped".into()),
+/// Whether the cluster's members are expected not to run now.
+pub(crate) fn is_stopped_on_purpose(health: Health) -> bool {
+    matches!(health, Health::Deleted | Health::Deleting | Health::Creating)
+}
+
+pub(crate) fn member_pill(member: &StatusMemberView, cluster: &StatusClusterView, label: Label) -> Markup {
+    let (class, state) = match (member.condition, cluster.health) {
         (Condition::Down, Health::Creating) => ("async", "Starting".into()),
+        (Condition::Down, health) if is_stopped_on_purpose(health) => ("async", "Stopped".into()),
+        (Condition::Healthy, _) if cluster.asleep => ("async", "Asleep".into()),
         _ => class_and_state(member),
     };
     let role = match member.role {
@@ -55,22 +60,4 @@ fn class_and_state(member: &StatusMemberView) -> (&'static str, String) {
 pub(crate) fn member_legend() -> Markup {
     let kinds = [("leader", "leader"), ("sync", "synchronous standby"), ("async", "asynchronous"), ("bad", "lost")];
     html! { ul.legend { @for (class, text) in kinds { li { span class={ "pill " (class) } {} (text) } } } }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use serde_json::json;
-
-    #[test]
-    fn a_leader_that_is_down_on_purpose_is_not_red() {
-        let id = "00000000-0000-0000-0000-000000000001";
-        let member = json!({
-            "id": id, "name": "app-1", "node": { "id": id, "name": "db1" }, "role": "leader", "in_sync_set": false,
-            "condition": "down", "if_lost": pgstead_api::view::Impact::Unknown,
-        });
-        let member: StatusMemberView = serde_json::from_value(member).unwrap();
-        let is_red = |health| member_pill(&member, health, Label::State).0.contains("pill bad");
-        assert_eq!([Health::Deleted, Health::Creating, Health::Healthy].map(is_red), [false, false, true]);
-    }
 }

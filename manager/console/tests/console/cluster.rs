@@ -39,7 +39,10 @@ fn failing_over(ago_ms: i64, phases: &[Phase], possible_loss: Option<PossibleLos
 
 #[tokio::test]
 async fn a_healthy_cluster_says_so_and_every_tab_is_small() {
-    let browser = Browser::admin(&invent(200, 30, FleetState::Healthy)).await;
+    let fake = invent(200, 30, FleetState::Healthy);
+    // These two sessions of the fake block others.
+    fake.state().cancelled.extend([4711, 4802]);
+    let browser = Browser::admin(&fake).await;
     assert_says(
         &situation(&browser).await,
         &["orders takes writes. No action is needed.", "fails No commit", "Healthy members 4 of 4"],
@@ -89,6 +92,70 @@ async fn a_failover_is_told_step_by_step() {
         &page,
         &["orders-4 promised at 16/B3741048 , 50 KiB behind", "Around the failover", "orders-1 (a copy), orders-2"],
     );
+}
+
+#[tokio::test]
+async fn sessions_behind_a_lock_are_shown_beside_the_health() {
+    let page = read(&Browser::admin(&invent(5, 6, FleetState::Healthy)).await, "").await;
+    assert_says(between(&page, "of-cluster", "</div>"), &["Healthy 3 sessions blocked"]);
+    assert_says(&page, &["orders takes writes. Sessions wait for a lock.", "began 47 s ago. Session 4711 blocks 3"]);
+}
+
+#[tokio::test]
+async fn a_leader_that_leads_again_has_not_failed_over() {
+    let fake = failing_over(9000, &PHASES, None);
+    let mut record = Record::clone(&fake.record());
+    let id = record.cluster_named("orders").unwrap().id;
+    let of_orders = record.events.iter_mut().filter(|event| event.cluster == Some(id));
+    for data in of_orders.filter_map(|event| Arc::make_mut(event).data.as_mut()) {
+        if data.previous_leader.is_some() {
+            data.member = data.previous_leader.clone();
+        }
+    }
+    fake.reset_to(&Arc::new(record));
+    let browser = Browser::admin(&fake).await;
+    assert_says(&read(&browser, "").await, &["orders-1 leads again.", "The recovery was at", "Around the recovery"]);
+    assert_says(&browser.get("/ui").await.text, &["orders recovered"]);
+    let list = browser.get("/ui/clusters").await.text;
+    assert_says(between(&list, "id=\"cluster-orders\"", "</tr>"), &["Recovered", "Recovery"]);
+}
+
+#[tokio::test]
+async fn a_cluster_that_is_stopped_on_purpose_is_not_red() {
+    use pgstead_types::record::Leadership;
+    use pgstead_types::{OperationId, Position, Timeline};
+    for state in ["Deleted", "Asleep", "Creating"] {
+        let fake = invent(5, 6, FleetState::Healthy);
+        let browser = Browser::admin(&fake).await;
+        let mut record = Record::clone(&fake.record());
+        let id = record.cluster_named("orders").unwrap().id;
+        let cluster = record.clusters.get_mut(&id).unwrap();
+        for member in cluster.members.keys() {
+            let mut held = fake.state();
+            let seen = held.observed.as_mut().unwrap().members.get_mut(member).unwrap();
+            seen.report.postgres = PostgresSeen::Down { clean: None };
+        }
+        let (leader, checkpoint) =
+            (cluster.leadership.leader().unwrap(), Position { timeline: Timeline(2), lsn: Lsn(1) });
+        match state {
+            "Asleep" => cluster.leadership = Leadership::Asleep { last: leader, checkpoint },
+            "Creating" => {
+                (cluster.creating, cluster.leadership) = (Some(OperationId::from_u128(7)), Leadership::Chosen { leader });
+            }
+            _ => {}
+        }
+        fake.reset_to(&Arc::new(record));
+        if state == "Deleted" {
+            browser.api("DELETE", "/v1/clusters/orders?keep=24h", None).await;
+        }
+        let (map, list, page) = (browser.get("/ui").await, browser.get("/ui/clusters").await, read(&browser, "").await);
+        assert_says(between(&page, "of-cluster", "</div>"), &[state]);
+        let [map, list] = [&map.text, &list.text].map(|text| between(text, "id=\"cluster-orders\"", "</tr>"));
+        for part in [map, list, between(&page, "id=\"members\"", "</section>")] {
+            assert!(["bad", "warn", "to-cut"].iter().all(|class| !part.contains(class)), "{state}: {part}");
+        }
+        assert!(!words(map).contains("Standby"), "{state}: {map}");
+    }
 }
 
 #[tokio::test]

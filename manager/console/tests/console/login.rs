@@ -50,6 +50,9 @@ async fn the_api_ignores_the_cookie_and_a_revocation_ends_the_session() {
     assert_eq!(browser.get("/v1/whoami").await.status, StatusCode::UNAUTHORIZED);
     browser.api("DELETE", "/v1/access-tokens/on-call", None).await;
     assert_eq!(browser.get("/ui").await.location(), "/ui/login?next=%2Fui");
+    let form = browser.get("/ui/login?next=%2Fui").await.text;
+    assert!(form.contains("token on-call was revoked"), "{form}");
+    assert!(!Browser::admin(&fake).await.get("/ui/login").await.text.contains("Not logged in"));
 }
 
 #[tokio::test]

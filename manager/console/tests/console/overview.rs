@@ -57,6 +57,19 @@ async fn the_overview_tells_of_a_lost_host_its_failover_and_the_next_fault() {
 }
 
 #[tokio::test]
+async fn no_replacement_and_no_drain_is_offered_if_placement_has_no_host() {
+    let fake = invent(5, 6, FleetState::Trouble);
+    let browser = Browser::admin(&fake).await;
+    assert_says(&read(&browser, "/ui").await, &["Its members are replaced in"]);
+    fake.state().observed.as_mut().unwrap().replaceable.values_mut().for_each(|has_node| *has_node = false);
+    for path in ["/ui", "/ui/hosts", "/ui/hosts/db1"] {
+        let page = read(&browser, path).await;
+        assert_says(&page, &["No host can take", "Bring db1 back, or add a host."]);
+        assert!(!page.contains("replaced in") && !page.contains("/db1/drain"), "{path}: {page}");
+    }
+}
+
+#[tokio::test]
 async fn a_healthy_deployment_needs_no_action() {
     let page = read(&Browser::admin(&invent(1, 6, FleetState::Healthy)).await, "/ui").await;
     assert_says(&page, &["No action is needed.", "Any one host can fail without losing a commit."]);

@@ -76,9 +76,11 @@ pub(crate) fn leader_seen<'a>(
                 return LeaderSeen::Unsure { until, finding: about(Finding::warning("daemon_unreachable", text)) };
             }
             if standbys.disconnected == 0 {
-                let text = format!(
-                    "the node of leader {name} {what}, and no standby is here to say whether its Postgres runs"
-                );
+                let consequence = match cluster.members.len() {
+                    1 => "the cluster has no other member to take over",
+                    _ => "no standby is here to say whether its Postgres runs",
+                };
+                let text = format!("the node of leader {name} {what}, and {consequence}");
                 return LeaderSeen::Unsure { until: None, finding: about(Finding::error("no_witness", text)) };
             }
             let text = format!(

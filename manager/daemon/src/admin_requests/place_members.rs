@@ -3,12 +3,14 @@
 use super::move_members::new_members;
 use super::node_backend::{NODES_AGAIN, NodeBackend};
 use pgstead_api::backend::{PlacementAsked, PlacementExplained, PresentJudged, Rejected};
-use pgstead_core::{Facts, Observed, Placed, PlacementRequest, check_regions, is_spread_for, place};
+use pgstead_core::{Facts, Observed, Placed, PlacementRequest, check_regions, is_spread_for, place, successors};
 use pgstead_types::placement::Judged;
 use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, Record};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, NodeId, SnapshotId, Tick};
+use pgstead_types::{ClusterId, MemberId, NodeId, SnapshotId, Tick};
+use std::cell::LazyCell;
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// How long a request waits for reports from more nodes, if too few are reachable for the placement.
@@ -115,6 +117,30 @@ impl NodeBackend {
         let placed = more(&record, &self.facts()?, held).nodes();
         let (nodes, _) = placed.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
         Ok(new_members(held, nodes))
+    }
+
+    /// For the members on unreachable nodes: whether a new member or an extra standby could replace each. Each is judged alone.
+    pub(crate) fn replaceable(
+        &self,
+        record: &Record,
+        observed: &Observed,
+        is_reachable: &dyn Fn(NodeId) -> bool,
+    ) -> BTreeMap<MemberId, bool> {
+        let lost_nodes = record.nodes.keys().filter(|node| !is_reachable(**node));
+        let lost = lost_nodes.flat_map(|node| record.clusters_on(*node)).map(|(_, member)| member.id).collect();
+        let facts = LazyCell::new(|| Facts::seen(observed, &self.policy, observed.now));
+        let can_replace = |member: MemberId| {
+            let Some(cluster) = record.cluster_of_member(member) else { return false };
+            let Some(old) = cluster.members.get(&member) else { return false };
+            let request = PlacementRequest::Replacement { cluster, member, to: None };
+            // A successor that exists already may occupy the last free node.
+            cluster.is_moved(member)
+                || cluster.is_leaving(member)
+                || cluster.extras.early_copies.values().any(|covered| *covered == member)
+                || !successors(record, cluster, old, observed, &self.policy).is_empty()
+                || place(record, &facts, &cluster.spec, request).refused.is_none()
+        };
+        self.draining.replacements.refresh(&lost, observed.now, &can_replace)
     }
 
     /// Explains a placement. It waits and decides exactly as the real request would.

@@ -58,7 +58,7 @@ async fn the_forecasts_come_true_as_one_host_after_the_other_is_lost() -> anyhow
     ensure!(lost.unreachable_since.is_some() && lost.members_replaced_at.is_none(), "no host is spare: {lost:?}");
     let has_remedy = async || {
         let said = bed.pgstead(&["findings", "--cluster", "app"]).await.map_err(|error| error.to_string())?;
-        if said.stdout.contains("No other host") && !said.stdout.contains("node drain") {
+        if said.stdout.contains("No host can take") && !said.stdout.contains("node drain") {
             Ok(())
         } else {
             Err(format!("{said:?}"))

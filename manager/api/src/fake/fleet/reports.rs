@@ -43,6 +43,7 @@ pub(super) fn of(fleet: &Fleet, record: &Record) -> Observations {
                 .members
                 .insert(held.id, MemberSeen { report: report.into(), age_ms: age_ms(held.node), reachable });
             if !reachable {
+                observed.replaceable.insert(held.id, cluster.members.len() < fleet.hosts);
                 let message = format!("{} is not streaming: its node does not report", held.name);
                 observed
                     .findings

@@ -2,6 +2,7 @@
 
 mod findings;
 mod forecasts;
+mod lost_members;
 mod polling;
 
 use super::{get, router, send_as};

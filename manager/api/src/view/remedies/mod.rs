@@ -38,9 +38,14 @@ fn rows() -> impl Iterator<Item = (&'static str, Entry)> {
     })
 }
 
+/// The line `code/case` if the table has it, and otherwise the line `code`.
+fn entry(code: &str, case: Option<&str>) -> Option<&'static Entry> {
+    case.and_then(|case| TABLE.get(format!("{code}/{case}").as_str())).or_else(|| TABLE.get(code))
+}
+
 /// A code that the table lacks comes from a newer node. It serves as its own title.
-pub(super) fn title(code: &str, of: Subjects<'_>) -> String {
-    let Some(entry) = TABLE.get(code) else { return code.replace('_', " ") };
+pub(super) fn title(code: &str, case: Option<&str>, of: Subjects<'_>) -> String {
+    let Some(entry) = entry(code, case) else { return code.replace('_', " ") };
     let article = |subject: &str| if entry.title.starts_with(&format!("{{{subject}}}")) { "A" } else { "a" };
     fill(entry.title, |subject| match (of.name(subject), subject, of.cluster) {
         (Some(name), ..) => name.to_string(),
@@ -49,18 +54,11 @@ pub(super) fn title(code: &str, of: Subjects<'_>) -> String {
     })
 }
 
-pub(super) fn remedy(code: &str, of: Subjects<'_>) -> Option<RemedyView> {
-    let entry = TABLE.get(code)?;
+pub(super) fn remedy(code: &str, case: Option<&str>, of: Subjects<'_>) -> Option<RemedyView> {
+    let entry = entry(code, case)?;
     // The text has names only in commands.
     let text = fill(entry.remedy?, |subject| of.name(subject).map_or_else(|| subject.to_uppercase(), quoted));
     Some(RemedyView { text, command: entry.command.and_then(|template| command(template, of)) })
-}
-
-/// For an unreachable node whose members have nowhere to go. A drain would move nothing.
-pub(super) fn of_stranded_node() -> RemedyView {
-    let text = "Bring the host back, and its members rejoin. No other host can take them now: a cluster's only member has no other copy, \
-                and every other member needs a host that has none of its cluster.";
-    RemedyView { text: text.to_string(), command: None }
 }
 
 /// An option whose subject is unknown is left out. Without a subject that it must have, there is no command.
@@ -120,7 +118,9 @@ mod tests {
         let rows_of_reference = reference.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
         let documented: BTreeSet<(&str, bool)> =
             rows_of_reference.map(|(code, rest)| (code, !rest.ends_with("| |"))).collect();
-        let listed: BTreeSet<(&str, bool)> = rows().map(|(code, entry)| (code, entry.remedy.is_some())).collect();
+        let without_case = |line: &'static str| line.split_once('/').map_or(line, |(code, _)| code);
+        let listed: BTreeSet<(&str, bool)> =
+            rows().map(|(line, entry)| (without_case(line), entry.remedy.is_some())).collect();
         let different = Vec::from_iter(documented.symmetric_difference(&listed));
         assert!(
             different.is_empty(),
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn every_title_is_short_and_every_subject_is_known() {
         for (code, _) in rows() {
-            let title = title(code, ALL);
+            let title = title(code, None, ALL);
             assert!(title.len() <= 60 && !title.ends_with('.'), "{title}");
         }
         let mut rest = include_str!("table.txt").to_string();
@@ -145,21 +145,21 @@ mod tests {
     #[test]
     fn a_missing_subject_leaves_a_sentence_and_no_broken_command() {
         let of_cluster = Subjects { cluster: Some("app"), ..Subjects::default() };
-        let command = |code, of| remedy(code, of).unwrap().command;
-        assert_eq!(title("crash_loop", ALL), "app-2 keeps crashing");
-        assert_eq!(title("crash_loop", of_cluster), "A member of app keeps crashing");
-        assert_eq!(title("gateway_down", of_cluster), "The gateway of a node is down");
+        let command = |code, of| remedy(code, None, of).unwrap().command;
+        assert_eq!(title("crash_loop", None, ALL), "app-2 keeps crashing");
+        assert_eq!(title("crash_loop", None, of_cluster), "A member of app keeps crashing");
+        assert_eq!(title("gateway_down", None, of_cluster), "The gateway of a node is down");
         assert_eq!(command("crash_loop", ALL).unwrap(), "pgstead logs app --member app-2");
         assert_eq!(command("crash_loop", of_cluster).unwrap(), "pgstead logs app");
         assert_eq!(command("member_damaged", of_cluster), None);
-        assert_eq!((title("of_a_newer_node", ALL).as_str(), remedy("of_a_newer_node", ALL)), ("of a newer node", None));
+        assert_eq!((title("of_a_newer_node", None, ALL).as_str(), remedy("of_a_newer_node", None, ALL)), ("of a newer node", None));
     }
 
     #[test]
     fn a_name_stays_one_word_of_the_command() {
         let of = Subjects { node: Some("it's $(x); {cluster}"), ..ALL };
         let expected = r"pgstead node drain 'it'\''s $(x); {cluster}'";
-        let remedy = remedy("node_declared_lost", of).unwrap();
+        let remedy = remedy("node_declared_lost", None, of).unwrap();
         assert_eq!(remedy.command.unwrap(), expected);
         assert!(remedy.text.contains(expected), "{}", remedy.text);
     }

@@ -106,8 +106,14 @@ pub struct StatusNodeView {
     /// Since when the node is unreachable; `null` unless it is silent.
     #[schema(format = "date-time")]
     pub unreachable_since: Option<String>,
-    /// When pgstead begins to replace the first of its members. `null` unless the node is silent and open, and another host could take one.
+    /// When pgstead begins to replace the first of its members. `null` unless the node is silent and open, and placement has a host for one.
     pub members_replaced_at: Option<String>,
+    /// Names the members of an unreachable node that cannot be replaced, and says what to do. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stranded: Option<String>,
+    /// The node is unreachable, and a drain could move none of its members.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all_members_stranded: bool,
     /// The last report, also of an unreachable node. Empty if there is none.
     pub pools: Vec<PoolView>,
     /// The highest usage among its pools.
@@ -197,6 +203,9 @@ pub struct StatusClusterView {
     /// It is a standby cluster or a demoted one, and is not meant to take writes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub standby: bool,
+    /// Its members are stopped until the next login.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub asleep: bool,
     pub rpo: RpoState,
     /// Sorted by name.
     pub members: Vec<StatusMemberView>,
@@ -258,6 +267,9 @@ pub struct LeaderChangeView {
     pub reason: Option<EpochReason>,
     /// Whether a fault or a forced failover caused the change. It is false for a switchover, a restart, or an unknown reason.
     pub failover: bool,
+    /// The old leader leads again, as the only member of a cluster does after a fault.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub same_leader: bool,
     /// The time from the old leader's last report in which it took writes to the confirmation.
     pub took_ms: u64,
     /// Whether the start of the outage is unknown. `took_ms` then counts from its first known moment.

@@ -48,6 +48,7 @@ pub(super) fn row(
         why,
         takes_writes: Some(false),
         standby: cluster.serves_only_reads(),
+        asleep: cluster.is_asleep(),
         rpo: RpoView::new(world, cluster).state,
         members,
         last_change: last_change.and_then(|change| change.view(cluster)),
@@ -117,14 +118,16 @@ fn reason(row: &StatusClusterView, needed: u32, failed_over_ms: Option<i64>, tit
     let standbys = row.members.iter().filter(|member| member.role == Role::Standby);
     let streaming = count(standbys.filter(|member| matches!(member.condition, Condition::Healthy | Condition::Behind)));
     let (lost, down, behind) = (with(Condition::Lost), with(Condition::Down), with(Condition::Behind));
+    let same_leader = row.last_change.as_ref().is_some_and(|change| change.same_leader);
+    let verb = if same_leader { "Recovered" } else { "Failed over" };
     match (row.health, failed_over_ms) {
         (Health::NoLeader, _) => "No leader".to_string(),
         (Health::WritesWait, _) => "Writes wait".to_string(),
         _ if row.rpo == RpoState::Unbounded => "Commits have one copy".to_string(),
         _ if row.errors > 0 => title(),
         _ if lost + down > 0 && streaming <= needed => "No standby to spare".to_string(),
-        (_, Some(..60_000)) => "Failed over just now".to_string(),
-        (_, Some(ms @ ..FAILOVER_SHOWN_MS)) => format!("Failed over {} min ago", ms / 60_000),
+        (_, Some(..60_000)) => format!("{verb} just now"),
+        (_, Some(ms @ ..FAILOVER_SHOWN_MS)) => format!("{verb} {} min ago", ms / 60_000),
         _ if lost > 0 => counted(lost, "member is lost", "members are lost"),
         _ if down > 0 => counted(down, "standby is down", "standbys are down"),
         _ if behind > 0 => counted(behind, "standby is behind", "standbys are behind"),

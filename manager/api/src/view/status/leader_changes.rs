@@ -14,6 +14,8 @@ pub(super) struct LeaderChange {
     pub confirmed: WallTime,
     reason: Option<EpochReason>,
     pub failover: bool,
+    /// Whether the confirmed leader is the one that led before the first election.
+    same_leader: bool,
     may_have_lost: bool,
 }
 
@@ -32,6 +34,7 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
                     confirmed: event.at,
                     reason,
                     failover: false,
+                    same_leader: false,
                     may_have_lost: false,
                 };
                 // A switchover can end as a failover, in a later epoch.
@@ -45,9 +48,11 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
                 if event.data.as_ref().is_some_and(|data| data.may_have_lost == Some(true)) {
                     open.entry(cluster).and_modify(|change| change.may_have_lost = true);
                 }
-                last.extend(
-                    open.remove(&cluster).map(|change| (cluster, LeaderChange { confirmed: event.at, ..change })),
-                );
+                let leaders =
+                    event.data.as_ref().and_then(|data| data.member.as_ref().zip(data.previous_leader.as_ref()));
+                let same_leader = leaders.is_some_and(|(new, old)| new.id == old.id);
+                let ended = |change| (cluster, LeaderChange { confirmed: event.at, same_leader, ..change });
+                last.extend(open.remove(&cluster).map(ended));
             }
             _ => {}
         }
@@ -70,6 +75,7 @@ impl LeaderChange {
             leader: member_name(cluster, confirmed.leader.member),
             reason: self.reason,
             failover: self.failover,
+            same_leader: self.same_leader,
             took_ms: u64::try_from(self.confirmed.0.saturating_sub(self.began.0)).unwrap_or(0),
             may_have_taken_longer: !self.is_start_known,
             may_have_lost: self.may_have_lost,

@@ -1,11 +1,11 @@
 //! The status of each host, and the lines between regions.
 
 use super::answer::StatusNodeView;
-use super::words::count;
+use super::words::{count, listed};
 use crate::network::MeasuredLines;
-use crate::view::spare_hosts::has_spare_host;
+use crate::view::lost_members::{Prospect, prospects};
 use crate::view::{NetworkView, PoolView, RegionLineView, World};
-use pgstead_types::record::{Lifecycle, NodeRecord, NodeService};
+use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, NodeService};
 use pgstead_types::storage::StorageSeen;
 use pgstead_types::{ClusterId, NodeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,7 +16,12 @@ pub(super) struct Surveyed {
     pub view: StatusNodeView,
     /// The cluster, and whether the member leads it.
     members: Vec<(ClusterId, bool)>,
+    /// If the node is unreachable: the members that no host can take, and the clusters that have no other member, by name.
+    without_host: Vec<(ClusterId, String)>,
+    without_copy: Vec<(ClusterId, String)>,
 }
+
+type LostMember<'a> = (&'a ClusterRecord, &'a MemberRecord, Prospect);
 
 /// Sorted by region, zone and name.
 pub(super) fn survey(world: &World<'_>) -> Vec<Surveyed> {
@@ -28,8 +33,16 @@ pub(super) fn survey(world: &World<'_>) -> Vec<Surveyed> {
     }
     let mut nodes: Vec<&NodeRecord> = world.record.nodes.values().collect();
     nodes.sort_by_key(|node| (&node.region, &node.zone, &node.name));
-    let surveyed =
-        |node: &NodeRecord| Surveyed { view: view(world, node), members: members.remove(&node.id).unwrap_or_default() };
+    let surveyed = |node: &NodeRecord| {
+        let lost = if world.is_reachable(node.id) == Some(false) { prospects(world, node.id) } else { Vec::new() };
+        let with = |wanted: Prospect| lost.iter().filter(move |(.., prospect)| *prospect == wanted);
+        Surveyed {
+            view: view(world, node, &lost),
+            members: members.remove(&node.id).unwrap_or_default(),
+            without_host: with(Prospect::NoHost).map(|(cluster, member, _)| (cluster.id, member.name.clone())).collect(),
+            without_copy: with(Prospect::OnlyCopy).map(|(cluster, ..)| (cluster.id, cluster.spec.name.clone())).collect(),
+        }
+    };
     nodes.into_iter().map(surveyed).collect()
 }
 
@@ -39,12 +52,28 @@ impl Surveyed {
         StatusNodeView {
             members: count(seen()),
             leaders: count(seen().filter(|(_, leads)| *leads)),
+            stranded: self.stranded(sees),
             ..self.view.clone()
+        }
+    }
+
+    fn stranded(&self, sees: &impl Fn(ClusterId) -> bool) -> Option<String> {
+        let [members, clusters] = [&self.without_host, &self.without_copy].map(|all| {
+            Vec::from_iter(all.iter().filter(|(cluster, _)| sees(*cluster)).map(|(_, name)| name.as_str()))
+        });
+        let verb = if clusters.len() == 1 { "has" } else { "have" };
+        let no_copy = format!("{} {verb} no other copy.", listed(&clusters));
+        let no_host = format!("No host can take {}. Bring {} back, or add a host.", listed(&members), self.view.name);
+        match (members.len(), clusters.len()) {
+            (0, 0) => None,
+            (0, _) => Some(format!("{no_copy} Bring {} back.", self.view.name)),
+            (_, 0) => Some(no_host),
+            _ => Some(format!("{no_host} {no_copy}")),
         }
     }
 }
 
-fn view(world: &World<'_>, node: &NodeRecord) -> StatusNodeView {
+fn view(world: &World<'_>, node: &NodeRecord, lost: &[LostMember<'_>]) -> StatusNodeView {
     let storage = world.observed.and_then(|observed| observed.storage.get(&node.id));
     let pools: Vec<PoolView> = storage.into_iter().flat_map(StorageSeen::pools).map(PoolView::new).collect();
     StatusNodeView {
@@ -59,7 +88,9 @@ fn view(world: &World<'_>, node: &NodeRecord) -> StatusNodeView {
         controller: world.controller == Some(node.id),
         reachable: world.is_reachable(node.id),
         unreachable_since: unreachable_since(world, node.id).map(|since| since.to_string()),
-        members_replaced_at: members_replaced_at(world, node).map(|at| at.to_string()),
+        members_replaced_at: members_replaced_at(world, node, lost).map(|at| at.to_string()),
+        stranded: None,
+        all_members_stranded: !lost.is_empty() && lost.iter().all(|(.., prospect)| prospect.is_stranded()),
         used_percent: pools.iter().filter_map(used_percent).max(),
         pools,
         members: 0,
@@ -95,15 +126,12 @@ pub(super) fn unreachable_since(world: &World<'_>, node: NodeId) -> Option<WallT
 }
 
 /// A lost leader is replaced by an election, and a cluster's only member is never replaced.
-fn members_replaced_at(world: &World<'_>, node: &NodeRecord) -> Option<WallTime> {
+fn members_replaced_at(world: &World<'_>, node: &NodeRecord, lost: &[LostMember<'_>]) -> Option<WallTime> {
     let since = silent_since(world, node.id).filter(|_| node.service == NodeService::Open)?;
-    let replaceable = world.record.clusters_on(node.id).filter(|(cluster, member)| {
-        cluster.lifecycle == Lifecycle::Active
-            && cluster.spec.members > 1
-            && cluster.leadership.leader() != Some(member.id)
-            && has_spare_host(world, cluster)
+    let replaceable = lost.iter().filter(|(cluster, member, prospect)| {
+        *prospect == Prospect::Replaceable && cluster.spec.members > 1 && cluster.leadership.leader() != Some(member.id)
     });
-    replaceable.filter_map(|(cluster, _)| cluster.spec.replace_after.0).min().map(|after| since.plus(after))
+    replaceable.filter_map(|(cluster, ..)| cluster.spec.replace_after.0).min().map(|after| since.plus(after))
 }
 
 /// The lines between different regions. One dead host does not count against its region's lines.

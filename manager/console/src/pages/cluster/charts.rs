@@ -44,8 +44,9 @@ pub(super) async fn read_main(
 }
 
 pub(super) fn main_card(shell: &Shell, series: &Part<SeriesView>, failover: Option<&LeaderChange>) -> Markup {
+    let around = format!("Around the {}", failover.map_or("", LeaderChange::noun));
     let (title, hint) = match failover {
-        Some(_) => ("Around the failover", "of the leader at each moment; the dotted line is the failure"),
+        Some(_) => (around.as_str(), "of the leader at each moment; the dotted line is the failure"),
         None if shell.cluster.as_ref().is_ok_and(|cluster| cluster.standby.is_some()) => {
             ("The last 15 minutes", "of the head, in UTC")
         }

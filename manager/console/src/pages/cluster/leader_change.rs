@@ -113,6 +113,7 @@ impl LeaderChange {
         match (self.reason(), self.began.data.planned) {
             ("forced", _) => "forced failover",
             ("switchover" | "restart", _) => "switchover",
+            (_, Some(false)) if self.new_leader().is_some_and(|new| self.old_leader() == Some(new)) => "recovery",
             (_, Some(false)) => "failover",
             _ => "change of leader",
         }

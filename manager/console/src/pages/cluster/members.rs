@@ -2,7 +2,7 @@
 
 use super::leader_change::LeaderChange;
 use super::steps::why_this_leader;
-use crate::widgets::{Card, Tone, paths, scrolling, units};
+use crate::widgets::{Card, Tone, is_stopped_on_purpose, paths, scrolling, units};
 use maud::{Markup, html};
 use pgstead_api::view::{
     ClusterView, LineStateView, LossView, MemberState, MemberView, Phase, Role, StatusNodeView, StatusView,
@@ -21,8 +21,9 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
     let home = cluster.members.iter().find(|member| sends(cluster, member)).map(region);
     let mut members = Vec::from_iter(&cluster.members);
     members.sort_by_key(|member| (Some(region(member)) != home, region(member), !sends(cluster, member), &member.name));
+    let is_wired = home.is_some() && members.len() > 1 && !is_stopped_on_purpose(cluster.health);
     let drawing = html! {
-        div.topology.wired[home.is_some() && members.len() > 1].unobserved[!cluster.observed] {
+        div.topology.wired[is_wired].unobserved[!cluster.observed] {
             @for group in members.chunk_by(|one, other| region(one) == region(other)) {
                 div.region {
                     h3 { (region_label(region(group[0]), home, status)) }
@@ -36,7 +37,7 @@ pub(super) fn card(cluster: &ClusterView, status: Option<&StatusView>, change: O
         (scrolling("Members by region", drawing))
         div.reasons {
             @if let Some(why) = why { (why) }
-            (durability(cluster))
+            @if !is_stopped_on_purpose(cluster.health) { (durability(cluster)) }
         }
     })
 }
@@ -131,6 +132,7 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
             (Tone::Info, "being promoted".into())
         }
         _ if seen.asleep => return (Tone::Plain, "Asleep".into()),
+        (MemberState::Down, None) if is_stopped_on_purpose(cluster.health) => (Tone::Plain, "stopped".into()),
         (MemberState::Primary, _) if is_changing => (Tone::Info, "waits for standbys".into()),
         (MemberState::Primary, _) => return (Tone::Info, role.to_string()),
         (MemberState::Streaming, _) if is_behind => {
@@ -152,6 +154,8 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
         (MemberState::Unresponsive, _) => (Tone::Bad, "unresponsive".into()),
         (MemberState::Down, _) => (Tone::Bad, "down".into()),
     };
+    // A new member starts and is copied, which is no fault.
+    let tone = if tone == Tone::Warn && is_stopped_on_purpose(cluster.health) { Tone::Info } else { tone };
     (tone, format!("{role}, {doing}"))
 }
 

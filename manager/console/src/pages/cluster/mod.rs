@@ -5,6 +5,7 @@ mod charts;
 mod connect;
 mod events;
 mod leader_change;
+mod lock_waits;
 mod logs;
 mod members;
 mod moving;

@@ -54,12 +54,14 @@ pub(super) fn switch(label: &str, chosen: &str, links: impl IntoIterator<Item = 
 pub(super) struct Shell {
     pub name: String,
     pub cluster: Part<ClusterView>,
+    /// A badge beside the health, for a trouble that the health does not cover.
+    pub warning: Option<String>,
 }
 
 impl Shell {
     pub async fn read(visit: &Visit, name: &str) -> Self {
         let cluster = visit.get::<ClusterView>(&api_path(name, "", &[])).await;
-        Self { name: cluster.as_ref().map_or(name, |cluster| &cluster.name).to_string(), cluster }
+        Self { name: cluster.as_ref().map_or(name, |cluster| &cluster.name).to_string(), cluster, warning: None }
     }
 
     pub fn is_gone(&self) -> bool {
@@ -99,6 +101,9 @@ impl Shell {
             Ok(cluster) if cluster.health == Health::NoLeader && cluster.phase != Phase::Confirmed => {
                 (Tone::Warn, "Changing leader")
             }
+            Ok(cluster) if cluster.health == Health::Healthy && cluster.mode == Some(Mode::Asleep) => {
+                (Tone::Plain, "Asleep")
+            }
             Ok(cluster) => (cluster.health.into(), health_word(cluster.health)),
         }
     }
@@ -112,6 +117,7 @@ impl Shell {
                     (self.name)
                 }
                 (badge(tone, word))
+                @if let Some(warning) = &self.warning { (badge(Tone::Warn, warning)) }
                 @if let Some(cluster) = cluster {
                     p { (describe(cluster)) }
                     div.buttons {

@@ -1,12 +1,13 @@
 //! A cluster's first page. It reads all parts at once, so that a slow part delays the page by one time limit at most.
 
 use super::leader_change::{self, KINDS, LeaderChange};
+use super::lock_waits::{self, LockWaits};
 use super::shell::{Shell, api_path, read_as_operator};
 use super::{backups, charts, logs, members, moving, queries, verdict};
 use crate::frame::Page;
 use crate::pages::shared::resources::{self, Of};
 use crate::visit::{Part, Visit};
-use crate::widgets::{Card, Tone, command, empty, finding, more, paths, prose, sentence, units};
+use crate::widgets::{Card, Tone, command, empty, finding_group, merged, more, paths, prose, sentence, units};
 use axum::extract::Path;
 use axum::response::Response;
 use http::StatusCode;
@@ -20,22 +21,29 @@ const NARROW_MEMBERS_MAX: usize = 4;
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
     let path = paths::with_query("/v1/events", &[("cluster", &name), ("kinds", KINDS), ("last", "60")]);
-    let (shell, events) = tokio::join!(Shell::read(&visit, &name), visit.get::<EventsView>(&path));
+    let (mut shell, events) = tokio::join!(Shell::read(&visit, &name), visit.get::<EventsView>(&path));
     if shell.is_gone() {
         return visit.show(gone(&visit, &shell));
     }
     let (changes, progress) =
         tokio::join!(recent_changes(&visit, &shell, events, &path), moving::read_progress(&visit, &shell.cluster));
-    let content = html! {
-        (verdict::card(&shell.name, &shell.cluster, &changes, visit.now))
-        @if let Ok(cluster) = &shell.cluster { (notes(cluster, progress.as_deref(), visit.now)) }
-    };
-    let rest = match &shell.cluster {
+    let (rest, waits) = match &shell.cluster {
         Ok(cluster) => details(&visit, &shell, cluster, changes.last()).await,
         // The controller may have died with the leader. The events are this node's own, and the next refresh asks again.
-        Err(_) => html! {},
+        Err(_) => (html! {}, None),
     };
-    visit.show(shell.live(&visit, "", html! { (content) (rest) }))
+    shell.warning = waits.as_ref().map(|waits| waits.label.clone());
+    let content = html! {
+        (verdict::card(&shell.name, &shell.cluster, &changes, waits.as_ref(), visit.now))
+        @if let Some(waits) = &waits {
+            p.note.warn #blocked {
+                b { (waits.label) "." } " " (waits.sentence) " " a href=(shell.link("queries", &[])) { "Show the queries" } "."
+            }
+        }
+        @if let Ok(cluster) = &shell.cluster { (notes(cluster, progress.as_deref(), visit.now)) }
+        (rest)
+    };
+    visit.show(shell.live(&visit, "", content))
 }
 
 async fn recent_changes(visit: &Visit, shell: &Shell, events: Part<EventsView>, path: &str) -> Vec<LeaderChange> {
@@ -61,11 +69,11 @@ async fn recent_changes(visit: &Visit, shell: &Shell, events: Part<EventsView>, 
     changes
 }
 
-async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Option<&LeaderChange>) -> Markup {
+async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Option<&LeaderChange>) -> (Markup, Option<LockWaits>) {
     let (name, failover) = (&shell.name, change.filter(|change| !change.is_planned()));
     let former = failover.and_then(LeaderChange::old_leader);
     let status_path = paths::with_query("/v1/status", &[("name", name), ("limit", "1")]);
-    let (moving, used, status, series, sessions, logs, archives) = tokio::join!(
+    let (moving, used, status, series, (sessions, waits), logs, archives) = tokio::join!(
         moving::card(visit, cluster),
         resources::card(visit, Of::Cluster(name)),
         visit.get::<StatusView>(&status_path),
@@ -75,8 +83,8 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
         backups::read(visit, shell)
     );
     // The forecast goes into the shorter column.
-    let (forecast, has_many) = (members::forecast_card(cluster), cluster.findings.len() > 1);
-    html! {
+    let (forecast, has_many) = (members::forecast_card(cluster), merged(&cluster.findings).len() > 1);
+    let cards = html! {
         (moving)
         div #state class=(if cluster.members.len() > NARROW_MEMBERS_MAX { "stack" } else { "split" }) {
             div.pile { (members::card(cluster, status.as_ref().ok(), change)) @if has_many { (forecast) } }
@@ -86,11 +94,12 @@ async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Op
         div.activity #activity { (sessions) (logs::summary_card(shell, &logs)) }
         (used)
         (backups::restorable_card(visit, shell, &archives))
-    }
+    };
+    (cards, waits)
 }
 
 /// After a failover it shows the old leader's last transactions, until that member is sampled again.
-async fn sessions_card(visit: &Visit, shell: &Shell, failover: Option<&LeaderChange>) -> Markup {
+async fn sessions_card(visit: &Visit, shell: &Shell, failover: Option<&LeaderChange>) -> (Markup, Option<LockWaits>) {
     let sampled = async {
         let failover = failover?;
         let path = api_path(&shell.name, "/oldest-sessions", &[("member", failover.old_leader()?)]);
@@ -99,16 +108,19 @@ async fn sessions_card(visit: &Visit, shell: &Shell, failover: Option<&LeaderCha
         (at <= failover.began.at).then_some(sample)
     };
     let path = api_path(&shell.name, "/queries", &[]);
-    match tokio::join!(sampled, read_as_operator::<QueriesView>(visit, &path)) {
-        (Some(sample), _) => queries::sampled_card(shell, &sample, visit.now),
-        (None, running) => queries::summary_card(shell, &running),
-    }
+    let (sample, running) = tokio::join!(sampled, read_as_operator::<QueriesView>(visit, &path));
+    let card = match sample {
+        Some(sample) => queries::sampled_card(shell, &sample, visit.now),
+        None => queries::summary_card(shell, &running),
+    };
+    (card, lock_waits::read(visit, &shell.name, &running).await)
 }
 
 fn findings_card(cluster: &ClusterView, now: WallTime) -> Markup {
-    let left_out = cluster.findings.len().saturating_sub(FINDINGS_SHOWN);
+    let groups = merged(&cluster.findings);
+    let left_out: usize = groups.iter().skip(FINDINGS_SHOWN).map(Vec::len).sum();
     Card::new("Findings").hint("with what to do").id("findings").body(html! {
-        @for one in cluster.findings.iter().take(FINDINGS_SHOWN) { (finding(one, now)) }
+        @for group in groups.iter().take(FINDINGS_SHOWN) { (finding_group(group, now)) }
         @if cluster.findings.is_empty() { div.calm.good { (Tone::Good.icon()) p { "pgstead has found nothing wrong." } } }
         @if let Some(sleep) = &cluster.sleep { div.calm { (Tone::Info.icon()) p { "Sleep: " (sleep.in_words(cluster.spec.sleep_after)) "." } } }
         @if left_out > 0 {

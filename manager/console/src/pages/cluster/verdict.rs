@@ -1,6 +1,7 @@
 //! The first card of a cluster: what happens, whether to act, and the figures behind that. The present state outranks a past failover.
 
 use super::leader_change::{Bound, LeaderChange, Loss};
+use super::lock_waits::LockWaits;
 use super::steps::steps;
 use crate::buttons::lacks_quorum;
 use crate::visit::Part;
@@ -13,9 +14,9 @@ use pgstead_types::{Severity, WallTime};
 const PATIENCE_MS: u64 = 15_000;
 
 /// `changes` are those of the last hour, oldest first.
-pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderChange], now: WallTime) -> Markup {
+pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderChange], waits: Option<&LockWaits>, now: WallTime) -> Markup {
     let (view, change) = (cluster.as_ref().ok(), changes.last());
-    let (tone, advice) = advice(view, changes, now);
+    let (tone, advice) = advice(view, changes, waits, now);
     let is_open = change.is_some_and(|change| change.confirmed.is_none());
     let frame = if is_open { tone.max(Tone::Warn) } else { tone };
     html! {
@@ -82,7 +83,7 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
 }
 
 /// Whether to act.
-fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime) -> (Tone, String) {
+fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], waits: Option<&LockWaits>, now: WallTime) -> (Tone, String) {
     let say = |tone, text: &str| (tone, text.to_string());
     let Some(cluster) = cluster else { return say(Tone::Unknown, "Its state is unknown.") };
     let count = |severity| cluster.findings.iter().filter(|finding| finding.severity == severity).count() as u64;
@@ -106,10 +107,11 @@ fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], now: WallTime
         Health::NoLeader | Health::WritesWait => say(Tone::Bad, "See the findings."),
         _ if errors > 0 => (Tone::Bad, format!("Act on {}.", units::plural(errors, "error"))),
         _ if warnings > 0 => (Tone::Warn, format!("Check {}.", units::plural(warnings, "warning"))),
+        Health::Healthy if waits.is_some() => say(Tone::Warn, "Sessions wait for a lock."),
         Health::Healthy if cluster.mode == Some(Mode::Sealed) && cluster.kept_aside_by.is_none() => {
             say(Tone::Info, "Check that its successor is promoted.")
         }
-        Health::Healthy if cluster.mode == Some(Mode::Asleep) => say(Tone::Good, "The next login wakes it."),
+        Health::Healthy if cluster.mode == Some(Mode::Asleep) => say(Tone::Plain, "No action is needed."),
         Health::Healthy => say(Tone::Good, "No action is needed."),
         Health::Creating => say(Tone::Info, "No action is needed."),
         Health::Degraded => say(Tone::Warn, "It is degraded."),
@@ -170,7 +172,7 @@ fn figures(cluster: Option<&ClusterView>, change: Option<&LeaderChange>, now: Wa
                 (None, Some(lag)) => (figure("Behind its source", Tone::Plain, units::bytes(lag), "")),
                 (None, None) => (figure("Behind its source", Tone::Unknown, units::UNKNOWN, "")),
             }
-        } @else if let Some(cluster) = serving {
+        } @else if let Some(cluster) = serving.filter(|cluster| cluster.mode != Some(Mode::Asleep)) {
             (figure("Leader", Tone::Plain, cluster.leader.as_ref().map_or(units::UNKNOWN, |leader| leader.name.as_str()), ""))
             @let (tone, at_risk) = at_risk(cluster);
             (figure("At risk if the leader fails", tone, at_risk, ""))

@@ -5,6 +5,7 @@ use crate::widgets::{Card, brief_event_list, empty, more};
 use maud::{Markup, html};
 use pgstead_api::view::{EventView, EventsView};
 use pgstead_types::WallTime;
+use pgstead_types::access::audit::REQUEST_REFUSED;
 use std::cmp::Reverse;
 
 const EVENTS_MAX: usize = 6;
@@ -25,7 +26,11 @@ pub(super) fn card(events: &Part<EventsView>, now: WallTime) -> Markup {
 /// Newest first.
 fn notable(events: &[EventView]) -> Vec<&EventView> {
     let mut shown: Vec<_> = events.iter().filter(|event| !is_skipped(event, events)).collect();
-    shown.sort_by_key(|event| (STEPS.contains(&event.kind.as_str()), Reverse(event.sequence)));
+    // A client in a loop can be refused without end, so refusals get one line, and only if there is room.
+    let is_refusal = |event: &EventView| event.kind == REQUEST_REFUSED;
+    let last_refusal = events.iter().filter(|event| is_refusal(event)).map(|event| event.sequence).max();
+    shown.retain(|event| !is_refusal(event) || Some(event.sequence) == last_refusal);
+    shown.sort_by_key(|event| (STEPS.contains(&event.kind.as_str()), is_refusal(event), Reverse(event.sequence)));
     shown.truncate(EVENTS_MAX);
     shown.sort_by_key(|event| Reverse(event.sequence));
     shown
@@ -48,6 +53,21 @@ mod tests {
     use super::*;
     use pgstead_types::NodeId;
     use serde_json::json;
+
+    #[test]
+    fn refusals_take_one_line_at_most_and_name_their_route_once() {
+        let event = |sequence: u64, others: u64| {
+            let kind = if sequence < others { "cluster_created" } else { REQUEST_REFUSED };
+            let message = "POST /v1/clusters was refused: POST /v1/clusters needs the role owner";
+            let event = json!({ "sequence": sequence, "at": "", "kind": kind, "message": message });
+            serde_json::from_value::<EventView>(event).unwrap()
+        };
+        let events = |others| Vec::from_iter((0..20).map(|sequence| event(sequence, others)));
+        let shown = |others| Vec::from_iter(notable(&events(others)).iter().map(|event| event.sequence));
+        assert_eq!((shown(2), shown(6)), (vec![19, 1, 0], vec![5, 4, 3, 2, 1, 0]));
+        let line = brief_event_list(notable(&events(0)), WallTime(0)).into_string();
+        assert!(line.contains("<p>POST /v1/clusters was refused: it needs the role owner</p>"), "{line}");
+    }
 
     #[test]
     fn each_fact_is_told_once_and_briefly() {

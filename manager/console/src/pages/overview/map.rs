@@ -4,7 +4,7 @@ use super::columns::{Column, Grouping, wires};
 use crate::pages::shared::cluster_table::cluster_heading;
 use crate::pages::shared::commits::Commits;
 use crate::widgets::{
-    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, member_legend, member_pill, more, paths,
+    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, is_stopped_on_purpose, member_legend, member_pill, more, paths,
     region_lines, replacement, units,
 };
 use maud::{Markup, html};
@@ -101,13 +101,17 @@ fn column_head(column: &Column<'_>, grouping: Grouping, now: WallTime) -> Markup
 fn row(cluster: &StatusClusterView, columns: &[Column<'_>], grouping: Grouping, commits: &Commits) -> Markup {
     let place = |member| Some((columns.iter().position(|column| column.holds(member))?, member));
     let placed: Vec<_> = cluster.members.iter().filter_map(place).collect();
+    let mut wires = wires(&placed, columns.len());
+    if is_stopped_on_purpose(cluster.health) {
+        wires.fill(None);
+    }
     let label = if grouping == Grouping::Host { Label::State } else { Label::HostAndState };
     html! {
         tr id={ "cluster-" (cluster.name) } {
             (cluster_heading(cluster))
-            @for (index, wire) in wires(&placed, columns.len()).into_iter().enumerate() {
+            @for (index, wire) in wires.into_iter().enumerate() {
                 td class=[wire.map(|wire| wire.class())] {
-                    @for (_, member) in placed.iter().filter(|(place, _)| *place == index) { (member_pill(member, cluster.health, label)) }
+                    @for (_, member) in placed.iter().filter(|(place, _)| *place == index) { (member_pill(member, cluster, label)) }
                 }
             }
             td { (commits.of(cluster)) }

@@ -108,6 +108,12 @@ fn failovers(status: &StatusView, now: WallTime) -> Option<(Tone, String)> {
     let mut recent: Vec<_> = changes.filter(|(_, change)| change.failover && is_recent(&change.at)).collect();
     let may_have_lost = recent.iter().any(|(_, change)| change.may_have_lost);
     recent.retain(|(_, change)| change.may_have_lost == may_have_lost);
+    let has_new_leader = recent.iter().any(|(_, change)| !change.same_leader);
+    let verb = match (has_new_leader, recent.iter().any(|(_, change)| change.same_leader)) {
+        (true, true) => "failed over or recovered",
+        (true, false) => "failed over",
+        (false, _) => "recovered",
+    };
     let when = match recent[..] {
         [] => return None,
         [(_, change)] => format!(" {}", units::ago(&change.at, now)),
@@ -116,8 +122,8 @@ fn failovers(status: &StatusView, now: WallTime) -> Option<(Tone, String)> {
     let names: Vec<&str> = recent.iter().map(|(name, _)| *name).collect();
     let names = units::names(&names, names.len() as u64, 2);
     Some(match may_have_lost {
-        true => (Tone::Bad, format!("{names} failed over{when} and may have lost commits.")),
-        false => (Tone::Plain, format!("{names} failed over{when} and lost no commit.")),
+        true => (Tone::Bad, format!("{names} {verb}{when} and may have lost commits.")),
+        false => (Tone::Plain, format!("{names} {verb}{when} and lost no commit.")),
     })
 }
 

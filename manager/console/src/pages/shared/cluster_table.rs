@@ -1,7 +1,7 @@
 //! Clusters as the rows of a table, for the list of clusters and for a host.
 
 use super::commits::Commits;
-use crate::widgets::{Label, Tone, impact_badge, member_pill, paths, scrolling, units};
+use crate::widgets::{Label, Tone, impact_badge, is_stopped_on_purpose, member_pill, paths, scrolling, units};
 use maud::{Markup, html};
 use pgstead_api::view::{LeaderChangeView, Role, RpoState, StatusClusterView};
 use pgstead_types::{NodeId, WallTime};
@@ -44,6 +44,7 @@ pub(crate) fn cluster_table(
                         td {
                             @match cluster.members.iter().find(|member| Some(member.node.id) == host) {
                                 Some(member) => (impact_badge(member.if_lost)),
+                                None if is_stopped_on_purpose(cluster.health) => (units::UNKNOWN),
                                 None => (durability(cluster.rpo)),
                             }
                         }
@@ -62,7 +63,7 @@ pub(crate) fn cluster_table(
 fn members(cluster: &StatusClusterView) -> Markup {
     let mut members: Vec<_> = cluster.members.iter().collect();
     members.sort_by_key(|member| member.role != Role::Leader);
-    html! { @for member in members { (member_pill(member, cluster.health, Label::Host)) } }
+    html! { @for member in members { (member_pill(member, cluster, Label::Host)) } }
 }
 
 fn durability(rpo: RpoState) -> Markup {
@@ -79,7 +80,7 @@ fn durability(rpo: RpoState) -> Markup {
 fn last_change(change: Option<&LeaderChangeView>, now: WallTime) -> Markup {
     let Some(change) = change else { return html! { (units::UNKNOWN) } };
     html! {
-        @if change.failover { "Failover " } @else { "Planned, " }
+        @if !change.failover { "Planned, " } @else if change.same_leader { "Recovery " } @else { "Failover " }
         (units::ago(&change.at, now))
         @if change.may_have_lost { " " span.bad.toned { "with possible loss" } }
     }

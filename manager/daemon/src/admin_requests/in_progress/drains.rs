@@ -1,5 +1,6 @@
 //! Why members have not left their nodes yet, and when each move is tried again.
 
+use super::replacements::Replacements;
 use pgstead_core::{Observed, Policy, obstacle_to_leaving};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, NodeService, Record};
 use pgstead_types::{ClusterId, Finding, NodeId, Tick};
@@ -15,6 +16,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 #[derive(Clone, Debug, Default)]
 pub struct Draining {
     waits: Arc<Mutex<BTreeMap<Key, Waits>>>,
+    pub(crate) replacements: Replacements,
 }
 
 /// Identifies a member that must leave its node. If `leads` is set, the member must first hand over the leadership.

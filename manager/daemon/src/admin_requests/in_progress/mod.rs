@@ -5,6 +5,7 @@ pub mod drains;
 pub mod drills;
 pub mod forks;
 pub mod links;
+pub mod replacements;
 pub mod rollbacks;
 pub mod scaling;
 pub mod sources;
