@@ -133,7 +133,9 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<Accepted, Rejected>;
     /// Makes a switchover or a restart that has just begun go on without waiting for open transactions.
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected>;
-    /// Cancels a restart that is waiting for the maintenance window.
+    /// Why a restart that began now would make commits wait. Only the controller knows.
+    fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String>;
+    /// Cancels the running restart, or else the one that is waiting for the maintenance window.
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn switchover(
         &self,

@@ -272,7 +272,7 @@ async fn watch_node(
     let mut heard = began;
     while Tick::now().since(began) < timeout {
         match client.node(node).await {
-            Ok(view) if view.members.is_empty() => return Ok(Some(view)),
+            Ok(view) if view.is_drained() => return Ok(Some(view)),
             Ok(view) if view.service != NodeServiceView::Draining => {
                 return Err(Failure::failed(format!(
                     "{node} is not being drained any more: somebody cancelled the drain"

@@ -354,11 +354,21 @@ impl Backend for NodeBackend {
     }
 
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        let planned = self.cluster(cluster)?.planned.restart;
-        let operation = planned.ok_or_else(|| Rejected::Conflict { why: "no restart is planned".into() })?;
-        will_accept(operation, cluster);
-        self.change(cluster, None, ClusterChange::CancelPlannedRestart).await?;
-        Ok(Accepted { operation, cluster })
+        let mut tries = 0;
+        loop {
+            let held = self.cluster(cluster)?;
+            let (operation, change) = held.restart_cancellation()?;
+            will_accept(operation, cluster);
+            match self.change(cluster, Some(held.revision), change).await {
+                Err(Rejected::Refused(pgstead_types::record::Refusal::StaleRevision { .. })) if tries < 10 => tries += 1,
+                other => return other.map(|()| Accepted { operation, cluster }),
+            }
+        }
+    }
+
+    fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String> {
+        let (record, view) = (self.consensus.record(), self.controller.view()?);
+        pgstead_core::obstacle_to_restart(record.clusters.get(&cluster)?, &view.observed, &self.policy)
     }
 
     async fn switchover(

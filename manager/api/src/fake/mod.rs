@@ -452,7 +452,11 @@ impl Backend for Fake {
         self.operation(cluster, None, |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update })
     }
     async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        self.operation(cluster, None, |_| ClusterChange::CancelPlannedRestart)
+        let (operation, change) = self.record().clusters[&cluster].restart_cancellation()?;
+        self.operation(cluster, None, |_| change).map(|_| Accepted { operation, cluster })
+    }
+    fn obstacle_to_restart(&self, _: ClusterId) -> Option<String> {
+        self.state().in_the_way.iter().find(|found| found.code == "restart_waits").map(|found| found.message.clone())
     }
     async fn switchover(
         &self,

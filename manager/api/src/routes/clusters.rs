@@ -113,13 +113,22 @@ async fn delete_after_last_wal(
     keep: Option<std::time::Duration>,
     revision: Option<u64>,
 ) -> Result<Response, Problem> {
-    let Ok(backups) = app.backups() else { return Ok(accepted(app.delete_cluster(cluster, keep, revision).await?)) };
+    let reopened = {
+        let record = app.record();
+        let is_final = keep.is_none() && record.clusters.get(&cluster).is_some_and(|held| held.aside.is_none());
+        record.kept_aside_by(cluster).filter(|_| is_final).map(|kept| {
+            format!("{}, which was kept aside for this cluster, accepts clients again under that name", kept.spec.name)
+        })
+    };
+    let Ok(backups) = app.backups() else {
+        return Ok(super::accepted_with(app.delete_cluster(cluster, keep, revision).await?, Vec::from_iter(reopened)));
+    };
     let notes = backups.send_last_wal(cluster).await;
     let deletion = app.delete_cluster(cluster, keep, revision).await?;
     for note in &notes {
         backups.record_note(cluster, note.clone()).await;
     }
-    Ok(super::accepted_with(deletion, notes.iter().map(ToString::to_string).collect()))
+    Ok(super::accepted_with(deletion, notes.iter().map(ToString::to_string).chain(reopened).collect()))
 }
 
 /// Options for a deletion that can be undone.
@@ -310,12 +319,20 @@ async fn fork(
         (None, Some(id)) => {
             let (node, snapshot) = super::snapshots::find(&look, id)?;
             if snapshot.cluster != source.id {
-                let why = format!("snapshot {id} does not belong to cluster {}", source.spec.name);
+                let owner = look.record.clusters.get(&snapshot.cluster).filter(|owner| caller.sees(owner.id));
+                let instead = owner.map_or_else(String::new, |owner| {
+                    format!("; run `pgstead cluster fork {} {} --snapshot {id}`", owner.spec.name, body.name)
+                });
+                let why = format!("snapshot {id} does not belong to cluster {}{instead}", source.spec.name);
                 return Err(Problem::new(Code::Invalid, why));
             }
             ForkOf::Snapshot(node, snapshot)
         }
         (Some(name), None) => ForkOf::Member(find_member(source, name)?.id),
+        // The last leader has every commit.
+        (None, None) if let Some(last) = source.configs.last().filter(|_| source.is_kept_by_upgrade()) => {
+            ForkOf::Member(last.leader.member)
+        }
         (None, None) => ForkOf::Member(source.leadership.leader().or(source.leadership.head()).ok_or_else(|| {
             Problem::new(Code::Conflict, format!("{} has no leader now; name a member", source.spec.name))
         })?),
@@ -360,6 +377,9 @@ async fn restart(
         let record = app.record();
         at_revision(find_cluster(&record, &asked)?, revision)?.id
     };
+    if let Some(why) = app.obstacle_to_restart(cluster) {
+        return Err(Problem::new(Code::Conflict, why));
+    }
     let begun = app.restart_cluster(cluster, RestartWhen::Now, revision).await?;
     if params.now {
         app.skip_patience(&begun).await?;

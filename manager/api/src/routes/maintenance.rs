@@ -37,7 +37,8 @@ async fn check_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Js
     let change = ClusterChange::RequestRestart { operation: OperationId::from_uuid(uuid::Uuid::now_v7()) };
     let command =
         Command::ChangeCluster { at: WallTime::now(), cluster: cluster.id, revision: cluster.revision, change };
-    Ok(Json(RestartCheckView::new(&look.world(), cluster, refusal_of(&look.record, &command))))
+    let refused = refusal_of(&look.record, &command).or_else(|| app.obstacle_to_restart(cluster.id));
+    Ok(Json(RestartCheckView::new(&look.world(), cluster, refused)))
 }
 
 /// Says where each member of a node would move in a drain, and how many snapshots would be deleted. Changes nothing.

@@ -169,7 +169,9 @@ async fn plan_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Res
     Ok(accepted(app.restart_cluster(cluster, RestartWhen::InWindow, None).await?))
 }
 
-/// Cancels a restart that is waiting for the maintenance window.
+/// Cancels the running restart, or else the one that is waiting for the maintenance window.
+///
+/// A member that is being restarted still starts again. Refused while the leader is stopping.
 #[route(delete, path = "/v1/clusters/{cluster}/restart/planned", tag = "clusters", operation_id = "cancelRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),

@@ -156,6 +156,16 @@ impl PoolView {
 }
 
 impl NodeView {
+    /// The findings of the stopped members that a drain leaves behind, because their clusters can do without them.
+    pub fn kept_copies(&self) -> impl Iterator<Item = &FindingView> {
+        self.findings.iter().filter(|finding| finding.code == "kept_copy_stays")
+    }
+
+    /// Whether no cluster needs this host any more.
+    pub fn is_drained(&self) -> bool {
+        self.members.iter().all(|held| self.kept_copies().any(|kept| kept.member.as_ref() == Some(&held.member.name)))
+    }
+
     pub fn new(world: &World<'_>, node: &NodeRecord) -> Self {
         let members = world.record.clusters_on(node.id);
         Self {

@@ -36,7 +36,7 @@ pub async fn delete(
     // Use the id, so that a new cluster with the same name is not deleted instead.
     let id = cluster.id.to_string();
     let (accepted, done) = match keep {
-        Some(keep) => (client.delete_cluster_for_now(&id, keep).await?, stopped(&cluster.name)),
+        Some(keep) => (client.delete_cluster_for_now(&id, keep).await?, stopped(&cluster.name, keep)),
         None => (client.delete_cluster(&id, None).await?, format!("cluster {} is deleted", cluster.name)),
     };
     let name = &cluster.name;
@@ -62,21 +62,30 @@ pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut 
     finish(client, &accepted, wait, screen, &format!("cluster {name} is back and serving")).await
 }
 
-fn stopped(name: &str) -> String {
+fn stopped(name: &str, keep: Duration) -> String {
     format!(
-        "cluster {name} is deleted: it is stopped, and its data is kept until the time shown by `pgstead cluster \
-         show {name}`. `pgstead cluster undelete {name}` brings it back; `pgstead cluster delete {name} --now` \
-         removes it permanently"
+        "cluster {name} is deleted: it is stopped, and its data is kept for {}. `pgstead cluster undelete {name}` brings it back; \
+         `pgstead cluster delete {name} --now` removes it permanently",
+        in_words(keep)
     )
+}
+
+/// Spells the unit out, because `3m` can be mistaken for months.
+fn in_words(time: Duration) -> String {
+    let units = [("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000)];
+    let (unit, ms) = units.into_iter().find(|(_, ms)| time.as_millis().is_multiple_of(*ms)).unwrap_or(("millisecond", 1));
+    let count = time.as_millis() / ms;
+    format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
 /// Makes the user type the cluster's name, so that the wrong terminal or a typing error deletes nothing.
 fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let (name, count) = (&cluster.name, cluster.members.len());
     let text = match keep {
-        Some(_) => format!(
+        Some(keep) => format!(
             "This stops cluster {name} and its {count} members. `pgstead cluster undelete {name}` can bring it back \
-             until its retention period ends; then all its data is removed."
+             for {}; then all its data is removed.",
+            in_words(keep)
         ),
         None => format!("This permanently deletes cluster {name}, its {count} members and all their data."),
     };

@@ -81,9 +81,11 @@ async fn drain(name: &str, asked: WaitArgs, client: &Client, screen: &mut Screen
         });
     }
     let drained = wait::for_empty(client, name, asked.timeout, screen).await?;
+    drained.kept_copies().try_for_each(|kept| screen.warn(&kept.message))?;
     screen.show(&drained, |node: &NodeView, _| {
+        let kind = if node.members.is_empty() { "" } else { " running" };
         format!(
-            "{} has no members any more; stop it, or allow new members on it with `pgstead node uncordon {}`",
+            "{} has no{kind} members any more; stop it, or allow new members on it with `pgstead node uncordon {}`",
             node.name, node.name
         )
     })

@@ -1,7 +1,7 @@
 //! `pgstead cluster sessions`, and the sessions that `--dry-run` lists.
 
 use crate::args::SessionsArgs;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::{Client, SessionsAsked};
@@ -28,6 +28,11 @@ pub(super) async fn show_restart(
         ending: GatewaySessionsView,
     }
     let ending = client.sessions(name, SessionsAsked::EndedByRestart).await?;
+    let check = client.check_restart(name).await?;
+    if let Some(why) = check.refused {
+        return Err(Failure::new(Exit::Refused, why));
+    }
+    check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     ending.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     screen.show(&Forecast { ending }, |forecast, width| render::ending_sessions(&forecast.ending, now, width))
 }

@@ -33,3 +33,9 @@ async fn a_password_change_warns_while_an_exposed_token_can_read_it() {
     let said = all.run("cluster password app --rotate").await;
     assert!(said.result.is_ok() && said.err.contains("pgstead access recover"), "{:?} {}", said.result, said.err);
 }
+
+#[tokio::test]
+async fn a_deletion_spells_out_how_long_the_data_is_kept() {
+    let asked = deployment().await.type_in("cluster delete app --keep 3m", Some("no\n")).await;
+    assert!(asked.err.contains("for 3 minutes"), "{}", asked.err);
+}

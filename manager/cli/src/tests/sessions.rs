@@ -41,3 +41,17 @@ async fn a_dry_run_with_now_says_that_every_open_transaction_ends_its_session() 
         assert!(out.contains("every open transaction ends its session"), "{out}");
     }
 }
+
+#[tokio::test]
+async fn a_restart_that_would_make_commits_wait_is_refused_and_a_running_one_can_be_cancelled() {
+    let all = deployment().await;
+    all.fake.state().in_the_way = vec![pgstead_types::Finding::error("restart_waits", "app-3 is down")];
+    for line in ["cluster restart app --dry-run", "cluster restart app --no-wait"] {
+        let failure = all.run(line).await.result.unwrap_err();
+        assert!(failure.exit == crate::exit::Exit::Refused && failure.message.contains("app-3 is down"), "{failure:?}");
+    }
+    all.fake.state().in_the_way.clear();
+    all.run("cluster restart app --no-wait").await.result.unwrap();
+    all.run("cluster restart app --cancel").await.result.unwrap();
+    assert!(all.fake.record().clusters[&APP].restart.is_none());
+}

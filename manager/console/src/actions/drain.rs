@@ -168,6 +168,9 @@ pub(super) async fn progress(visit: Visit, Path(name): Path<String>) -> Response
             NodeServiceView::Draining if left.is_empty() => {
                 Stage::Succeeded(format!("{name} has no members. `pgstead node uncordon {name}` returns it to service"))
             }
+            NodeServiceView::Draining if node.is_drained() => {
+                Stage::Succeeded(format!("{name} has only stopped members, which their clusters can do without"))
+            }
             NodeServiceView::Draining => {
                 Stage::Running(format!("Still on {name}: {}", units::names(&left, left.len() as u64, 8)))
             }

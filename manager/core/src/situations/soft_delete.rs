@@ -68,10 +68,7 @@ pub(crate) fn plan(
 
 /// The text that explains why a deleted cluster accepts no operations.
 pub(crate) fn deleted_message(cluster: &ClusterRecord) -> String {
-    match cluster.deleted() {
-        Some(_) => format!("the cluster is deleted; `pgstead cluster undelete {}` brings it back", cluster.spec.name),
-        None => "the cluster is being deleted".into(),
-    }
+    cluster.check_active().err().map(|refusal| refusal.to_string()).unwrap_or_default()
 }
 
 #[cfg(test)]

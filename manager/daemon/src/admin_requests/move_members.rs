@@ -7,6 +7,7 @@ use super::node_backend::NodeBackend;
 use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
 use pgstead_core::{
     Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place,
+    request_to_leave,
 };
 use pgstead_types::record::{
     ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES,
@@ -109,8 +110,8 @@ impl NodeBackend {
     }
 
     fn check_may_move(&self, cluster: &ClusterRecord, member: &MemberRecord) -> Result<(), Rejected> {
-        cluster.check_active()?;
         let view = self.controller.view().ok_or(Rejected::NotController)?;
+        cluster.check_free(request_to_leave(cluster, member, &view.observed, &self.policy))?;
         match obstacle_to_leaving(cluster, member, &view.observed, &self.policy) {
             Some(why) => Err(Rejected::Conflict { why: format!("{} cannot move now: {why}", member.name) }),
             None => Ok(()),
@@ -191,6 +192,7 @@ impl NodeBackend {
         let has_warm =
             self.successors(&record, cluster, member).iter().any(|extra| cluster.duty(extra.id) == Duty::Warm);
         if copied.count() >= MOVES_MAX && !has_warm {
+            self.draining.is_not_due(key);
             return;
         }
         let revision = Some(cluster.revision);

@@ -1,7 +1,7 @@
 //! Checks a change of a cluster's Postgres settings on the leader's node, and finds the settings that need a restart.
 
 use super::node_backend::NodeBackend;
-use crate::member::settings_check::{SettingsAnswer, SettingsQuestion};
+use crate::member::settings_check::{NOT_CHECKED, SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::settings::{ENVIRONMENT, RestartWhen, Settings, apply_delay, changed};
@@ -21,6 +21,11 @@ pub(crate) fn refuse_apply_delay(before: &Settings, after: &Settings) -> Result<
         }),
         _ => Ok(()),
     }
+}
+
+/// Settings that Postgres refuses are wrong usage. A check that could not run is not.
+fn rejection(why: String) -> Rejected {
+    if why.starts_with(NOT_CHECKED) { Rejected::Conflict { why } } else { Rejected::Invalid { why } }
 }
 
 impl NodeBackend {
@@ -84,7 +89,6 @@ impl NodeBackend {
         major: u16,
         spec: &ClusterSpec,
     ) -> Result<SettingsAnswer, Rejected> {
-        let invalid = |why: String| Rejected::Invalid { why };
         let question = SettingsQuestion {
             major,
             member,
@@ -103,7 +107,7 @@ impl NodeBackend {
                     return serde_json::from_slice(&answer)
                         .map_err(|error| Rejected::Internal { why: error.to_string() });
                 }
-                Err(Rejected::Conflict { why }) => return Err(invalid(why)),
+                Err(Rejected::Conflict { why }) => return Err(rejection(why)),
                 Ok(None) | Err(Rejected::Unreachable { .. } | Rejected::Unknown { .. }) => {}
                 Err(other) => return Err(other),
             }
@@ -116,7 +120,7 @@ impl NodeBackend {
             });
         }
         let member = member.filter(|_| node == self.consensus.node());
-        self.settings.check(&SettingsQuestion { member, ..question }).await.map_err(invalid)
+        self.settings.check(&SettingsQuestion { member, ..question }).await.map_err(rejection)
     }
 
     /// Returns the changed settings that take effect only when members are restarted.

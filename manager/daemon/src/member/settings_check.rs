@@ -98,13 +98,11 @@ impl SettingsCheck {
             None => None,
         };
         let postgres = SettingsTrial { programs, major };
-        let tls = throwaway_certificate().map_err(|error| format!("the settings could not be checked: {error}"))?;
+        let tls = throwaway_certificate().map_err(|error| not_checked(&error.to_string()))?;
         let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {
             SettingsRefused::Refused(said) => format!("Postgres {major} refuses the settings: {said}"),
-            SettingsRefused::Failed(error) => {
-                format!("the settings could not be checked: {}", crate::error_chain::chain(&error))
-            }
+            SettingsRefused::Failed(error) => not_checked(&crate::error_chain::chain(&error)),
         })?;
         match memory_of_host() {
             Some(memory) if checked.shared_memory > memory => Err(format!(
@@ -146,6 +144,14 @@ impl SettingsCheck {
         let of_libraries = contexts.into_iter().filter(|(name, _)| name.contains('.'));
         Ok(Some(of_libraries.map(|(name, context)| (name, context == "postmaster")).collect()))
     }
+}
+
+/// Begins the error for a fault of the host, such as a full disk. Between nodes only the text tells it from a refusal of the settings.
+pub const NOT_CHECKED: &str = "the settings could not be checked";
+
+/// Leaves out the SQL statement that `initdb` quotes after its error.
+fn not_checked(cause: &str) -> String {
+    format!("{NOT_CHECKED}: {}", cause.split("STATEMENT:").next().unwrap_or(cause).trim_end())
 }
 
 fn throwaway_certificate() -> Result<ServerTls, pki::PkiError> {

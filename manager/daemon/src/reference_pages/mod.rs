@@ -1,5 +1,6 @@
 //! Tests that generate the tables in `docs/reference` from the code, and fail if a page differs. `make bless` rewrites the pages.
 
+mod advice;
 mod commands;
 mod fields;
 mod node_file;

@@ -4,6 +4,7 @@
 use super::{Copying, Storage, orphans};
 use crate::tasks;
 use pgstead_types::record::{ClusterRecord, EpochConfig, MemberRecord, Record};
+use pgstead_types::report::PostgresSeen;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::storage::{PoolState, SnapshotSeen, SnapshotWhy, StorageSeen};
 use pgstead_types::{ClusterId, MemberId, NodeId, SnapshotId, VolumeId, WallTime};
@@ -150,7 +151,10 @@ impl Storage {
         }
         let why = if asked.fork { SnapshotWhy::Fork } else { SnapshotWhy::Asked };
         let new = NewSnapshot { id: asked.id, of: member.volume, why, expires };
-        let snapshot = self.taken(new, asked.member).await?;
+        let snapshot = match record.clusters.get(&asked.cluster).filter(|cluster| cluster.is_kept_by_upgrade()) {
+            Some(kept) => self.taken_while_stopped(new, kept, asked.member).await?,
+            None => self.taken(new, asked.member).await?,
+        };
         self.change_seen(|seen| {
             seen.snapshots.retain(|held| held.id != snapshot.id);
             seen.snapshots.push(snapshot.clone());
@@ -181,6 +185,32 @@ impl Storage {
             seen.snapshots.push(taken.clone());
         });
         Ok(taken)
+    }
+
+    /// Takes a snapshot of a member of a kept cluster. Its Postgres starts only in a later epoch, so the same epoch afterwards proves that
+    /// no file has changed during a copy.
+    async fn taken_while_stopped(
+        &self,
+        new: NewSnapshot,
+        kept: &ClusterRecord,
+        member: MemberId,
+    ) -> Result<SnapshotSeen, SnapshotError> {
+        let instance = self.instances.get(member).map_err(SnapshotError::Refused)?;
+        if !matches!(instance.probe().await, PostgresSeen::Down { .. }) {
+            return Err(SnapshotError::Refused("the member is still stopping; try again in a moment".into()));
+        }
+        let (storage, epoch) = (self.clone(), kept.epoch);
+        let tags = VolumeTags { deployment: self.deployment, cluster: kept.id, member };
+        let taken = tasks::spawn(async move {
+            let _turn = storage.copy_turn().await;
+            let taken = storage.take_at_rest(new, tags).await?;
+            if storage.consensus.record().clusters.get(&tags.cluster).is_some_and(|held| held.epoch == epoch) {
+                return Ok(to_seen(taken));
+            }
+            storage.volumes.remove_snapshot(taken.id).await?;
+            Err(SnapshotError::Refused("the cluster was started or removed meanwhile; try again".into()))
+        });
+        taken.await.map_err(|error| SnapshotError::Refused(error.to_string()))?
     }
 
     async fn take_at_rest(&self, new: NewSnapshot, whose: VolumeTags) -> Result<Snapshot, SnapshotError> {

@@ -113,10 +113,12 @@ pub async fn warn_of_namesakes(
     repository: &RepositoryRecord,
     name: &str,
     own: ClusterId,
+    lineage: &[ClusterId],
     others: &Others<'_>,
 ) -> Option<String> {
     let held = repository.clone();
-    let pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
+    let mut pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
+    pairs.retain(|(id, _)| !lineage.contains(id));
     warning(&repository.name, &pairs, name, own, others)
 }
 

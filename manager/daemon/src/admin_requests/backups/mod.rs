@@ -127,6 +127,15 @@ impl BackupService for NodeBackend {
             match self.backups.nodes.ask_leader(cluster, &Call::Job { cluster, repository, id, job }).await {
                 Ok(JobState::Running(done)) => (done.to_string(), None),
                 Ok(JobState::Ended(archive)) => ("done".to_string(), Some(archive)),
+                // A change of leader stops the members under the job, which then starts again on the next leader.
+                Ok(JobState::Failed(why))
+                    if self.cluster(cluster).is_ok_and(|held| {
+                        held.check_active().is_ok() && (held.switchover.is_some() || !held.has_stable_roles())
+                    }) =>
+                {
+                    tokio::time::sleep(ANSWER_AFTER).await;
+                    (format!("waiting for the next leader: {why}"), None)
+                }
                 Ok(JobState::Failed(why)) => return Err(refused(why)),
                 // The leader is unreachable, so report the backup or verification as waiting. The client's next poll starts it again on the
                 // next leader.

@@ -34,6 +34,10 @@ struct Planned {
     old_major: Option<u16>,
     /// The newest spec of the cluster whose backup is restored, and a warning for the operator if that spec may be outdated.
     spec: (serde_json::Value, Option<String>),
+    /// The cluster that the request names, and the one that it was upgraded from. The name means both.
+    lineage: Vec<ClusterId>,
+    /// The manifests that could not be read. The restore starts from another backup.
+    unreadable: Vec<String>,
 }
 
 impl NodeBackend {
@@ -55,13 +59,16 @@ impl NodeBackend {
             }
             planned => planned?,
         };
-        let Planned { repository, cluster, plan, old_major, spec: (source_spec, outdated) } = planned;
+        let Planned { repository, cluster, plan, old_major, spec: (source_spec, outdated), lineage, unreadable } = planned;
         let record = self.consensus.record();
         let mut warnings = Vec::from_iter(outdated);
+        warnings.extend(unreadable.first().map(|first| {
+            format!("{first} is damaged, so the restore cannot use that backup; `pgstead backup verify {source}` lists all damage")
+        }));
         if source.parse::<ClusterId>().is_err() {
             let others = Others { record: &record, own: Some(cluster), caller };
             warnings.extend(
-                list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &others).await,
+                list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &lineage, &others).await,
             );
         }
         let live = record.clusters.get(&cluster);
@@ -245,6 +252,7 @@ impl NodeBackend {
                         other => other,
                     };
                     let named = archive.cluster;
+                    let lineage = Vec::from_iter(catalog.origin.iter().map(|origin| origin.cluster).chain([named]));
                     let (archive, catalog, mut plan) = plan_across(archive, catalog, &target)?;
                     if purpose == RestorePurpose::InPlace && archive.cluster != named {
                         return Err(Error::Refused(BEFORE_UPGRADE.into()));
@@ -256,7 +264,7 @@ impl NodeBackend {
                     let stored = if live.is_some() { None } else { archive.newest_spec()? };
                     let spec = restored_spec::newest_spec(live, stored, &catalog);
                     let old_major = catalog.upgrade_after(plan.backup.id).map(|origin| origin.from_major);
-                    Ok(Planned { repository: name, cluster: archive.cluster, plan, old_major, spec })
+                    Ok(Planned { repository: name, cluster: archive.cluster, plan, old_major, spec, lineage, unreadable: catalog.unreadable })
                 })
                 .await
             };

@@ -57,8 +57,18 @@ impl NodeBackend {
             ForkOf::Member(_) => of,
             ForkOf::Snapshot(_, snapshot) => snapshot.cluster,
         };
-        held.check_active()?;
-        self.cluster(source)?.check_active()?;
+        let origin = self.cluster(source)?;
+        match (&becomes, &asked.of) {
+            (Becomes::Itself, _) if held.is_kept_by_upgrade() && self.consensus.record().knows_rights() => {}
+            (Becomes::Source { .. }, ForkOf::Snapshot(_, snapshot)) if origin.is_kept_by_upgrade() => {
+                let why = format!(
+                    "a rollback cannot cross a major upgrade; `pgstead cluster fork {} NAME --snapshot {}` gives that data",
+                    origin.spec.name, snapshot.id
+                );
+                return Err(Rejected::Conflict { why });
+            }
+            _ => held.check_active().and(origin.check_active())?,
+        }
         let first_node = match &asked.of {
             ForkOf::Member(member) => node_of(&held, *member)?,
             ForkOf::Snapshot(node, _) => *node,

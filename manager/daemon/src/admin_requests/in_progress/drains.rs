@@ -1,7 +1,7 @@
 //! Why members have not left their nodes yet, and when each move is tried again.
 
 use super::replacements::Replacements;
-use pgstead_core::{Observed, Policy, obstacle_to_leaving};
+use pgstead_core::{Observed, Policy, obstacle_to_leaving, outlasts_drains};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, NodeService, Record};
 use pgstead_types::{ClusterId, Finding, NodeId, Tick};
 use std::collections::BTreeMap;
@@ -36,28 +36,47 @@ struct Waits {
     pause: Duration,
 }
 
-/// Returns a finding for each member on the node whose cluster is deleted but still kept. A drain does not move such members.
-fn kept_on<'a>(record: &'a Record, node: &'a NodeRecord) -> impl Iterator<Item = Finding> + 'a {
-    record.clusters_on(node.id).filter_map(|(cluster, _)| {
-        let deleted = cluster.deleted()?;
-        let (name, host) = (&cluster.spec.name, &node.name);
+/// The finding for a member of a deleted cluster that is still kept. No Postgres runs that could copy it, so a drain does not move it.
+fn stopped_member(
+    record: &Record,
+    cluster: &ClusterRecord,
+    node: &NodeRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> Option<Finding> {
+    let (name, host, until) = (&cluster.spec.name, &node.name, cluster.deleted()?.until);
+    let remove = format!("`pgstead cluster delete {name} --now`");
+    let finding = if !cluster.is_kept_by_upgrade() {
         let text = format!(
-            "cluster {name} is deleted, but its member stays on the draining node {host} until {}; bring the \
-             cluster back (`pgstead cluster undelete {name}`), or remove it (`pgstead cluster delete {name} --now`)",
-            deleted.until
+            "cluster {name} is deleted, but its member stays on the draining node {host} until {until}; bring the \
+             cluster back (`pgstead cluster undelete {name}`), or remove it ({remove})"
         );
-        Some(Finding::warning("drain_blocked", text).on_cluster(cluster.id).on_node(node.id))
-    })
+        Finding::warning("drain_blocked", text)
+    } else if outlasts_drains(record, cluster, observed, policy) {
+        let text = format!(
+            "a stopped member of {name}, which an upgrade has kept, stays on {host}. An undo works without it, so the host may be \
+             shut down. The node can be removed after {until}, or after {remove}"
+        );
+        Finding::info("kept_copy_stays", text).on_member(cluster.member_on(node.id)?.id)
+    } else {
+        let text = format!(
+            "{name} is kept until {until} for the undo of an upgrade, and its members on other hosts are too few for that; keep \
+             {host} running, or give up the undo with {remove}"
+        );
+        Finding::warning("drain_blocked", text)
+    };
+    Some(finding.on_cluster(cluster.id).on_node(node.id))
 }
 
 /// The reason why each member of a draining node has not begun to leave it, or has not left yet.
 pub fn waiting_members(record: &Record, observed: &Observed, policy: &Policy) -> Vec<Finding> {
     let draining = record.nodes.values().filter(|node| node.service == NodeService::Draining);
-    let members = draining.flat_map(|node| record.clusters_on(node.id));
-    let finding = |(cluster, member): (&ClusterRecord, &MemberRecord)| {
-        // Skip the members of deleted clusters, which get the finding `drain_blocked` instead.
-        let why = obstacle_to_leaving(cluster, member, observed, policy).filter(|_| cluster.deleted().is_none())?;
-        Some(Finding::info("drain_waits", format!("{} has not left yet: {why}", member.name)).on_node(member.node))
+    let members = draining.flat_map(|node| record.clusters_on(node.id).map(move |held| (node, held)));
+    let finding = |(node, (cluster, member)): (&NodeRecord, (&ClusterRecord, &MemberRecord))| {
+        stopped_member(record, cluster, node, observed, policy).or_else(|| {
+            let why = obstacle_to_leaving(cluster, member, observed, policy)?;
+            Some(Finding::info("drain_waits", format!("{} has not left yet: {why}", member.name)).on_node(member.node))
+        })
     };
     members.filter_map(finding).collect()
 }
@@ -110,10 +129,14 @@ impl Draining {
                 (members, _) => format!("{} is being drained: {members} members are still on it", node.name),
             };
             findings.push(Finding::info("draining", text).on_node(node.id));
-            findings.extend(kept_on(record, node));
         }
         for (key, waits) in self.held().iter() {
-            let Some(why) = waits.why.as_ref().filter(|_| record.clusters.contains_key(&key.cluster)) else { continue };
+            // The reason for a refused switchover ends with the member's leadership, and that for a refused move begins after it.
+            let is_current = record.clusters.get(&key.cluster).is_some_and(|cluster| {
+                let member = cluster.member_on(key.node);
+                member.is_some_and(|member| (cluster.leadership.leader() == Some(member.id)) == key.leads)
+            });
+            let Some(why) = waits.why.as_ref().filter(|_| is_current) else { continue };
             let held = record.nodes.get(&key.node);
             let name = held.map_or("?", |node| node.name.as_str());
             let finding = match held.is_some_and(|node| node.service == NodeService::Draining) {
@@ -129,5 +152,21 @@ impl Draining {
             findings.push(finding.on_cluster(key.cluster).on_node(key.node));
         }
         findings
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pgstead_api::Backend;
+    use pgstead_api::fake::{APP, Fake, node};
+
+    #[test]
+    fn a_refused_switchover_is_reported_only_while_the_member_leads() {
+        let (record, draining) = (Fake::new(1).record(), Draining::default());
+        for n in [1, 2] {
+            draining.refused(Key { node: node(n), cluster: APP, leads: true }, "no target".into(), Tick::default());
+        }
+        assert_eq!(Vec::from_iter(draining.findings(&record).iter().map(|found| found.node)), [Some(node(1))]);
     }
 }

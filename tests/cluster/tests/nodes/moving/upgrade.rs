@@ -64,6 +64,9 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
 
     let started = bed.pgstead(&["cluster", "undelete", "app-15"]).await?;
     ensure!(!started.succeeded() && started.stderr.contains("--undo"), "{started:?}");
+    bed.run_command("cluster fork app-15 old").await?;
+    bed.superuser("old", "app").await?.query_one("SELECT FROM last_commit WHERE word = 'new'", &[]).await?;
+    bed.run_command("cluster delete old --now --yes").await?;
     refused(&bed, "--undo", &["--accept-data-loss"]).await?;
     upgraded(&bed, "--undo --accept-data-loss --max-pause 10m").await?;
     runs_major(&bed, "app", 15).await?;
@@ -76,7 +79,14 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     refused(&bed, "--undo --accept-data-loss", &["second undo", "--yes"]).await?;
     upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
     ensure!(check(&app, &later).await?.lost.is_empty(), "the undo has destroyed the upgraded cluster's commits");
-    bed.wait_healthy("app", LATER).await.map(drop)
+    bed.wait_healthy("app", LATER).await?;
+
+    // The drain of a host ends although the kept cluster's member stays on it.
+    bed.run_command("cluster update app --members 2").await?;
+    let mut emptied = bed.client()?.nodes().await?;
+    emptied.retain(|node| node.members.iter().all(|held| held.cluster.name == "app-15"));
+    let drain = format!("node drain {} --timeout 60s", emptied.first().context("no node is left to the kept cluster")?.name);
+    bed.expect_output(&drain, &["no running members"]).await
 }
 
 /// Subscribes `to` to a table of `from`, through the gateway.
