@@ -19,7 +19,7 @@ mod timeouts;
 
 pub use agenda::{Agenda, ProposalEnd, Turn};
 pub use assessments::addresses::address_findings;
-pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving};
+pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, request_to_leave};
 pub use assessments::evidence::evidence_for;
 pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
@@ -29,6 +29,7 @@ pub use assessments::gateways::{
     may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_rights, why_no_runtimes,
 };
 pub use assessments::link_status::LinkStatus;
+pub use assessments::planned_stop::{obstacle_to_restart, outlasts_drains};
 pub use assessments::replays::replay_findings;
 pub use assessments::room::calc_room;
 pub use assessments::slots::slots_just_made;

@@ -2,10 +2,10 @@
 
 use super::outcome::Outcome;
 use crate::position::{Position, Timeline};
+use crate::record::activity::{Activity, Request};
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochReason, Leadership};
-use crate::record::state::member::Standing;
 use crate::sleep::{SleepStage, SleepStep, TIMELINES_KEPT};
 use crate::spec::Durability;
 use crate::time::WallTime;
@@ -28,34 +28,13 @@ impl ClusterRecord {
 
     /// Recorded work that needs a running Postgres. It keeps the cluster awake, and wakes a sleeping one.
     pub fn obstacle_to_sleep(&self) -> Option<&'static str> {
-        let minor = &self.planned.minor;
-        let is_unsettled = self.members.values().any(|member| member.standing != Standing::Settled);
-        let changes_set = self.config().is_some_and(|config| config.target.is_some());
         // An epoch that `k` standbys have not confirmed changes no members.
         let needed = usize::from(self.spec.needed());
         let lacks_spare_standby =
             self.spec.durability == Durability::Strict && needed > 0 && self.members.len() <= needed + 1;
-        Some(match () {
-            () if self.leadership.head().is_some() || self.seal.is_some() => "it follows a source, or has a successor",
-            () if self.creating.is_some() || self.is_drill() => "it is being created or restored",
-            () if self.updating.is_some() => "a change of its spec is under way",
-            () if self.switchover.is_some() || self.planned.scheduled.is_some() => {
-                "a switchover is under way or scheduled"
-            }
-            () if self.restart.is_some() || self.planned.restart.is_some() => "a restart is under way or planned",
-            // A wake would start all members with them at once, and no running member could take them back.
-            () if self.unproven.is_some() => "changed settings wait for a restart",
-            () if self.moving.is_some() || is_unsettled || changes_set => "members are joining or leaving",
-            () if lacks_spare_standby => {
-                "its wake would need every standby, and a lost one could not be replaced; add a member or a warm standby"
-            }
-            () if self.takes_place.is_some() => "a rollback is under way",
-            () if minor.running().is_some() || minor.rehearses.is_some() => "an upgrade is under way",
-            () if !self.followers.all.is_empty() || !self.guests.is_empty() => "it has followers",
-            () if self.secrets.authorities().rotation().is_some() => "its CA is being rotated",
-            () if !self.secrets.roles.waiting.is_empty() => "a new password is being set",
-            () => return None,
-        })
+        self.obstacle_to(Request::Sleep).map(Activity::in_words).or(lacks_spare_standby.then_some(
+            "its wake would need every standby, and a lost one could not be replaced; add a member or a warm standby",
+        ))
     }
 
     /// No member is on an older timeline than this, because each had the newest one when the cluster last stopped for sleep.
