@@ -2,6 +2,7 @@
 //!
 //! Every call blocks, so call it on a thread of its own. From the bottom: `store`, `seal` and `repository` keep objects; `wal` and
 //! `base_format` define them; `catalog` says what is there; `base`, `plan`, `restore`, `verify` and `retention` act on that.
+//! `transfer` completes an interrupted copy of a member, without a repository.
 //! `docs/reference/backup-format.md` describes what is stored.
 
 mod base;
@@ -27,6 +28,7 @@ mod spec;
 mod store;
 mod store_failure;
 mod survey;
+pub mod transfer;
 mod verify;
 mod wal;
 mod work;

@@ -4,6 +4,7 @@ use crate::error::{Error, Result};
 use crate::wal::touched::Relation;
 use pgstead_nofollow::{Files, Kind};
 use pgstead_types::Bytes;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -85,7 +86,7 @@ fn is_temporary(folder: &str, name: &str) -> bool {
 }
 
 /// Paths are relative to the data directory.
-#[derive(Default)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct Found {
     pub folders: Vec<String>,
     pub files: Vec<(String, Bytes)>,

@@ -5,5 +5,5 @@ pub mod copy;
 mod earlier;
 pub mod files;
 pub mod publish;
-mod source;
+pub mod source;
 mod vanished;

@@ -1,11 +1,11 @@
-//! The data directory that a restore writes. One restore at a time has it.
+//! The data directory that a restore or a resumed copy writes. One of them at a time has it.
 
 use crate::base_format::manifest::EXTENT;
 use crate::error::{Error, Result};
 use crate::work::Progress;
 use pgstead_nofollow::{self as fs, File, TryLockError};
 use rustix::fs::Advice;
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::num::NonZeroU64;
 use std::os::unix::fs::{FileExt, MetadataExt, fchown};
 use std::path::{Component, Path, PathBuf};
@@ -84,6 +84,43 @@ impl<'a> Folder<'a> {
             file.set_len(size).map(|()| file)
         });
         made.map_err(Error::file("create", &path))
+    }
+
+    /// Creates the file if it is missing, and cuts off what it has beyond `size`.
+    pub fn ensure_at_most(&self, name: &str, size: u64) -> Result<()> {
+        let path = self.path(name)?;
+        match fs::metadata(&path) {
+            Ok(found) if found.len() <= size => Ok(()),
+            Ok(_) => fs::open_to_write(&path).and_then(|file| file.set_len(size)).map_err(Error::file("write", &path)),
+            Err(_) => self.create(name, 0).map(drop),
+        }
+    }
+
+    pub fn read_at_most(&self, name: &str, offset: u64, length: u64) -> Result<Vec<u8>> {
+        let (path, mut bytes) = (self.path(name)?, Vec::new());
+        let read = fs::open(&path).and_then(|mut file| {
+            file.seek(SeekFrom::Start(offset))?;
+            file.take(length).read_to_end(&mut bytes)
+        });
+        read.map(|_| bytes).map_err(Error::file("read", &path))
+    }
+
+    /// Below `prefix`, leaves only `pg_wal` and the plain files and folders that `is_wanted` accepts. Its flag is set for a folder.
+    pub fn retain(&self, prefix: &str, is_wanted: &dyn Fn(&str, bool) -> bool) -> Result<()> {
+        for entry in self.entries(prefix)? {
+            let (path, name) = (entry.path(), format!("{prefix}{}", entry.file_name().to_string_lossy()));
+            let kind = entry.file_type().map_err(Error::file("read", &path))?;
+            if name == "pg_wal" {
+                continue;
+            }
+            match (kind.is_dir(), is_wanted(&name, kind.is_dir())) {
+                (true, true) => self.retain(&format!("{name}/"), is_wanted)?,
+                (true, false) => fs::remove_dir_all(&path).map_err(Error::file("remove", &path))?,
+                (false, true) if kind.is_file() => {}
+                (false, _) => fs::remove_file(&path).map_err(Error::file("remove", &path))?,
+            }
+        }
+        Ok(())
     }
 
     pub fn write(&self, name: &str, offset: u64, bytes: &[u8]) -> Result<()> {

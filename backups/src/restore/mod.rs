@@ -2,7 +2,7 @@
 //! before Postgres starts. So no fault of the store can pass for the end of the WAL.
 
 pub mod append;
-mod folder;
+pub mod folder;
 pub mod follow;
 mod journal;
 mod pages;

@@ -16,5 +16,6 @@ mod resuming;
 mod settings;
 mod tablespaces;
 mod targets;
+mod transfers;
 mod upgrades;
 mod world;

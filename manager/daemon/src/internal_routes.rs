@@ -6,7 +6,7 @@ use crate::admin_requests::minor_upgrade;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::{runtime_change, sleep};
 use crate::audit::{self, Audit};
-use crate::backups::{self, Backups, peer_requests};
+use crate::backups::{self, Backups, peer_requests, resumed_copy};
 use crate::controller::{ControllerHandle, ReportRefused};
 use crate::history;
 use crate::images::{self, LayerRequest};
@@ -110,6 +110,7 @@ pub fn router(internal: Internal) -> Router {
         .route(images::PATH, post(image_layer))
         .route(timeline_start::PATH, post(timeline))
         .route(near_copy::PATH, post(copy))
+        .route(resumed_copy::PATH, post(pages))
         .route("/internal/volumes/{volume}/remove", post(remove_volume))
         .route("/internal/snapshots", post(snapshot))
         .route("/internal/snapshots/{snapshot}/remove", post(remove_snapshot))
@@ -328,6 +329,29 @@ async fn copy(
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(why) => (StatusCode::CONFLICT, why).into_response(),
     }
+}
+
+/// Serves a copy that resumes. Like a stream, it ends with its epoch.
+async fn pages(
+    State(internal): State<Internal>,
+    Extension(connection): Extension<Arc<Connection>>,
+    Json((attempt, asked)): Json<(resumed_copy::Attempt, resumed_copy::Asked)>,
+) -> Response {
+    if !hosts(&internal, &connection, attempt.cluster, attempt.copier) {
+        return forbidden();
+    }
+    let check = || {
+        let record = internal.consensus.record();
+        let cluster = record.clusters.get(&attempt.cluster).filter(|cluster| cluster.epoch == attempt.epoch);
+        let is_source = cluster.is_some_and(|cluster| cluster.members.contains_key(&attempt.source.member));
+        is_source.then_some(()).ok_or_else(|| "the source is in another epoch".to_string())
+    };
+    let serve = async {
+        let instance = check().and_then(|()| internal.instances.get(attempt.source.member))?;
+        let answer = internal.backups.open_for_copies.serve(instance, attempt, asked).await;
+        check().and(answer.map_err(|why| format!("{why:#}")))
+    };
+    serve.await.map_err(|why| (StatusCode::CONFLICT, why)).into_response()
 }
 
 /// Confirms to the controller that this node has applied a change of tokens.

@@ -11,7 +11,14 @@ use pgstead_types::Incarnation;
 use pgstead_types::report::{DataIdentity, DataSeen};
 use std::io::ErrorKind;
 
+/// The marker's text during a copy of another member.
+pub(crate) const COPY: &str = "copy";
+
 impl InstanceConfig {
+    /// The files of an interrupted copy, between two attempts.
+    pub(crate) fn unfinished_copy(&self) -> std::path::PathBuf {
+        self.beside_data("unfinished")
+    }
     pub(crate) fn marker(&self) -> std::path::PathBuf {
         self.beside_data("partial")
     }
@@ -203,9 +210,13 @@ pub(crate) async fn mark_complete(config: &InstanceConfig) -> Result<DataIdentit
     Ok(identity)
 }
 
-/// Creates the data directory, owned by Postgres' OS user, for `initdb`, `pg_basebackup` or a restore to fill.
+/// Creates the data directory, owned by Postgres' OS user, for `initdb`, `pg_basebackup` or a restore to fill. It takes the place of an
+/// unfinished copy.
 pub(crate) async fn create_data_directory(config: &InstanceConfig) -> Result<(), InstanceError> {
     let config = config.clone();
-    on_disk("make", &config.data_dir.clone(), move || atomic_files::ensure_directory(&config.data_dir, config.owner()))
-        .await
+    on_disk("make", &config.data_dir.clone(), move || {
+        atomic_files::remove_directory(&config.unfinished_copy())?;
+        atomic_files::ensure_directory(&config.data_dir, config.owner())
+    })
+    .await
 }

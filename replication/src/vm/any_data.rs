@@ -94,6 +94,25 @@ impl AnyInstance {
         }
     }
 
+    /// A microVM keeps nothing: its copy begins again.
+    pub async fn keep_unfinished_copy(&self) -> Done {
+        match self {
+            Self::OnHost(instance) => instance.keep_unfinished_copy().await,
+            Self::InVm(_) => Ok(()),
+        }
+    }
+
+    pub fn has_unfinished_copy(&self) -> bool {
+        matches!(self, Self::OnHost(instance) if instance.has_unfinished_copy())
+    }
+
+    pub async fn resume_copy(&self) -> Done {
+        match self {
+            Self::OnHost(instance) => instance.resume_copy().await,
+            Self::InVm(_) => self.begin_restore().await,
+        }
+    }
+
     /// The caller fills the data directory on the host.
     pub async fn begin_restore(&self) -> Done {
         match self {

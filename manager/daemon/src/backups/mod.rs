@@ -13,6 +13,7 @@ pub mod jobs;
 pub mod peer_requests;
 mod restore_upgraded;
 mod restoring;
+pub mod resumed_copy;
 mod schedule;
 mod send_wal;
 mod serve_peer_requests;

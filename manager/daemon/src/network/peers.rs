@@ -61,6 +61,8 @@ pub enum Lane {
     Forward,
     /// WAL that a member fetches during a change of leader.
     Wal,
+    /// The pages of a copy that resumes.
+    Copy,
     /// The pings that measure a line.
     Ping,
     /// The pings that show whether a line carries full packets.
@@ -406,6 +408,13 @@ impl Peers {
             tcp.set_nodelay(true).map_err(|error| error.to_string())?;
             // Close the connection if data stays unacknowledged for 5 s, long before TCP's retransmissions would give up.
             rustix::net::sockopt::set_tcp_user_timeout(&tcp, 5000).map_err(|error| error.to_string())?;
+            // A request for pages waits long for its answer. Without probes, it would not notice that a break has ended the connection.
+            if lane == Lane::Copy {
+                use rustix::net::sockopt::{set_socket_keepalive, set_tcp_keepidle, set_tcp_keepintvl};
+                let second = Duration::from_secs(1);
+                let probes = set_tcp_keepidle(&tcp, second).and(set_tcp_keepintvl(&tcp, second));
+                probes.and(set_socket_keepalive(&tcp, true)).map_err(|error| error.to_string())?;
+            }
             let socket = tcp.as_fd().try_clone_to_owned().map_err(|error| error.to_string())?;
             let name = ServerName::try_from(to.host.clone()).map_err(|error| error.to_string())?;
             let tls = tokio_rustls::TlsConnector::from(self.tls.clone());

@@ -3,7 +3,7 @@
 use super::progress::percent_in;
 use super::rewind::checkpoint_on;
 use crate::instance::connection::local_sql::{STATEMENT_TIME_MAX, first_columns};
-use crate::instance::data_directory::{create_data_directory, mark_complete, mark_partial};
+use crate::instance::data_directory::{COPY, create_data_directory, mark_complete, mark_partial};
 use crate::instance::disk::directory_copy::CloneProgress;
 use crate::instance::handle::processes::kill_leftover_programs;
 use crate::instance::handle::upstream_source::{
@@ -86,7 +86,7 @@ impl Instance {
         kill_leftover_programs(&self.config()).await?;
         // Test the login before creating any file, so that an unreachable or refusing leader leaves nothing to clean up.
         self.check_admission(source).await?;
-        mark_partial(&self.config(), "copy").await?;
+        mark_partial(&self.config(), COPY).await?;
         create_data_directory(&self.config()).await?;
         write_upstream_certificates(&self.config(), source)?;
         let (conninfo, slot) = (source.follow().copy_conninfo(&config), config.incarnation.to_string());
@@ -118,6 +118,8 @@ pub(crate) async fn pg_basebackup(
         "--checkpoint=fast",
         "--progress",
         "--no-password",
+        // The next attempt uses the files.
+        "--no-clean",
     ]
     .map(str::to_string);
     let on_line = |line: &str| {

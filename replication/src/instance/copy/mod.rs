@@ -12,3 +12,4 @@ pub mod safety_copy;
 pub mod set_aside;
 pub mod snapshot_wal_check;
 pub mod system_identifier;
+pub mod unfinished_copy;

@@ -24,7 +24,7 @@ impl Instance {
         }
         self.must_be_down().await?;
         kill_leftover_programs(&config).await?;
-        mark_partial(&config, "copy").await?;
+        mark_partial(&config, "copy of its source").await?;
         create_data_directory(&config).await?;
         let conninfo = format!("{} {} application_name=pgstead_copy", login.write(&config)?, line_words(COPY_PATIENCE));
         pg_basebackup(&config, &conninfo, &login.server.slot, None, progress).await?;

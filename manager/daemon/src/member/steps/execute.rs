@@ -1,29 +1,24 @@
 //! Executes one of the agent's actions on a member's Postgres or volume. Every action is idempotent. If the daemon dies during an action,
 //! the next observation finds it incomplete, and it is repeated.
 
-use super::keep_abandoned_data;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::killpoint::{self, When};
 use crate::member::surroundings::SurroundingsError;
-use crate::member_state::durable_notes::{Keeping, NotedSnapshot, Notes};
+use crate::member_state::durable_notes::Notes;
 use crate::member_state::latest_reports::Reports;
 use crate::network::peers::PeerAddress;
 use pgstead_agent::Action;
 use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::UpstreamSource;
-use pgstead_replication::instance::{Bootstrap, CloneProgress, Divergence, SafetyCopy, Seeded, StartAs};
+use pgstead_replication::instance::{Bootstrap, Seeded, StartAs};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Restored};
-use pgstead_types::report::{DataSeen, PostgresSeen, PromiseAnswer, Upstream};
-use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId, Step, VolumeId};
-use pgstead_volumes::{
-    Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeError,
-    VolumeTags,
-};
+use pgstead_types::report::{PostgresSeen, PromiseAnswer, Upstream};
+use pgstead_types::{Bytes, Epoch, MemberId, SnapshotId, Step};
+use pgstead_volumes::VolumeError;
 use std::io;
 use std::time::Duration;
-use uuid::Uuid;
 
 /// The time limit for a fast shutdown, in which Postgres sends its remaining WAL to every connected standby. After that it is killed.
 const STOP_TIME: Duration = Duration::from_secs(8);
@@ -56,6 +51,8 @@ pub enum ExecuteError {
     VolumeRefused(pgstead_volumes::Refusal),
     #[error("the restore was interrupted and will resume: {0:#}")]
     Restore(anyhow::Error),
+    #[error("the copy was interrupted and will resume: {0:#}")]
+    Copy(anyhow::Error),
     #[error("cannot fetch from the repository: {0:#}")]
     Repository(anyhow::Error),
     #[error(
@@ -146,10 +143,7 @@ impl Executor<'_> {
                 Ok(())
             }
             Action::AdoptData { .. } => self.adopt_data().await,
-            Action::DiscardPartial => {
-                self.instance.discard_partial().await?;
-                Ok(())
-            }
+            Action::DiscardPartial => self.discard_partial().await,
             Action::Clone { from, .. } if *from == self.member => self.copy_source().await,
             Action::Clone { from, epoch, .. } => self.clone_data(*from, *epoch).await,
             Action::Rewind { from, epoch, .. } => self.rewind(*from, *epoch).await,
@@ -256,10 +250,6 @@ impl Executor<'_> {
         self.cluster.held(self.member).ok_or_else(|| SetupError::Unknown(format!("member {}", self.member)))
     }
 
-    fn tags(&self) -> VolumeTags {
-        VolumeTags { deployment: self.context.deployment, cluster: self.cluster.id, member: self.member }
-    }
-
     /// The node of another member, if it is in another region than this one.
     pub(super) fn far_node_of(&self, member: MemberId) -> Option<PeerAddress> {
         let record = self.context.consensus.record();
@@ -298,86 +288,6 @@ impl Executor<'_> {
         }
     }
 
-    async fn create_volume(&self) -> Result<(), ExecuteError> {
-        let owner = self.context.run_as.unwrap_or_else(pgstead_replication::RunAs::myself);
-        let new = NewVolume {
-            id: self.record()?.volume,
-            tags: self.tags(),
-            size: self.cluster.spec.volume_size.map(|size| size.0),
-            wal_size: self.cluster.spec.wal_volume_size.map(|size| size.0),
-            owner: Owner { uid: owner.uid, gid: owner.gid },
-        };
-        let forked = self.cluster.forked.as_ref().filter(|forked| forked.first == self.member);
-        if let Some(forked) = forked.filter(|_| self.cluster.begins()) {
-            return self.fork_volume(new, forked.snapshot).await;
-        }
-        // Use the seed snapshot only for a member that has never had complete data. An old snapshot must not stand in for data that was
-        // lost.
-        let seed = self.cluster.seed_of(self.record()?).filter(|_| self.notes.get().complete.is_none());
-        if let Some(seed) = seed {
-            match self.fork_volume(new.clone(), seed.snapshot).await {
-                Ok(()) => return Ok(()),
-                // The seed only saves time. The standby can copy all data from the leader instead.
-                Err(error) => {
-                    let why = crate::error_chain::chain(&error);
-                    tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, %why, "is copied from the leader: its initial data cannot be used");
-                }
-            }
-        }
-        let class = self.cluster.spec.storage_class.as_deref();
-        let pool = self.context.storage.for_new(new.id, class).await?.map_err(ExecuteError::VolumeRefused)?;
-        match pool.volumes.create(new).await? {
-            Creation::Made(volume) | Creation::AlreadyThere(volume) => {
-                self.fit_to_backup(&*pool.volumes, &volume).await
-            }
-            Creation::Refused(why) => Err(ExecuteError::VolumeRefused(why)),
-        }
-    }
-
-    /// Enlarges a restored cluster's new volume to fit the backup. The backed-up cluster's volumes may have grown beyond the size in its
-    /// spec, and a restore needs space for all the WAL to replay at once.
-    async fn fit_to_backup(&self, driver: &dyn VolumeDriver, volume: &Volume) -> Result<(), ExecuteError> {
-        let Some(from) = self.cluster.restored.as_ref().filter(|_| self.cluster.creating.is_some()) else {
-            return Ok(());
-        };
-        let parts =
-            [(Part::Data, volume.size, from.room()), (Part::Wal, volume.wal.as_ref().map(|wal| wal.size), from.wal)];
-        for (part, size, needed) in parts {
-            let wanted = Bytes(needed.0 + needed.0 / 3);
-            if size.is_some_and(|size| size < wanted)
-                && let Extension::Refused(why) = driver.extend(volume.id, part, wanted).await?
-            {
-                return Err(ExecuteError::VolumeRefused(why));
-            }
-        }
-        Ok(())
-    }
-
-    async fn fork_volume(&self, new: NewVolume, from: SnapshotId) -> Result<(), ExecuteError> {
-        let (id, tags) = (new.id, new.tags);
-        let pool = self.context.storage.for_fork(id, from).await?.ok_or(ExecuteError::NoSnapshot(from))?;
-        let volumes = &pool.volumes;
-        match volumes.fork(new, from).await? {
-            Forking::Made(_) | Forking::AlreadyThere(_) => {}
-            Forking::ToFill(ToFill { from, into }) => {
-                let _turn = pool.copy_turn().await;
-                let free = volumes.usage().await?.free;
-                let progress = |percent: u8| self.reports.progress(self.member, percent);
-                if let Err(error) = pgstead_replication::copy_directory(&from, &into, free, &progress).await {
-                    // Remove the fork's partly copied volume. It is useless, and takes space from the pool's other volumes.
-                    volumes.remove(id, &tags, Removal::Hard).await?;
-                    return Err(error.into());
-                }
-                volumes.finish_fork(id).await?;
-            }
-            Forking::NoSnapshot => return Err(ExecuteError::NoSnapshot(from)),
-            Forking::Refused(why) => return Err(ExecuteError::VolumeRefused(why)),
-        }
-        // Remove the snapshot if it was taken only for this fork. If that fails, the snapshot expires later.
-        pool.discard_used(from).await;
-        Ok(())
-    }
-
     async fn restore(&self, from: &Restored) -> anyhow::Result<()> {
         let repository = self.context.consensus.record().repository(&from.repository)?.clone();
         let backups = &self.context.backups;
@@ -407,167 +317,6 @@ impl Executor<'_> {
             }
         }
         Ok(())
-    }
-
-    async fn remove_volume(&mut self) -> Result<(), ExecuteError> {
-        self.instance.release_guard().await?;
-        let volume = self.record()?.volume;
-        if !self.cluster.lifecycle.is_deleting() {
-            self.check_nothing_kept(volume).await?;
-        }
-        // Removing the volume also removes its snapshots, so wait for any fork that still needs one.
-        let record = self.context.consensus.record();
-        let of_it = |fork: &&ClusterRecord| fork.forked.as_ref().is_some_and(|forked| forked.member == self.member);
-        if let Some(fork) = record.clusters.values().find(|fork| fork.is_being_forked() && of_it(fork)) {
-            return Err(ExecuteError::ForkUnderWay(fork.spec.name.clone()));
-        }
-        match self.context.storage.remove_volume(volume, &self.tags(), Removal::Hard).await? {
-            Removed::Refused(why) => Err(ExecuteError::VolumeRefused(why)),
-            Removed::NotThere | Removed::SetAside | Removed::Deleted => Ok(()),
-        }
-    }
-
-    /// Checks again, just before the removal, that the volume has no abandoned data. Its file system may have been mounted since the last
-    /// observation.
-    async fn check_nothing_kept(&self, volume: VolumeId) -> Result<(), ExecuteError> {
-        let Some(volume) = self.context.storage.open(volume).await? else { return Ok(()) };
-        let data_dir = self.instance.config().data_dir.clone();
-        let own = match self.instance.data_seen(self.cluster.system_identifier.as_deref()).await {
-            DataSeen::Present(identity) => self.cluster.is_abandoned(identity.incarnation),
-            DataSeen::Foreign { .. } => true,
-            DataSeen::Absent | DataSeen::Partial | DataSeen::Lost { .. } => false,
-        };
-        let kept = self.instance.abandoned_incarnations()?;
-        self.instance.release_guard().await?;
-        match keep_abandoned_data::is_on_volume(&volume.path, &data_dir) && kept.is_empty() && !own {
-            true => Ok(()),
-            false => Err(ExecuteError::AnotherVolume),
-        }
-    }
-
-    async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
-        let source = self.source(Upstream::of(leader, epoch))?;
-        self.await_source(&source).await?;
-        self.set_old_data_aside().await?;
-        let progress = |percent: u8| self.reports.progress(self.member, percent);
-        let backups = &self.context.backups;
-        backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
-        // This does nothing if the standby has just been restored completely from a repository.
-        self.copy_from_nearest(&source, &progress).await
-    }
-
-    /// Old data is touched only once its replacement can begin. A broken line is no fault of the data.
-    async fn await_source(&self, source: &UpstreamSource) -> Result<(), ExecuteError> {
-        if self.notes.get().complete.is_none() {
-            return Ok(());
-        }
-        self.instance.check_admission(source).await.map_err(ExecuteError::NoSource)
-    }
-
-    /// Before a rebuild, sets the member's old data directory aside if it is complete. It is kept at least until the new copy is complete.
-    pub(super) async fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
-        let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
-        let Some(old) = old else { return Ok(()) };
-        let is_abandoned = self.cluster.is_abandoned(old);
-        if self.instance.set_data_aside(is_abandoned.then_some(old)).await? && is_abandoned {
-            tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
-        }
-        Ok(())
-    }
-
-    async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
-        let source = self.source(Upstream::of(leader, epoch))?;
-        self.await_source(&source).await?;
-        // Without an estimate, the rewind goes ahead.
-        if source.is_far && self.instance.is_copy_cheaper(&source).await.unwrap_or(false) {
-            tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, "is copied: a rewind would send more bytes");
-            return self.clone_data(leader, epoch).await;
-        }
-        let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
-        // The agent orders a rewind only if the record shows that the histories diverge. So `pg_rewind`'s "no rewind required" is never
-        // correct here.
-        let recorded = self.cluster.promotion().map(|promotion| promotion.fork_lsn);
-        let divergence = Divergence { timeline, fork: self.fork_from(timeline).or(recorded) };
-        // `pg_rewind` changes the data in place, so keep a snapshot or a copy until the member streams again.
-        let kept = self.keep_snapshot().await?;
-        if !kept {
-            self.keep_copy(&|percent: u8| self.reports.progress(self.member, percent)).await?;
-            // Note that this rewind has no snapshot, so that a retry does not snapshot data that `pg_rewind` has already begun to change.
-            self.note_kept(Keeping::Refused)?;
-        }
-        let progress = |percent: u8| self.reports.progress(self.member, percent);
-        self.instance.rewind_from(&source, divergence, &progress).await?;
-        Ok(())
-    }
-
-    /// Takes one snapshot of the volume per incarnation, before the rewind. Returns `false` if the storage cannot take one.
-    async fn keep_snapshot(&mut self) -> Result<bool, ExecuteError> {
-        let record = self.record()?.clone();
-        let current = record.current();
-        // Skip the snapshot that protects the data from a rewind if the data is already rewound (though perhaps not started), or if its
-        // incarnation is unknown.
-        let Some(old) = self.notes.get().complete.filter(|incarnation| *incarnation != current) else {
-            return Ok(false);
-        };
-        let noted = self.notes.get().kept.filter(|kept| kept.incarnation == old);
-        match noted.map(|kept| kept.state) {
-            Some(Keeping::Taken) => return Ok(true),
-            Some(Keeping::Refused) => return Ok(false),
-            Some(Keeping::Begun) | None => {}
-        }
-        let id = noted.map_or_else(|| SnapshotId::from_uuid(Uuid::now_v7()), |kept| kept.id);
-        let kept = NotedSnapshot { incarnation: old, id, state: Keeping::Begun };
-        self.note(|notes| notes.kept = Some(kept))?;
-        let taken = self.context.storage.keep_before_rewind(id, &record).await;
-        if let Err(why) = &taken {
-            let (cluster, why) = (&self.cluster.spec.name, crate::error_chain::chain(why));
-            tracing::info!(%cluster, member = %self.member, %why, "no snapshot is taken before the rewind");
-        }
-        if taken.is_ok() {
-            self.note_kept(Keeping::Taken)?;
-        }
-        Ok(taken.is_ok())
-    }
-
-    fn note_kept(&mut self, state: Keeping) -> Result<(), ExecuteError> {
-        self.note(|notes| notes.kept = notes.kept.map(|kept| NotedSnapshot { state, ..kept }))
-    }
-
-    /// Makes a safety copy of the data directory before the rewind, if the pool has space for it.
-    async fn keep_copy(&self, progress: CloneProgress<'_>) -> Result<(), ExecuteError> {
-        let (cluster, member) = (&self.cluster.spec.name, self.member);
-        // If the pool's usage cannot be read, assume that there is no space for a copy. The rewind itself needs none.
-        let free = match self.context.storage.home(self.record()?.volume) {
-            Some(pool) => pool.volumes.usage().await.map_or(Bytes(0), |pool| pool.spare),
-            None => Bytes(0),
-        };
-        match self.instance.make_safety_copy(free, progress).await? {
-            SafetyCopy::Made { bytes, shared } => {
-                tracing::info!(%cluster, %member, bytes, shared, "a safety copy is made before the rewind");
-            }
-            SafetyCopy::AlreadyThere => {}
-            // The pool has no space for a safety copy, and the leader's disk may hold the only other copy of this member's commits. Refuse
-            // to rewind.
-            SafetyCopy::NoRoom { needed, free } if self.leader_is_alone() => {
-                return Err(ExecuteError::NoRoomBesideOne { needed: Bytes(needed), free: Bytes(free) });
-            }
-            SafetyCopy::NoRoom { needed, free } => {
-                tracing::warn!(%cluster, %member, needed, free, "no room for a safety copy; rewinding without one");
-            }
-        }
-        Ok(())
-    }
-
-    /// Whether the leader's epoch was confirmed without any standby. The leader may then have the only other copy of earlier commits.
-    fn leader_is_alone(&self) -> bool {
-        self.cluster.config().is_some_and(|config| config.commits_without_standby() && !config.asynchronous)
-    }
-
-    /// The LSN at which the leader's history diverges from this member's, judged by the WAL position in this member's last promise.
-    fn fork_from(&self, leader: pgstead_types::Timeline) -> Option<Lsn> {
-        let Position { timeline, lsn } = self.notes.get().answer?.position;
-        let ancestry = self.cluster.ancestry(leader);
-        ancestry.iter().find(|(number, shared)| *number == timeline && *shared < lsn).map(|(_, shared)| *shared)
     }
 
     /// Completes a promise with the standby's WAL position. The position is read only once the WAL receiver is gone, and is saved before it

@@ -3,16 +3,17 @@
 //! The leader admits the member and has its slot before any standby is asked. So the member can follow the leader after the copy.
 
 use super::execute::{ExecuteError, Executor};
+use crate::backups::resumed_copy::{Attempt, Resumption};
+use crate::member::instance_config::SetupError;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::member_state::served_copies::RENEW_EVERY;
 use crate::network::peers::{Lane, PeerAddress};
 use pgstead_agent::copy_source::{Distance, may_serve, rank_sources};
-use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{CloneProgress, UpstreamSource};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, Upstream};
-use pgstead_types::{ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
+use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -33,8 +34,7 @@ pub struct CopyRequest {
 }
 
 impl Executor<'_> {
-    /// Does nothing if the member's data is complete. After a failure the agent discards the partial data, and the next attempt takes the
-    /// next source.
+    /// Does nothing if the member's data is complete. After a failure, the next attempt resumes from the next source.
     pub(super) async fn copy_from_nearest(
         &self,
         leader: &UpstreamSource,
@@ -42,7 +42,7 @@ impl Executor<'_> {
     ) -> Result<(), ExecuteError> {
         let sources = self.nearer_standbys(leader.of.leader).unwrap_or_default();
         if sources.is_empty() || self.instance.data_seen(None).await != DataSeen::Absent {
-            return Ok(self.copy_from(leader, progress).await?);
+            return self.copy_from(leader, progress).await;
         }
         let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
         let checkpoint = self.instance.checkpoint_for_copy(leader, timeline).await?;
@@ -61,16 +61,38 @@ impl Executor<'_> {
                 never = self.renew_request(&request) => match never {},
             };
             self.context.tried_sources.note(member, source, Tick::now());
-            return Ok(copied?);
+            return copied;
         }
-        Ok(self.copy_from(leader, progress).await?)
+        self.copy_from(leader, progress).await
     }
 
-    async fn copy_from(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<(), InstanceError> {
-        match self.far_node_of(source.of.source()) {
-            Some(_) => self.instance.copy_compressed_from(source, progress).await.map(drop),
-            None => self.instance.copy_from(source, progress).await.map(drop),
+    async fn copy_from(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<(), ExecuteError> {
+        if self.instance.has_unfinished_copy() && self.resume_from(source, progress).await? {
+            return Ok(());
         }
+        match self.far_node_of(source.of.source()) {
+            Some(_) => self.instance.copy_compressed_from(source, progress).await?,
+            None => self.instance.copy_from(source, progress).await?,
+        };
+        Ok(())
+    }
+
+    async fn resume_from(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<bool, ExecuteError> {
+        // A source that admits the member also has its slot, which keeps the WAL of the copy.
+        self.instance.check_admission(source).await?;
+        let record = self.context.consensus.record();
+        let member = self.cluster.held(source.of.source());
+        let found = member.and_then(|member| Some((member.current(), PeerAddress::from(record.nodes.get(&member.node)?))));
+        let (incarnation, from) = found.ok_or_else(|| SetupError::Unknown("source of the copy".to_string()))?;
+        let attempt = Attempt {
+            id: BackupId::from_uuid(uuid::Uuid::now_v7()),
+            cluster: self.cluster.id,
+            epoch: source.of.epoch,
+            source: incarnation,
+            copier: self.member,
+        };
+        let resumption = Resumption { nodes: &self.context.backups.nodes, from, attempt };
+        resumption.run(self.instance, progress).await.map_err(ExecuteError::Copy)
     }
 
     fn nearer_standbys(&self, leader: MemberId) -> Option<Vec<MemberId>> {

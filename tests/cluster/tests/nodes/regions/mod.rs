@@ -2,6 +2,7 @@
 
 mod addresses;
 mod bad_lines;
+mod copies;
 mod detours;
 mod edges;
 mod home;

@@ -1,0 +1,214 @@
+//! Completes an interrupted copy of a member, on both nodes. The source's node holds a base backup open, and sends the pages that the
+//! copying node lacks. `pg_basebackup` cannot skip what it has sent before.
+
+use super::detached_threads::{blocking, stoppable};
+use super::peer_requests::Nodes;
+use crate::network::peers::{Lane, PeerAddress};
+use anyhow::{Context, anyhow, ensure};
+use futures::StreamExt;
+use pgstead_backups::transfer::{self, Fetch, Listing, PagesAsked};
+use pgstead_backups::{Error, Progress, Root};
+use pgstead_replication::AnyInstance;
+use pgstead_replication::instance::{BackupEnd, CloneProgress};
+use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+
+pub const PATH: &str = "/internal/pages";
+
+/// How long a request is repeated while the line is broken. The next attempt must read both directories again.
+const LINE_PATIENCE: Duration = Duration::from_mins(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// It covers the checkpoint at the start. A broken connection is noticed within seconds.
+const ANSWER_TIME_MAX: Duration = Duration::from_mins(11);
+/// The source aborts a backup that has had no request for so long. Millions of files take minutes before the first one.
+const IDLE_MAX: Duration = Duration::from_mins(30);
+const REPORT_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct Attempt {
+    pub id: BackupId,
+    pub cluster: ClusterId,
+    pub epoch: Epoch,
+    pub source: Incarnation,
+    pub copier: MemberId,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Asked {
+    /// Starts the backup, in place of the copier's earlier one. The answer is a [`Listing`].
+    Begin,
+    Pages(PagesAsked),
+    /// Stops the backup. The answer is a [`BackupEnd`], and the [`Listing`] of its WAL.
+    End,
+}
+
+/// `None` only shows that the copier still works.
+type Wake = Option<oneshot::Sender<anyhow::Result<Vec<u8>>>>;
+
+/// The open backups on the source's node, one for each copier.
+#[derive(Clone, Default)]
+pub struct OpenBackups(Arc<Mutex<BTreeMap<MemberId, Open>>>);
+
+struct Open {
+    id: BackupId,
+    wake: mpsc::Sender<Wake>,
+}
+
+impl OpenBackups {
+    pub async fn serve(&self, instance: Arc<AnyInstance>, attempt: Attempt, asked: Asked) -> anyhow::Result<Vec<u8>> {
+        ensure!(instance.config().incarnation == attempt.source, "the source is being rebuilt");
+        let (reply, answer) = oneshot::channel();
+        match asked {
+            Asked::Begin => {
+                let (wake, woken) = mpsc::channel(1);
+                let mut open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                open.retain(|_, open| !open.wake.is_closed());
+                open.insert(attempt.copier, Open { id: attempt.id, wake });
+                crate::tasks::spawn(hold_backup(instance, reply, woken));
+            }
+            Asked::Pages(pages) => {
+                // The WAL is read after the backup's end, so a missing backup is no error here. `End` finds it.
+                let _ = self.find(&attempt).map(|wake| wake.try_send(None));
+                let (files, path) = (instance.files(), instance.config().data_dir.clone());
+                let send = move |progress: &Progress| {
+                    transfer::send_pages(Root { files: &*files, path: &path }, &pages, progress)
+                };
+                return stoppable(&Arc::default(), send).await;
+            }
+            Asked::End => {
+                let wake = self.find(&attempt).context("the source's backup has ended")?;
+                let _ = wake.send(Some(reply)).await;
+            }
+        }
+        answer.await.context("the source's backup has ended")?
+    }
+
+    fn find(&self, attempt: &Attempt) -> Option<mpsc::Sender<Wake>> {
+        let open = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        open.get(&attempt.copier).filter(|open| open.id == attempt.id).map(|open| open.wake.clone())
+    }
+}
+
+async fn hold_backup(
+    instance: Arc<AnyInstance>,
+    begun: oneshot::Sender<anyhow::Result<Vec<u8>>>,
+    mut woken: mpsc::Receiver<Wake>,
+) {
+    let place = || (instance.files(), instance.config().data_dir.clone());
+    let begin = async {
+        let (session, (files, path)) = (instance.begin_backup(Lsn(0)).await?, place());
+        let listing = blocking(move || transfer::list_data(Root { files: &*files, path: &path })).await?;
+        anyhow::Ok((session, serde_json::to_vec(&listing)?))
+    };
+    let (session, listing) = match begin.await {
+        Ok(both) => both,
+        Err(why) => return drop(begun.send(Err(why))),
+    };
+    if begun.send(Ok(listing)).is_err() {
+        return;
+    }
+    let ended = loop {
+        match tokio::time::timeout(IDLE_MAX, woken.recv()).await {
+            Ok(Some(None)) => {}
+            Ok(Some(Some(ended))) => break ended,
+            Ok(None) | Err(_) => return,
+        }
+    };
+    let end = async {
+        let (end, (files, path)) = (session.end().await?, place());
+        let ((timeline, last), wal) = (end.timelines, end.start..end.stop);
+        ensure!(timeline == last, "the source has changed its timeline during the copy");
+        let wal = blocking(move || transfer::list_wal(Root { files: &*files, path: &path }, timeline, wal)).await?;
+        Ok(serde_json::to_vec(&(end, wal))?)
+    };
+    let _ = ended.send(end.await);
+}
+
+/// The answer of a node that was reached.
+#[derive(Debug, thiserror::Error)]
+#[error("the source's node answers {0}")]
+struct Refused(String);
+
+/// The copying node's side.
+pub struct Resumption<'a> {
+    pub nodes: &'a Nodes,
+    pub from: PeerAddress,
+    pub attempt: Attempt,
+}
+
+impl Resumption<'_> {
+    /// Returns false, with nothing changed, if the source cannot begin, for example because its daemon is older.
+    pub async fn run(&self, instance: &AnyInstance, tell: CloneProgress<'_>) -> anyhow::Result<bool> {
+        let data = match self.ask(Asked::Begin).await {
+            Err(why) if why.is::<Refused>() => {
+                tracing::info!(member = %self.attempt.copier, "the copy cannot resume, and begins again: {why:#}");
+                return Ok(false);
+            }
+            answer => serde_json::from_slice(&answer?)?,
+        };
+        tracing::info!(member = %self.attempt.copier, "the copy resumes");
+        instance.resume_copy().await?;
+        let into = instance.config().data_dir.clone();
+        self.receive(transfer::receive_data, &into, data, tell).await?;
+        let (end, wal): (BackupEnd, Listing) = serde_json::from_slice(&self.ask(Asked::End).await?)?;
+        self.receive(transfer::receive_wal, &into, wal, &|_| {}).await?;
+        stoppable(&Arc::default(), move |progress| transfer::finish(&into, &end.label, &end.control, progress)).await?;
+        instance.complete_restore().await?;
+        Ok(true)
+    }
+
+    /// Runs `work` on threads, and carries their requests. Dropping the future ends them at once.
+    async fn receive(
+        &self,
+        work: fn(&Path, &Listing, Fetch<'_>, &Progress) -> pgstead_backups::Result<()>,
+        into: &Path,
+        listing: Listing,
+        tell: CloneProgress<'_>,
+    ) -> anyhow::Result<()> {
+        // Each thread waits for its answer, so the threads bound the queue.
+        let (requests, requested) = futures::channel::mpsc::unbounded();
+        let fetch = move |asked: PagesAsked| {
+            let (reply, answer) = oneshot::channel::<pgstead_backups::Result<Vec<u8>>>();
+            requests.unbounded_send((asked, reply)).map_err(|_| Error::Stopped)?;
+            answer.blocking_recv().map_err(|_| Error::Stopped)?
+        };
+        let (progress, into) = (Arc::<Progress>::default(), into.to_path_buf());
+        let working = stoppable(&progress, move |progress| work(&into, &listing, &fetch, progress));
+        let carrying = requested.for_each_concurrent(None, |(asked, reply)| async move {
+            let _ = reply.send(self.ask(Asked::Pages(asked)).await.map_err(|why| Error::Refused(format!("{why:#}"))));
+        });
+        let telling = async {
+            loop {
+                tokio::time::sleep(REPORT_EVERY).await;
+                tell(progress.done().percent());
+            }
+        };
+        tokio::select! {
+            (done, ()) = futures::future::join(working, carrying) => done,
+            never = telling => never,
+        }
+    }
+
+    async fn ask(&self, asked: Asked) -> anyhow::Result<Vec<u8>> {
+        let (body, mut broken_since) = (serde_json::to_vec(&(self.attempt, asked))?, None);
+        loop {
+            match self.nodes.peers.post_json(&self.from, Lane::Copy, PATH, body.clone(), ANSWER_TIME_MAX).await {
+                Ok(answer) if answer.status().is_success() => return Ok(answer.into_body().to_vec()),
+                Ok(answer) => {
+                    let why: String = String::from_utf8_lossy(answer.body()).chars().take(400).collect();
+                    return Err(Refused(format!("{}: {why}", answer.status())).into());
+                }
+                Err(why) if Tick::now().since(*broken_since.get_or_insert_with(Tick::now)) > LINE_PATIENCE => {
+                    return Err(anyhow!("the source's node cannot be reached: {why}"));
+                }
+                Err(_) => tokio::time::sleep(RETRY_PAUSE).await,
+            }
+        }
+    }
+}

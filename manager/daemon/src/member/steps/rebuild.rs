@@ -1,0 +1,149 @@
+//! Gives a standby its data by a copy or a rewind, and keeps its old data until that has succeeded.
+
+use super::execute::{ExecuteError, Executor};
+use crate::member_state::durable_notes::{Keeping, NotedSnapshot};
+use pgstead_replication::instance::{CloneProgress, Divergence, SafetyCopy, UpstreamSource};
+use pgstead_types::report::Upstream;
+use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId};
+use pgstead_volumes::VolumeDriver;
+use uuid::Uuid;
+
+impl Executor<'_> {
+    /// An unfinished copy is kept for the next attempt, unless the pool needs its space.
+    pub(super) async fn discard_partial(&self) -> Result<(), ExecuteError> {
+        if self.spare_space().await? > Bytes(0) {
+            self.instance.keep_unfinished_copy().await?;
+        }
+        self.instance.discard_partial().await?;
+        Ok(())
+    }
+
+    /// A pool whose usage cannot be read counts as full.
+    async fn spare_space(&self) -> Result<Bytes, ExecuteError> {
+        Ok(match self.context.storage.home(self.record()?.volume) {
+            Some(pool) => pool.volumes.usage().await.map_or(Bytes(0), |pool| pool.spare),
+            None => Bytes(0),
+        })
+    }
+
+    pub(super) async fn clone_data(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
+        let source = self.source(Upstream::of(leader, epoch))?;
+        self.await_source(&source).await?;
+        self.set_old_data_aside().await?;
+        let progress = |percent: u8| self.reports.progress(self.member, percent);
+        let backups = &self.context.backups;
+        backups.builds.try_build(&backups.nodes, self.instance, self.cluster, &source, &progress).await?;
+        // This does nothing if the standby has just been restored completely from a repository.
+        self.copy_from_nearest(&source, &progress).await
+    }
+
+    /// Old data is touched only once its replacement can begin. A broken line is no fault of the data.
+    async fn await_source(&self, source: &UpstreamSource) -> Result<(), ExecuteError> {
+        if self.notes.get().complete.is_none() {
+            return Ok(());
+        }
+        self.instance.check_admission(source).await.map_err(ExecuteError::NoSource)
+    }
+
+    /// Before a rebuild, sets the member's old data directory aside if it is complete. It is kept at least until the new copy is complete.
+    pub(super) async fn set_old_data_aside(&self) -> Result<(), ExecuteError> {
+        let old = self.notes.get().complete.filter(|incarnation| *incarnation != self.instance.config().incarnation);
+        let Some(old) = old else { return Ok(()) };
+        let is_abandoned = self.cluster.is_abandoned(old);
+        if self.instance.set_data_aside(is_abandoned.then_some(old)).await? && is_abandoned {
+            tracing::warn!(member = %self.member, incarnation = %old, "the abandoned data is kept next to the new copy");
+        }
+        Ok(())
+    }
+
+    pub(super) async fn rewind(&mut self, leader: MemberId, epoch: Epoch) -> Result<(), ExecuteError> {
+        let source = self.source(Upstream::of(leader, epoch))?;
+        self.await_source(&source).await?;
+        // Without an estimate, the rewind goes ahead.
+        if source.is_far && self.instance.is_copy_cheaper(&source).await.unwrap_or(false) {
+            tracing::info!(cluster = %self.cluster.spec.name, member = %self.member, "is copied: a rewind would send more bytes");
+            return self.clone_data(leader, epoch).await;
+        }
+        let timeline = self.cluster.config().map(|config| config.timeline).unwrap_or_default();
+        // The agent orders a rewind only if the record shows that the histories diverge. So `pg_rewind`'s "no rewind required" is never
+        // correct here.
+        let recorded = self.cluster.promotion().map(|promotion| promotion.fork_lsn);
+        let divergence = Divergence { timeline, fork: self.fork_from(timeline).or(recorded) };
+        // `pg_rewind` changes the data in place, so keep a snapshot or a copy until the member streams again.
+        let kept = self.keep_snapshot().await?;
+        if !kept {
+            self.keep_copy(&|percent: u8| self.reports.progress(self.member, percent)).await?;
+            // Note that this rewind has no snapshot, so that a retry does not snapshot data that `pg_rewind` has already begun to change.
+            self.note_kept(Keeping::Refused)?;
+        }
+        let progress = |percent: u8| self.reports.progress(self.member, percent);
+        self.instance.rewind_from(&source, divergence, &progress).await?;
+        Ok(())
+    }
+
+    /// Takes one snapshot of the volume per incarnation, before the rewind. Returns `false` if the storage cannot take one.
+    async fn keep_snapshot(&mut self) -> Result<bool, ExecuteError> {
+        let record = self.record()?.clone();
+        let current = record.current();
+        // Skip the snapshot that protects the data from a rewind if the data is already rewound (though perhaps not started), or if its
+        // incarnation is unknown.
+        let Some(old) = self.notes.get().complete.filter(|incarnation| *incarnation != current) else {
+            return Ok(false);
+        };
+        let noted = self.notes.get().kept.filter(|kept| kept.incarnation == old);
+        match noted.map(|kept| kept.state) {
+            Some(Keeping::Taken) => return Ok(true),
+            Some(Keeping::Refused) => return Ok(false),
+            Some(Keeping::Begun) | None => {}
+        }
+        let id = noted.map_or_else(|| SnapshotId::from_uuid(Uuid::now_v7()), |kept| kept.id);
+        let kept = NotedSnapshot { incarnation: old, id, state: Keeping::Begun };
+        self.note(|notes| notes.kept = Some(kept))?;
+        let taken = self.context.storage.keep_before_rewind(id, &record).await;
+        if let Err(why) = &taken {
+            let (cluster, why) = (&self.cluster.spec.name, crate::error_chain::chain(why));
+            tracing::info!(%cluster, member = %self.member, %why, "no snapshot is taken before the rewind");
+        }
+        if taken.is_ok() {
+            self.note_kept(Keeping::Taken)?;
+        }
+        Ok(taken.is_ok())
+    }
+
+    fn note_kept(&mut self, state: Keeping) -> Result<(), ExecuteError> {
+        self.note(|notes| notes.kept = notes.kept.map(|kept| NotedSnapshot { state, ..kept }))
+    }
+
+    /// Makes a safety copy of the data directory before the rewind, if the pool has space for it.
+    async fn keep_copy(&self, progress: CloneProgress<'_>) -> Result<(), ExecuteError> {
+        let (cluster, member) = (&self.cluster.spec.name, self.member);
+        let free = self.spare_space().await?;
+        match self.instance.make_safety_copy(free, progress).await? {
+            SafetyCopy::Made { bytes, shared } => {
+                tracing::info!(%cluster, %member, bytes, shared, "a safety copy is made before the rewind");
+            }
+            SafetyCopy::AlreadyThere => {}
+            // The pool has no space for a safety copy, and the leader's disk may hold the only other copy of this member's commits. Refuse
+            // to rewind.
+            SafetyCopy::NoRoom { needed, free } if self.leader_is_alone() => {
+                return Err(ExecuteError::NoRoomBesideOne { needed: Bytes(needed), free: Bytes(free) });
+            }
+            SafetyCopy::NoRoom { needed, free } => {
+                tracing::warn!(%cluster, %member, needed, free, "no room for a safety copy; rewinding without one");
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the leader's epoch was confirmed without any standby. The leader may then have the only other copy of earlier commits.
+    fn leader_is_alone(&self) -> bool {
+        self.cluster.config().is_some_and(|config| config.commits_without_standby() && !config.asynchronous)
+    }
+
+    /// The LSN at which the leader's history diverges from this member's, judged by the WAL position in this member's last promise.
+    fn fork_from(&self, leader: pgstead_types::Timeline) -> Option<Lsn> {
+        let Position { timeline, lsn } = self.notes.get().answer?.position;
+        let ancestry = self.cluster.ancestry(leader);
+        ancestry.iter().find(|(number, shared)| *number == timeline && *shared < lsn).map(|(_, shared)| *shared)
+    }
+}
