@@ -43,7 +43,8 @@ struct Listed {
 fn listed(asked: &str) -> Result<Listed, Failure> {
     let (drill, text) = read(asked)?;
     check_drill(&drill).and_then(|()| check_throwaway(&drill)).map_err(|mistake| refusal(asked, mistake))?;
-    let (needs_root, throwaway_only) = (drill.needs_root(), drill.has(Action::is_throwaway_only));
+    let needs_root = drill.needs_root();
+    let throwaway_only = drill.has(Action::is_throwaway_only) || drill.faults.iter().any(|fault| fault.adds_member);
     Ok(Listed { name: drill.name, description: drill.description, needs_root, throwaway_only, text })
 }
 

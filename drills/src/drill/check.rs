@@ -36,7 +36,7 @@ fn check_import(drill: &Drill) -> Result<(), Mistake> {
 
 fn check_added_members(drill: &Drill) -> Result<(), Mistake> {
     let mut members = usize::from(drill.spec.members);
-    for fault in drill.faults.iter().filter(|fault| fault.action == Action::AddMember) {
+    for fault in drill.faults.iter().filter(|fault| fault.action == Action::AddMember || fault.adds_member) {
         members += fault.times;
         if !drill.spec.members_in.is_empty() {
             return Err(fault.origin.refuses("add-member cannot tell the new member's region; remove members_in"));
@@ -116,7 +116,10 @@ fn check_expectations(drill: &Drill) -> Result<(), Mistake> {
 pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
     let loses_nothing = matches!(drill.limits.get(&Measure::RowsLost), Some((Amount::Count(0), _)));
     for fault in &drill.faults {
-        aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
+        let hit = aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
+        if fault.adds_member && spread.hosts.iter().all(|host| host.part != Part::NoMember || hit.contains(&host.name)) {
+            return Err(fault.origin.refuses("add-member needs a free host that this fault does not hit; add one to `hosts`"));
+        }
         if spread.asynchronous && fault.may_replace_leader() && loses_nothing {
             let why =
                 "an asynchronous cluster may lose commits with its leader; say how many with the expectation rows_lost";

@@ -78,6 +78,7 @@ struct FaultTable {
     delay: Option<Spanned<Value>>,
     between: Option<Spanned<Value>>,
     to: Option<Spanned<Value>>,
+    meanwhile: Option<Spanned<Value>>,
 }
 
 pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
@@ -281,6 +282,7 @@ impl Source<'_> {
             ("to", &table.to, action == Action::Switchover),
             ("for", &table.lasts, action.lasts()),
             ("delay", &table.delay, action == Action::SlowDisk),
+            ("meanwhile", &table.meanwhile, action.takes_host()),
         ] {
             if let Some(value) = value.as_ref().filter(|_| !applies) {
                 return Err(self.of(value).refuses(format!("{action} takes no `{key}`; remove this key")));
@@ -288,6 +290,9 @@ impl Source<'_> {
         }
         if action == Action::Wait && table.lasts.is_none() {
             return Err(self.of(&table.action).refuses("wait needs a time; add a key such as for = \"30s\""));
+        }
+        if let Some(other) = table.meanwhile.as_ref().filter(|other| bare(other.get_ref()) != Action::AddMember.to_string()) {
+            return Err(self.of(other).refuses("that cannot happen during another fault; expected \"add-member\""));
         }
         let delay = self.time(table.delay.clone())?.unwrap_or(Duration::from_millis(200));
         if let Some(value) = table.delay.filter(|_| delay < Duration::from_millis(1)) {
@@ -306,6 +311,7 @@ impl Source<'_> {
             times: self.number(table.times, 1..=100)?.map_or(1, usize::from),
             delay,
             other_end: (action == Action::LineCut).then(|| self.other_end(table.between.as_ref())).transpose()?,
+            adds_member: table.meanwhile.is_some(),
             to_region: table.to.map(|to| bare(to.get_ref())),
         })
     }

@@ -83,6 +83,8 @@ pub struct Fault {
     pub other_end: Option<Aim>,
     /// Of a switchover: the region that is to lead.
     pub to_region: Option<String>,
+    /// The cluster gets one more member while the fault is held.
+    pub adds_member: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

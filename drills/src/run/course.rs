@@ -119,8 +119,9 @@ impl Course<'_> {
                 let most = terms.held_max.unwrap_or(Duration::MAX);
                 let too_long = tokio::time::sleep(most);
                 held.begin().await?;
+                let both = async { tokio::try_join!(hold(), self.add_member_meanwhile(fault, &scene, &hit)) };
                 tokio::select! {
-                    over = hold() => over?,
+                    over = both => over.map(drop)?,
                     lost = held.keep() => return Err(lost),
                     harmed = bystanders.watch() => return Err(harmed),
                     () = too_long => bail!("the fault has lasted {most:?}, and a member would soon be replaced; raise replace_after"),
@@ -137,6 +138,31 @@ impl Course<'_> {
         let recovered_ms = *span.recovered_ms.insert(self.now_ms());
         say(drill, &format!("all members are back {} after its end", Amount::Ms(recovered_ms - until_ms)));
         Ok(())
+    }
+
+    /// Adds the member that the fault asks for, and waits until it streams. So the whole copy falls within the fault.
+    async fn add_member_meanwhile(&self, fault: &Fault, scene: &Scene, hit: &Hit) -> anyhow::Result<()> {
+        if !fault.adds_member {
+            return Ok(());
+        }
+        let (deployment, before, since) = (self.site.deployment, &scene.cluster, Tick::now());
+        let (api, members) = (deployment.api_beside(&scene.nodes, hit)?, before.spec.members + 1);
+        let is_new = |member: &&MemberView| before.members.iter().all(|old| old.id != member.id);
+        let streams = async || {
+            let seen = self.watch.seen.borrow().last.clone().filter(|(asked, _)| *asked > since);
+            let (_, now) = seen.ok_or("no node answers")?;
+            if now.members.iter().filter(is_new).any(MemberView::is_well) {
+                return Ok(());
+            }
+            // Until the controller has noticed the fault, it could place the member on a host that is hit.
+            if now.spec.members < members && has_reacted(fault, before, &now, hit) {
+                let change = SpecChange { members: Some(members), ..SpecChange::default() };
+                api.update_cluster(&deployment.cluster, &change, None).await.map_err(|error| error.to_string())?;
+                say(self.site.drill, "a member is added meanwhile");
+            }
+            Err(now.why)
+        };
+        wait_for("the new member streams", self.site.drill.patience(Measure::Recovery), streams).await
     }
 
     async fn prepare(&self, fault: &Fault, held: &mut Held) -> anyhow::Result<(Scene, Hit, Terms)> {
