@@ -277,6 +277,9 @@ pub enum UpgradeChange {
     },
     RehearseAgain {
         fork: ClusterId,
+        /// For the event. An older controller gives no reason.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        why: Option<String>,
     },
     /// Deletes the copy, and reopens the old cluster.
     Abandon {

@@ -214,7 +214,7 @@ impl Run<'_> {
 
     fn interrupted(&self, why: String) -> UpgradeChange {
         match self.upgrade.is_rehearsing() && self.upgrade.restarts < RESTARTS_MAX {
-            true => UpgradeChange::RehearseAgain { fork: self.copy.id },
+            true => UpgradeChange::RehearseAgain { fork: self.copy.id, why: Some(why) },
             false => abandon(why),
         }
     }

@@ -47,9 +47,15 @@ impl Record {
         at: WallTime,
         upgrade: &mut Upgrade,
         fork: ClusterId,
+        why: Option<&str>,
     ) -> Result<UpgradeStage, Refusal> {
         if !upgrade.is_rehearsing() || upgrade.copy != Some(fork) {
             return Err(conflict("that rehearsal has ended"));
+        }
+        // An older voter makes no such event, and all voters must number their events alike.
+        if let Some(why) = why.filter(|_| self.knows_rights()) {
+            let message = format!("the rehearsal for Postgres {} begins again: {why}", upgrade.asked.to_major);
+            self.note(at, "upgrade_rehearsal_restarted", message, Some(upgrade.of), None);
         }
         self.delete_upgrade_copy(at, upgrade)?;
         (upgrade.restarts, upgrade.paused_at, upgrade.pause_ms) = (upgrade.restarts.saturating_add(1), None, None);

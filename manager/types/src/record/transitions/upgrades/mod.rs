@@ -28,7 +28,7 @@ impl Record {
         self.advance_upgrade(at, operation, |record, upgrade| match (upgrade.stage, change) {
             (_, Change::Abandon { why, obstacles }) => record.abandon_upgrade(at, upgrade, why, obstacles),
             _ if upgrade.awaits_operator => Err(conflict("the upgrade cannot go on after a recovery of the quorum")),
-            (_, Change::RehearseAgain { fork }) => record.rehearse_again(at, upgrade, *fork),
+            (_, Change::RehearseAgain { fork, why }) => record.rehearse_again(at, upgrade, *fork, why.as_deref()),
             (Stage::Following | Stage::Preparing, Change::Prepare { head }) => record.prepare_upgrade(upgrade, *head),
             (Stage::Preparing, Change::Seal { survey }) => record.seal_for_upgrade(at, upgrade, survey),
             (Stage::Sealing, Change::Convert { .. }) if upgrade.is_online() => Ok(Stage::Sealed),

@@ -173,6 +173,19 @@ fn an_online_upgrade_swaps_only_behind_the_fence_of_the_same_leader() {
     assert!(record.cluster_named("app").unwrap().id == COPY && cancel(&mut record).is_err());
 }
 
+#[test]
+fn a_rehearsal_that_begins_again_says_why_once_every_voter_can() {
+    let told = |form| {
+        let mut record = Record { form, ..preparing() };
+        record.upgrades.get_mut(&OPERATION).unwrap().rehearsed = None;
+        step(&mut record, UpgradeChange::RehearseAgain { fork: COPY, why: Some("its host is lost".into()) }).unwrap();
+        let event = record.events.iter().find(|event| event.kind == "upgrade_rehearsal_restarted");
+        event.map(|event| event.message.clone())
+    };
+    assert_eq!(told(crate::record::RIGHTS).unwrap(), "the rehearsal for Postgres 17 begins again: its host is lost");
+    assert_eq!(told(MOVING), None);
+}
+
 /// Lines may be added to the file, and must never change.
 #[test]
 fn the_entries_of_an_upgrade_keep_their_stored_form() {
