@@ -577,6 +577,26 @@ fn judge_asleep(world: &World<'_>, members: &[MemberView]) -> (Health, String) {
     }
 }
 
+/// Judges a confirmed cluster without a fresh report of its primary. The leader may still commit behind a broken line to the controller, or
+/// without its daemon. The controller then hears that from the standbys.
+fn judge_unseen_leader(world: &World<'_>, cluster: &ClusterRecord, leader: &str) -> (Health, String) {
+    let Some(config) = cluster.config().filter(|_| finding::first_with(world, cluster, &["daemon_unreachable"]).is_some())
+    else {
+        return (Health::NoLeader, format!("{leader} is the recorded leader, but is not seen running as the primary"));
+    };
+    let streams = |member: &&pgstead_types::Incarnation| {
+        world.fresh(member.member).and_then(|seen| seen.report.as_standby()).is_some_and(|standby| {
+            standby.upstream.is_some_and(|upstream| upstream.is_of(config.leader.member, cluster.epoch))
+                && standby.receiver.is_some_and(|receiver| receiver.streaming)
+        })
+    };
+    let unseen = format!("{leader} leads, but its node does not report to the controller");
+    match config.sync_set.members.iter().filter(streams).count() >= usize::from(config.sync_set.needed) {
+        true => (Health::Degraded, format!("{unseen}; enough standbys stream from it for commits")),
+        false => (Health::Unknown, format!("{unseen}; too few standbys are seen streaming to tell whether it commits")),
+    }
+}
+
 pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
@@ -626,7 +646,7 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
     }
     let alone = cluster.config().is_some_and(|config| config.asynchronous);
     let Some(primary) = world.leading(cluster) else {
-        return (Health::NoLeader, format!("{leader} is the recorded leader, but is not seen running as the primary"));
+        return judge_unseen_leader(world, cluster, &leader);
     };
     let trouble = |member: &MemberView| Some(format!("{} ({})", member.name, writes::trouble(world, member.id)?));
     if primary.access != ClientAccess::Open && cluster.aside.is_none() {

@@ -99,6 +99,21 @@ fn an_old_report_says_what_was_and_not_what_is() {
 }
 
 #[test]
+fn a_leader_that_only_its_standbys_hear_still_leads() {
+    let record = record();
+    let mut observed = observations(&record);
+    observed.members.get_mut(&member(1)).unwrap().age_ms = 60_000;
+    *observed.findings = vec![Finding::warning("daemon_unreachable", "silent").on_cluster(APP)];
+    let view = cluster(&record, Some(&observed));
+    assert_eq!(view.health, Health::Degraded);
+    assert!(view.why.starts_with("app-1 leads, but its node does not report"), "{}", view.why);
+    for standby in [2, 3] {
+        observed.members.get_mut(&member(standby)).unwrap().report.postgres = down();
+    }
+    assert_eq!(cluster(&record, Some(&observed)).health, Health::Unknown);
+}
+
+#[test]
 fn what_a_node_says_of_a_member_that_has_left_is_shown() {
     let mut record = record();
     let held = record.clusters.get_mut(&APP).unwrap();
