@@ -8,11 +8,13 @@
 //! The sync set changes in place. A standby that does not stream may leave it at once and rejoin, and a change may replace another
 //! that is still being loaded.
 //!
+//! With `lines_break`, the controller also meets leaders that are cut off, and stops by an ended lease. Such a stop is a crash here.
+//!
 //! These are left to the simulation:
 //!
 //! - stale records and reports, so the revision under which a set was loaded decides nothing here;
 //! - the controller's memory of when a set took effect, so a change settles here only when enough standbys have flushed all WAL;
-//! - degraded sets, leases, asynchronous clusters, changes of the spec, switchovers, forced failovers and recovered records.
+//! - degraded sets, the times of leases, asynchronous clusters, changes of the spec, switchovers, forced failovers and recovered records.
 
 pub mod member;
 pub mod search;

@@ -13,6 +13,8 @@ pub struct Found {
     pub confirmed_later: usize,
     /// The number of transitions that settle a change of the sync set.
     pub settled: usize,
+    /// The number of states in which the controller may keep a leader that it needs and does not hear.
+    pub held: usize,
     /// False if the search stopped at the limit on states.
     pub complete: bool,
     /// The violated property, and the sequence of events that leads to the violation.
@@ -25,12 +27,13 @@ pub fn search(bounds: &Bounds, states_max: usize) -> Found {
     // For each state, the index of its predecessor and the event that led to it.
     let mut from: Vec<(usize, Transition)> = vec![(0, Transition::BeginEpoch { preferred: None })];
     let mut open = VecDeque::from([(0usize, start)]);
-    let mut found = Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, complete: true, broken: None };
+    let mut found = Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, held: 0, complete: true, broken: None };
     while let Some((number, state)) = open.pop_front() {
         for (transition, after) in state.next(bounds) {
             found.transitions += 1;
             found.settled +=
                 usize::from(matches!(transition, Transition::Decide { change: "settle the sync set", .. }));
+            found.held += usize::from(transition == Transition::Hold);
             let after = match after {
                 Ok(after) => after,
                 Err(why) => {

@@ -4,24 +4,22 @@ use crate::member::{
     Data, Entry, Member, Postgres, Primary, PromiseHeld, REVISION, SyncSetHeld, WalContent, member_id,
 };
 use pgstead_agent::Action;
-use pgstead_core::{Connection, Memory, NodeSeen, Observed, Policy};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, Record};
-use pgstead_types::report::NodeReport;
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Record};
 use std::collections::hash_map::DefaultHasher;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
-use std::time::Duration;
 
 mod bounds;
+mod controller;
 mod initial_record;
 
-use bounds::{CLUSTER, node_id};
+use bounds::CLUSTER;
 use initial_record::initial_record;
-use pgstead_types::{Epoch, Incarnation, Tick, WallTime};
+use pgstead_types::{Epoch, Incarnation, WallTime};
 
-pub use bounds::Bounds;
+pub use bounds::{Bounds, Flaw};
 
 /// The event that leads from one state to the next.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -59,6 +57,8 @@ pub enum Transition {
         hears: u8,
         change: &'static str,
     },
+    /// The controller keeps a leader that it needs and does not hear. Nothing changes.
+    Hold,
     BeginEpoch {
         preferred: Option<usize>,
     },
@@ -277,7 +277,7 @@ impl State {
             let mut after = self.clone();
             after.crashes += 1;
             after.members[n].postgres = Postgres::Down;
-            if let Some(data) = after.members[n].data.as_mut().filter(|_| bounds.disks_lie) {
+            if let Some(data) = after.members[n].data.as_mut().filter(|_| bounds.flaw == Some(Flaw::DisksLie)) {
                 data.wal.pop();
             }
             next.push((Transition::Crash { whom: n }, Ok(after)));
@@ -382,85 +382,6 @@ impl State {
         true
     }
 
-    /// Runs the real controller once for each subset of the nodes whose reports it might have.
-    fn decide(&self, bounds: &Bounds, next: &mut Next) {
-        let patience = Duration::from_secs(1 << 30);
-        let policy = Policy {
-            promise_patience: Duration::ZERO,
-            preferred_patience: Duration::ZERO,
-            promotion_deadline: patience,
-            cut_patience: patience,
-            // A standby that does not stream may leave the sync set at once.
-            shrink_after: Duration::ZERO,
-            ..Policy::default()
-        };
-        let now = Tick::from_millis(3_600_000);
-        let mut seen = Vec::new();
-        for hears in 0u8..(1 << self.members.len()) {
-            let nodes = (0..self.members.len()).filter(|n| hears & (1 << n) != 0).map(|n| {
-                let report = NodeReport {
-                    addresses: Default::default(),
-                    hooks: Default::default(),
-                    backups: Default::default(),
-                    node: node_id(n),
-                    session: 1,
-                    sequence: 1,
-                    revision: REVISION,
-                    members: vec![self.members[n].report(n, CLUSTER)],
-                    storage: None,
-                    round_trip_us: None,
-                    usage: None,
-                    version: None,
-                    software: None,
-                    dns: None,
-                    record_form: 0,
-                    findings: Vec::new(),
-                    parking: Default::default(),
-                    trust: Default::default(),
-                };
-                let node =
-                    NodeSeen { connection: Connection::Open, reported_at: now, report, ended_sessions: Vec::new() };
-                (node_id(n), node)
-            });
-            let observed = Observed { now, revision: REVISION, nodes: nodes.collect(), ..Observed::default() };
-            let plan = pgstead_core::decide(&self.record, &observed, &policy, &mut Memory::default());
-            let Some(change) = plan.change else { continue };
-            // `begin_epoch` already opens an epoch in every state, so the controller's own `BeginEpoch` adds nothing.
-            if matches!(change, ClusterChange::BeginEpoch { .. }) || seen.contains(&change) {
-                continue;
-            }
-            let name = name_of(&change);
-            if let Some(after) = self.changed(&change) {
-                next.push((Transition::Decide { hears, change: name }, after.hold_property(bounds)));
-            }
-            seen.push(change);
-        }
-    }
-
-    /// Opens a new epoch. This may happen in any state, without a reason.
-    fn begin_epoch(&self, bounds: &Bounds, next: &mut Next) {
-        if self.record.epoch.0 >= bounds.epochs {
-            return;
-        }
-        let leader = self.record.leadership.leader();
-        for preferred in [None, leader] {
-            let reason = if preferred.is_some() { EpochReason::SyncSetChange } else { EpochReason::NodeLost };
-            let change = ClusterChange::BeginEpoch {
-                epoch: self.record.epoch.next(),
-                reason,
-                preferred,
-                shutdown_checkpoint: None,
-            };
-            if let (Some(after), true) = (self.changed(&change), preferred.is_none() || leader.is_some()) {
-                let preferred = preferred.and_then(|member| self.index(member));
-                next.push((Transition::BeginEpoch { preferred }, Ok(after)));
-            }
-            if leader.is_none() {
-                return;
-            }
-        }
-    }
-
     /// Applies a change with the record's real transition. `None` if the record refuses it.
     fn changed(&self, change: &ClusterChange) -> Option<Self> {
         let mut record = Record::default();
@@ -484,9 +405,9 @@ impl State {
         Some(after)
     }
 
-    /// Checks that a confirmed leader's WAL has every acknowledged row.
-    fn hold_property(self, _: &Bounds) -> Result<Self, String> {
-        let Leadership::Confirmed { leader } = self.record.leadership else { return Ok(self) };
+    /// Checks that the leader's WAL has every acknowledged row, from its choice on.
+    fn hold_property(self) -> Result<Self, String> {
+        let Some(leader) = self.record.leadership.leader() else { return Ok(self) };
         let Some(n) = self.index(leader) else { return Err("the leader is no member".into()) };
         let Some(data) = &self.members[n].data else { return Ok(self) };
         let has: BTreeSet<u8> = data.rows().collect();
@@ -494,7 +415,7 @@ impl State {
         match lost.is_empty() {
             true => Ok(self),
             false => Err(format!(
-                "epoch {} is confirmed, and its leader {n} lacks the acknowledged rows {lost:?}",
+                "the leader of epoch {}, member {n}, lacks the acknowledged rows {lost:?}",
                 self.record.epoch
             )),
         }
@@ -524,16 +445,4 @@ fn admits(theirs: &[Entry], mine: &[Entry]) -> bool {
     let Some(timeline) = mine.last().map(|entry| entry.timeline) else { return false };
     let is_current = theirs.last().is_some_and(|entry| entry.timeline == timeline);
     theirs.iter().rposition(|entry| entry.timeline == timeline).is_some_and(|last| is_current || mine.len() <= last + 1)
-}
-
-fn name_of(change: &ClusterChange) -> &'static str {
-    match change {
-        ClusterChange::Choose { .. } => "choose",
-        ClusterChange::NotePromotion { .. } => "note promotion",
-        ClusterChange::Confirm { .. } => "confirm",
-        ClusterChange::SetSyncSet { .. } => "set the sync set",
-        ClusterChange::SettleSyncSet { .. } => "settle the sync set",
-        ClusterChange::Rebuild { .. } => "rebuild",
-        _ => "other",
-    }
 }

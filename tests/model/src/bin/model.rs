@@ -7,13 +7,16 @@ use std::process::ExitCode;
 fn main() -> ExitCode {
     let limit = std::env::args().nth(1).and_then(|text| text.parse().ok()).unwrap_or(20_000_000);
     let sizes = [
-        Bounds { members: 2, needed: 1, epochs: 4, rows: 2, crashes: 2, losses: 1, disks_lie: false },
-        Bounds { members: 3, needed: 1, epochs: 2, rows: 2, crashes: 1, losses: 0, disks_lie: false },
-        Bounds { members: 3, needed: 2, epochs: 2, rows: 1, crashes: 1, losses: 0, disks_lie: false },
-        Bounds { members: 3, needed: 1, epochs: 3, rows: 1, crashes: 0, losses: 0, disks_lie: false },
-        Bounds { members: 3, needed: 1, epochs: 2, rows: 1, crashes: 1, losses: 1, disks_lie: false },
-        Bounds { members: 3, needed: 1, epochs: 3, rows: 1, crashes: 1, losses: 0, disks_lie: false },
-        Bounds { members: 4, needed: 2, epochs: 2, rows: 1, crashes: 0, losses: 0, disks_lie: false },
+        Bounds { rows: 2, crashes: 2, losses: 1, ..Bounds::of(2, 1, 4) },
+        Bounds { rows: 2, crashes: 2, lines_break: true, ..Bounds::of(2, 1, 3) },
+        Bounds { rows: 2, crashes: 1, ..Bounds::of(3, 1, 2) },
+        Bounds { crashes: 1, lines_break: true, ..Bounds::of(3, 1, 2) },
+        Bounds { crashes: 1, ..Bounds::of(3, 2, 2) },
+        Bounds { crashes: 1, lines_break: true, ..Bounds::of(3, 2, 2) },
+        Bounds::of(3, 1, 3),
+        Bounds { crashes: 1, losses: 1, ..Bounds::of(3, 1, 2) },
+        Bounds { crashes: 1, ..Bounds::of(3, 1, 3) },
+        Bounds::of(4, 2, 2),
     ];
     let mut holds = true;
     for bounds in sizes {

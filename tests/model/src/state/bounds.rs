@@ -14,8 +14,26 @@ pub struct Bounds {
     pub crashes: u8,
     /// How many times a member may lose its data.
     pub losses: u8,
-    /// A crash loses the last WAL record although it was reported as flushed. This proves that the check can find a lost commit.
-    pub disks_lie: bool,
+    /// Standbys hear nothing of a leader that the controller does not hear, and every stopped member claims an ended lease. An election
+    /// may then prefer any member as the leader that is needed, rightly or not.
+    pub lines_break: bool,
+    pub flaw: Option<Flaw>,
+}
+
+/// A fault that the protocol cannot survive. It proves that the check can find a lost commit.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Flaw {
+    /// A crash loses the last WAL record although it was reported as flushed.
+    DisksLie,
+    /// The preferred member is chosen once it has promised, wherever its WAL ends.
+    PreferenceIgnoresWal,
+}
+
+impl Bounds {
+    /// One row, and no faults but those of the controller's view.
+    pub const fn of(members: usize, needed: u8, epochs: u64) -> Self {
+        Self { members, needed, epochs, rows: 1, crashes: 0, losses: 0, lines_break: false, flaw: None }
+    }
 }
 
 pub(super) fn node_id(n: usize) -> NodeId {
