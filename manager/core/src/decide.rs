@@ -31,6 +31,7 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     let mut plan = overridden_settings::plan(cluster, observed, policy)
         .unwrap_or_else(|| situation(cluster, observed, policy, memory));
     plan.findings.extend(overridden_settings::findings(cluster, observed));
+    plan.findings.extend(promotion::unconfirmed_epochs(cluster));
     if plan.settled() {
         plan.change = scheduled_switchover::missed(cluster, observed, policy);
     }

@@ -104,7 +104,7 @@ pub struct Memory {
     pub(crate) phase: Option<(u64, Tick)>,
     /// The time since which the election has had enough promises.
     pub(crate) electable: Option<Tick>,
-    /// The start of the member that an election or a restart waits for.
+    /// The start of the member that an election, a promotion or a restart waits for.
     pub(crate) starts: Starts,
     /// The time since which too few standbys can reach the running leader.
     pub(crate) cut: Option<Tick>,

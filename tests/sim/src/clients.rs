@@ -52,6 +52,11 @@ impl World {
         all.filter(|row| !self.given_up.contains(row))
     }
 
+    /// The number of rows that were ever acknowledged.
+    pub(crate) fn acknowledged_count(&self) -> usize {
+        self.clients.iter().map(|client| client.acknowledged.len()).sum()
+    }
+
     fn client_reaches(&self, client: usize, member: usize) -> bool {
         self.clients[client].home.is_none_or(|home| self.reaches(home, member) && self.reaches(member, home))
     }

@@ -10,6 +10,8 @@ use std::time::Duration;
 
 /// The number of recent WAL records that a base backup includes.
 const COPIED_WAL_RECORDS: usize = 20;
+/// How often a long copy or rewind checks whether its time is over. It outlasts breaks of its line meanwhile, as a real one does.
+const LONG_COPY_STEP: Duration = Duration::from_secs(1);
 
 impl World {
     pub(crate) fn init_database(&mut self, n: usize, step: usize, incarnation: Incarnation) -> Part {
@@ -59,7 +61,10 @@ impl World {
         from: MemberId,
         epoch: Epoch,
     ) -> Part {
-        let took = self.copy_time.unwrap_or(self.rng.ms(200, 2000));
+        if work.step == 1 && self.now.since(work.began) < self.copy_time {
+            return Part::Again(LONG_COPY_STEP);
+        }
+        let took = self.rng.ms(200, 2000);
         if work.step == 0 && work.near_source.is_none() && self.source(n, work, incarnation, from, epoch).is_some() {
             work.near_source = self.ask_near_source(n, incarnation, from, epoch);
             if work.near_source.is_some() {
@@ -128,6 +133,9 @@ impl World {
         from: MemberId,
         epoch: Epoch,
     ) -> Part {
+        if work.step == 2 && self.now.since(work.began) < self.copy_time {
+            return Part::Again(LONG_COPY_STEP);
+        }
         let (took, luck) = (self.rng.ms(100, 800), self.rng.below(100));
         let Some(leader) = self.source(n, work, incarnation, from, epoch) else {
             return Part::Failed("the leader cannot be rewound from now".into());

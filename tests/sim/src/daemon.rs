@@ -130,7 +130,7 @@ impl World {
                 .and_then(|run| run.lease)
                 .filter(|end| *end > self.own(n))
                 .map(|_| LeaseSeen { remaining_ms: 1 }),
-            stopped: None,
+            stopped: self.stop_seen(n, cluster),
             refusing: self.refusing(n),
             working,
             settings: self.settings_seen(n, cluster),

@@ -6,8 +6,8 @@ use crate::world::{CLUSTER, Event, PostgresEvent, World, member_id, node_id};
 use pgstead_agent::lease::{leads_under_lease, may_forget_lease, may_refuse, refusals_needed, renews_lease};
 use pgstead_types::Tick;
 use pgstead_types::lease::{LeaseGrant, RefusalRequest};
-use pgstead_types::record::Record;
-use pgstead_types::report::RefusalSeen;
+use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::report::{RefusalSeen, StopSeen};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -207,6 +207,15 @@ impl World {
         self.count("guards that ended a lease");
         self.say(format!("{:<9} its lease is over: the guard ends Postgres", World::member_name(n)));
         self.end_processes(n);
+        self.machines[n].stopped_by_lease = true;
+    }
+
+    /// The stop that a leader's node reports. Only a stop by the lease decides anything, so no other is modelled. Its age is a constant, so
+    /// that it causes no new report.
+    pub(crate) fn stop_seen(&self, n: usize, cluster: &ClusterRecord) -> Option<StopSeen> {
+        let machine = &self.machines[n];
+        let has_stopped = machine.stopped_by_lease && !machine.run.as_ref().is_some_and(|run| run.is_primary());
+        (has_stopped && cluster.leadership.leader() == Some(member_id(n))).then_some(StopSeen { ago_ms: 0, by_lease: true })
     }
 
     /// Kills Postgres on a machine that was frozen past the end of its lease. The guard is assumed to wake first.

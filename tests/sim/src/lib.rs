@@ -37,6 +37,7 @@ pub mod run;
 pub mod scenario;
 pub mod sessions;
 pub mod sleep;
+pub mod slow_members;
 pub mod wal;
 pub mod workers;
 pub mod world;

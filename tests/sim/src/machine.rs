@@ -33,6 +33,10 @@ pub struct Machine {
     pub slow_volume: u32,
     /// How long each start waits before its Postgres runs, as for the boot of a microVM.
     pub boot_time: Duration,
+    /// How much longer each Postgres replays its WAL before it accepts connections.
+    pub recovery_time: Duration,
+    /// The guard has stopped the last Postgres because its lease ended.
+    pub stopped_by_lease: bool,
     /// The volume is full, so no more can be written to it.
     pub full: bool,
     /// The storage pool that holds the node's volumes.
@@ -357,6 +361,8 @@ impl Machine {
             slow: 1,
             slow_volume: 1,
             boot_time: Duration::ZERO,
+            recovery_time: Duration::ZERO,
+            stopped_by_lease: false,
             full: false,
             pool: Pool::new(format!("/n{}", n + 1)),
             orphans: 0,

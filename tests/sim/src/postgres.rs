@@ -114,7 +114,7 @@ impl World {
             senders: BTreeMap::new(),
             waits: VecDeque::new(),
         });
-        let start = self.rng.ms(20, 150);
+        let start = self.rng.ms(20, 150) + self.machines[n].recovery_time;
         self.inner(start, n, PostgresEvent::Consistent);
         self.inner(KEEP_ALIVE, n, PostgresEvent::KeepAlive);
         true
@@ -182,6 +182,7 @@ impl World {
     pub fn end_processes(&mut self, n: usize) {
         self.break_waits(n);
         let Some(run) = self.machines[n].run.take() else { return };
+        self.machines[n].stopped_by_lease = false;
         if let Some(receiver) = &run.receiver
             && let Some(upstream) = self.member_at(receiver.upstream)
         {
@@ -202,6 +203,7 @@ impl World {
 
     /// Cuts the power. Connections are not closed, and only synced WAL survives.
     pub fn lose_power(&mut self, n: usize) {
+        self.machines[n].stopped_by_lease = false;
         self.machines[n].run = None;
         let Some(data) = self.machines[n].disk.data.as_mut() else { return };
         let lost = data.flushed < data.wal.len();

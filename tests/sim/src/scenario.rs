@@ -319,7 +319,7 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             Ok(())
         }
         ["every", "copy", "takes", span] => {
-            world.copy_time = Some(time(span)?);
+            world.copy_time = time(span)?;
             Ok(())
         }
         ["switchover", "to", member] => fault(world, member, Fault::Switchover),

@@ -171,8 +171,8 @@ pub struct World {
     pub gateways: Vec<crate::gateways::Gateway>,
     pub hooks: crate::hooks::Hooks,
     pub policy: Policy,
-    /// How long every copy takes, if a scenario says so.
-    pub copy_time: Option<Duration>,
+    /// How long every copy and every rewind takes at least. A change also applies to those that are running.
+    pub copy_time: Duration,
     /// The pairs of machines (from, to) between which the network is cut.
     pub cut: BTreeSet<(usize, usize)>,
     /// The pairs of machines between which only replication is cut. Their daemons can still communicate.
@@ -275,7 +275,7 @@ impl World {
             row: 0,
             given_up: BTreeSet::new(),
             outside: None,
-            copy_time: None,
+            copy_time: Duration::ZERO,
             asynchronous: spec.is_asynchronous(),
             rolled_back: false,
             lost_hosts: BTreeSet::new(),

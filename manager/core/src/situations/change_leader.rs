@@ -2,7 +2,7 @@
 //! With `on_leader_crash: restart`, or if no commit is possible without it, the election prefers the crashed leader.
 
 use super::new_epoch;
-use crate::assessments::needed_leader::{Need, need_of};
+use crate::assessments::needed_leader::{Need, need_of, was_stopped_by_lease};
 use crate::assessments::{health, lease, promises, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;
@@ -15,7 +15,7 @@ use pgstead_types::{Finding, MemberId, Tick};
 use std::collections::BTreeSet;
 
 /// A crashed leader is preferred at most this often within `lost_window`. After that, another member is elected.
-const RESTARTS_MAX: usize = 2;
+pub(super) const RESTARTS_MAX: usize = 2;
 
 /// The number of lost leaders that the controller remembers, far more than `lost_max` needs.
 const LOST_KEPT: usize = 32;
@@ -37,7 +37,7 @@ pub(crate) fn after_loss(
         .map(|(_, member, at)| (*member, *at))
         .collect();
     let mut findings = vec![finding];
-    let need = if cluster.is_confirmed() { need_of(cluster, observed, policy, leader) } else { Need::Spare };
+    let need = need_of(cluster, observed, policy, leader);
     if let Some(mut plan) = await_return(cluster, observed, policy, memory, (leader, need), reason) {
         plan.findings.append(&mut findings);
         return plan;
@@ -60,8 +60,7 @@ pub(crate) fn after_loss(
     }
     let crashed_before = earlier.iter().filter(|(member, _)| *member == leader).count();
     // A lease that has ended during a break of the line says nothing against the leader.
-    let stop = observed.last(cluster, leader).and_then(|report| report.stopped);
-    let is_blameless = need != Need::Spare && stop.is_some_and(|stop| stop.by_lease);
+    let is_blameless = need != Need::Spare && was_stopped_by_lease(cluster, observed, leader);
     let restart = (cluster.spec.on_leader_crash == OnLeaderCrash::Restart || need != Need::Spare)
         && reason == EpochReason::PostgresEnded
         && (crashed_before < RESTARTS_MAX || is_blameless);
@@ -76,8 +75,9 @@ pub(crate) fn after_loss(
     plan
 }
 
-/// Keeps a leader that is out of reach, if no other could admit clients before its return.
-fn await_return(
+/// Keeps a leader that is out of reach, if no other could admit clients before its return. That holds in every phase of an epoch: a
+/// line that has broken once often breaks again while its leader restarts.
+pub(super) fn await_return(
     cluster: &ClusterRecord,
     observed: &Observed,
     policy: &Policy,
@@ -95,18 +95,29 @@ fn await_return(
     };
     // If too few members could promise, the finding about their promises says more.
     lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
-    let text = format!(
-        "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way. Bring it back, or let a \
-         standby take over and commit alone with `pgstead cluster update {} --durability available`{}",
-        cluster.spec.name,
-        zone_survival::survive_advice(cluster),
-        name = member.name
-    );
-    let plan = Plan::wait(Finding::error("leader_needed", text).on_cluster(cluster.id).on_member(leader));
+    let name = &member.name;
+    let wait = |why: String| {
+        let text = format!(
+            "{why}. Bring it back, or let a standby take over and commit alone with `pgstead cluster update {} --durability \
+             available`{}",
+            cluster.spec.name,
+            zone_survival::survive_advice(cluster),
+        );
+        Plan::wait(Finding::error("leader_needed", text).on_cluster(cluster.id).on_member(leader))
+    };
     let until = since + policy.early_copy_after;
     match need {
-        Need::Irreplaceable => Some(plan),
-        Need::UntilCopied if observed.now < until => Some(plan.until(until)),
+        Need::Irreplaceable => Some(wait(format!(
+            "no failover: a new leader would need {name} as its standby, so writes wait for {name} either way"
+        ))),
+        Need::UntilCopied if observed.now < until => {
+            let why = format!(
+                "no failover yet: a new leader would take no writes until another member has been rebuilt or has started. The \
+                 failover begins when that member is ready, or when {name} has been out of reach for {} s",
+                policy.early_copy_after.as_secs()
+            );
+            Some(wait(why).until(until))
+        }
         Need::UntilCopied | Need::Spare => None,
     }
 }

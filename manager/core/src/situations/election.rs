@@ -2,7 +2,7 @@
 //! members.
 
 use super::new_epoch::{begin, hold};
-use super::{fetch_wal, forced_failover};
+use super::{change_leader, fetch_wal, forced_failover};
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
@@ -106,6 +106,11 @@ pub(crate) fn plan(
     {
         return Plan::wait(lease::awaits_stopped(cluster, leader));
     }
+    if let Some(plan) = await_needed_leader(cluster, observed, policy, memory, reason, preferred) {
+        // The waits for its start and its promise count from its return.
+        memory.electable = None;
+        return plan;
+    }
     let since = *memory.electable.get_or_insert(observed.now);
     let late = far_standbys::late_followers(cluster, observed, policy, chosen);
     let starts = preferred.is_some_and(|member| is_starting(cluster, observed, policy, member));
@@ -147,6 +152,30 @@ pub(crate) fn plan(
         sync_set.members.extend(late.iter().filter(|standby| !rebuild.contains(&standby.member)));
     }
     Plan::change(change)
+}
+
+/// Holds the election while the leader that is to lead again is out of reach, if no other could admit clients before its return. After a
+/// planned stop this is not needed: the standbys have all its WAL, so it can follow any of them.
+fn await_needed_leader(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &Memory,
+    reason: EpochReason,
+    preferred: Option<MemberId>,
+) -> Option<Plan> {
+    let may_diverge =
+        matches!(reason, EpochReason::PostgresEnded | EpochReason::PromotionFailed | EpochReason::SyncSetChange);
+    let last = cluster.configs.last()?.leader.member;
+    let leader = cluster.members.get(&last).filter(|_| may_diverge && preferred == Some(last))?;
+    let need = need_of(cluster, observed, policy, last);
+    match observed.presence(leader.node, policy) {
+        Presence::Fresh => None,
+        Presence::Doubtful { until } => (need != Need::Spare).then(|| Plan::wait(arriving(cluster)).until(until)),
+        Presence::Gone | Presence::Silent { .. } => {
+            change_leader::await_return(cluster, observed, policy, memory, (last, need), EpochReason::NodeSilent)
+        }
+    }
 }
 
 /// The finding for a fork whose candidates all have only their seeds, which are older than the forked state.

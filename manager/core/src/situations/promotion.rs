@@ -3,6 +3,7 @@
 use super::new_epoch::leave_set;
 use super::{change_leader, isolated_leader, new_epoch, sync_set};
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
+use crate::assessments::needed_leader::{Need, is_starting, need_of, was_stopped_by_lease};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::{evacuation, far_standbys, health, lease, streaming, zone_survival};
 use crate::memory::Memory;
@@ -13,6 +14,7 @@ use pgstead_types::record::{
     ClusterChange, ClusterRecord, EpochConfig, EpochReason, HistoryEntry, MemberRecord, SyncSet,
 };
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::spec::Durability;
 use pgstead_types::{Finding, Incarnation, MemberId, Step, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,6 +23,8 @@ use std::time::Duration;
 const ATTEMPTS_MAX: u32 = 3;
 /// The number of failed promotions that the controller remembers. The delay between elections has stopped growing by then.
 const FAILED_KEPT: usize = 8;
+/// This many epochs in a row that ended unconfirmed are an error. One is usual, if the new leader's only standby has diverged.
+const UNCONFIRMED_ERROR: usize = 2;
 
 pub(crate) fn await_promotion(
     cluster: &ClusterRecord,
@@ -32,7 +36,6 @@ pub(crate) fn await_promotion(
     let began = memory.phase_began(cluster, observed.now);
     let Some(config) = cluster.config() else { return Plan::default() };
     let Some(member) = cluster.members.get(&leader) else { return Plan::default() };
-    let deadline = began + policy.promotion_deadline;
     let fresh = observed.fresh(cluster, leader, policy);
     if let Some(primary) = fresh.and_then(|report| report.as_primary())
         && primary.epoch == Some(cluster.epoch)
@@ -57,19 +60,29 @@ pub(crate) fn await_promotion(
     }
     // In a new cluster no other member has data yet, so a slow or unreachable first leader is not replaced.
     let first = cluster.begins();
+    let need = if first { Need::Spare } else { need_of(cluster, observed, policy, leader) };
+    // The time in which a needed leader is out of reach, or starts again after its lease, does not count against its promotion.
+    let starts = is_starting(cluster, observed, policy, leader) && observed.now < began + policy.recovery_patience;
+    let is_awaited = need != Need::Spare && (fresh.is_none() || starts);
+    let deadline = memory.starts.note(is_awaited, observed.now).max(began) + policy.promotion_deadline;
+    let spent = fresh
+        .and_then(|report| report.as_standby()?.position)
+        .is_some_and(|position| position.timeline >= config.timeline);
     let why = match fresh {
         None if first => None,
         None => match observed.presence(member.node, policy) {
             Presence::Doubtful { until } => {
                 return Plan::wait(waiting(cluster, leader, "its node has not been heard for a moment")).until(until);
             }
+            Presence::Gone | Presence::Silent { .. }
+                if let Some(plan) =
+                    change_leader::await_return(cluster, observed, policy, memory, (leader, need), EpochReason::NodeSilent) =>
+            {
+                return plan;
+            }
             _ => Some("its node is gone"),
         },
         Some(report) => {
-            let spent = report
-                .as_standby()
-                .and_then(|standby| standby.position)
-                .is_some_and(|position| position.timeline >= config.timeline);
             let failed = report.working.as_ref().is_some_and(|working| {
                 matches!(working.step, Step::Promote | Step::PreparePromotion) && working.attempt > ATTEMPTS_MAX
             });
@@ -96,7 +109,11 @@ pub(crate) fn await_promotion(
                 let again = Finding::error("promotions_fail", text).on_cluster(cluster.id);
                 return Plan::wait(finding).with(again).until(until);
             }
-            new_epoch::begin(cluster, observed, policy, EpochReason::PromotionFailed, None).with(finding)
+            // A leader that was promoted has a timeline of its own, and could follow another only after a rebuild.
+            let may_retry =
+                memory.failed.len() <= change_leader::RESTARTS_MAX || was_stopped_by_lease(cluster, observed, leader);
+            let preferred = (spent && need != Need::Spare && may_retry).then_some(leader);
+            new_epoch::begin(cluster, observed, policy, EpochReason::PromotionFailed, preferred).with(finding)
         }
     }
 }
@@ -112,6 +129,27 @@ fn another_attempt_from(cluster: &ClusterRecord, observed: &Observed, memory: &m
     let wait = Duration::from_millis(500) * (1u32 << earlier.min(6));
     let until = failed + wait;
     (earlier > 0 && observed.now < until).then_some(until)
+}
+
+/// The finding for a cluster whose epochs keep ending before they admit clients. The record counts them, so a new controller knows too.
+pub(crate) fn unconfirmed_epochs(cluster: &ClusterRecord) -> Option<Finding> {
+    let ended = || cluster.configs.iter().skip(1).filter(|config| config.epoch < cluster.epoch);
+    let count = Some(ended().count()).filter(|count| *count >= UNCONFIRMED_ERROR)?;
+    let leaders = cluster.members.values().filter(|member| ended().any(|config| config.leader.member == member.id));
+    let leaders: Vec<&str> = leaders.map(|member| member.name.as_str()).collect();
+    let name = &cluster.spec.name;
+    let alone = match cluster.spec.durability {
+        Durability::Strict => {
+            format!(". To admit clients without a standby, run `pgstead cluster update {name} --durability available`")
+        }
+        Durability::Available | Durability::Asynchronous => String::new(),
+    };
+    let text = format!(
+        "{count} epochs in a row have ended before they admitted clients, under {}. `pgstead events --cluster {name}` says why each \
+         ended: look for members that crash or start slowly, and for broken lines{alone}",
+        leaders.join(" and ")
+    );
+    Some(Finding::error("epochs_unconfirmed", text).on_cluster(cluster.id))
 }
 
 fn waiting(cluster: &ClusterRecord, leader: MemberId, why: &str) -> Finding {

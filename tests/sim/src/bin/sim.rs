@@ -51,6 +51,8 @@ struct Wanted {
     overrides: bool,
     /// Simulate a cluster that is sealed, follows its successor, and is promoted.
     standby: bool,
+    /// Simulate long starts and copies, with breaks of lines or crashes of the leader.
+    slow: bool,
 }
 
 fn wanted() -> Result<Wanted, String> {
@@ -76,6 +78,7 @@ fn wanted() -> Result<Wanted, String> {
         home: false,
         overrides: false,
         standby: false,
+        slow: false,
     };
     while let Some(argument) = arguments.next() {
         let mut number = || {
@@ -93,6 +96,7 @@ fn wanted() -> Result<Wanted, String> {
             "--home" => wanted.home = true,
             "--overrides" => wanted.overrides = true,
             "--standby" => wanted.standby = true,
+            "--slow" => wanted.slow = true,
             "--lost" => wanted.lost = true,
             "--extras" => wanted.extras = true,
             "--lock-out" => wanted.lock_out = true,
@@ -104,7 +108,7 @@ fn wanted() -> Result<Wanted, String> {
             "--until-failed" => wanted.until_failed = true,
             other => {
                 return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --extras, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home"
+                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --extras, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home, --slow"
                 ));
             }
         }
@@ -126,6 +130,7 @@ fn main() -> ExitCode {
         () if wanted.home => run_home_seed,
         () if wanted.overrides => run_overrides_seed,
         () if wanted.standby => run_standby_seed,
+        () if wanted.slow => pgstead_sim::slow_members::run_slow_seed,
         () if wanted.lost => run_lost_seed,
         () if wanted.extras => pgstead_sim::extras::run_extras_seed,
         () if wanted.lock_out => run_lock_out_seed,
@@ -187,6 +192,7 @@ fn main() -> ExitCode {
         || wanted.workers
         || wanted.home
         || wanted.standby
+        || wanted.slow
         || wanted.overrides);
     let complaints = if shows_all { tally.complaints() } else { Vec::new() };
     summary(&tally);

@@ -16,11 +16,13 @@ mod never_streams_older_epoch;
 mod no_relay_chains;
 mod no_row_lost;
 mod one_leader_per_epoch;
+pub(crate) mod outage_ignores_copy_time;
 mod regions_are_respected;
 mod rpo_zero_is_true;
 pub(crate) mod seal_is_final;
 mod set_covers_senders;
 mod sleep_keeps_every_row;
+pub(crate) mod slow_members_take_no_turns;
 pub(crate) mod worker_excerpt_is_true;
 
 use crate::wal::Wal;

@@ -136,6 +136,26 @@ fn a_surprise_at_any_step_of_a_sleep_loses_no_row() {
     hold("--sleep", pgstead_sim::sleep::run_sleep_seed, 0..2 * pgstead_sim::sleep::CASES);
 }
 
+/// Lines break again and again, or the leader keeps crashing, while starts and copies take long.
+#[test]
+fn no_outage_waits_for_a_copy_and_slow_members_take_no_turns() {
+    hold("--slow", pgstead_sim::slow_members::run_slow_seed, 1..=25);
+}
+
+/// The mutant `start_not_awaited` has the same effect, but needs a second build.
+#[test]
+fn a_controller_that_waits_for_no_start_breaks_both_invariants_of_slow_members() {
+    let mut unbroken = vec!["outage_ignores_copy_time", "slow_members_take_no_turns"];
+    for seed in 1..=60 {
+        let run = pgstead_sim::slow_members::run_slow_seed_with(seed, |policy| policy.recovery_patience = Default::default());
+        unbroken.retain(|invariant| !run.failure.as_ref().is_some_and(|why| why.starts_with(invariant)));
+        if unbroken.is_empty() {
+            return;
+        }
+    }
+    panic!("no seed has broken {unbroken:?}");
+}
+
 /// The number of members changes throughout the run.
 #[test]
 fn clusters_whose_members_change_hold() {

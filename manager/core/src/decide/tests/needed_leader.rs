@@ -66,6 +66,54 @@ fn a_needed_leader_is_preferred_after_any_number_of_leases_but_not_of_crashes() 
 }
 
 #[test]
+fn a_diverged_member_stands_in_only_after_a_minute_and_the_finding_says_so() {
+    let lost = |position| three().promised("c", 1, position).gone("a").disconnected("b");
+    assert_eq!(begins_epoch(&mut lost(at(1, FORK))), Some(None));
+    let diverged = || lost(at(1, FORK + 50));
+    let text = diverged().decide().findings.remove(0).message;
+    assert!(text.contains("a has been out of reach for 60 s") && !text.contains("either way"), "{text}");
+    assert_eq!(begins_epoch(&mut diverged().later(Duration::from_secs(60))), Some(None));
+}
+
+#[test]
+fn the_election_of_a_needed_leader_outlasts_another_break() {
+    let world = two().electing(EpochReason::PostgresEnded, Some("a")).promised("b", 2, at(2, END));
+    let mut world = world.down("a", None);
+    assert_eq!(chosen(&mut world), None);
+    let mut world = world.gone("a").later(Duration::from_secs(7 * 3600));
+    assert_eq!(world.findings(), ["leader_needed"]);
+    let mut world = world.returned("a").later(Duration::ZERO);
+    assert_eq!(chosen(&mut world), None, "the wait for its promise begins again");
+    assert_eq!(chosen(&mut world.promised("a", 2, at(2, END + 50))), Some(incarnation("a", 1)));
+}
+
+#[test]
+fn a_needed_leader_is_kept_before_its_confirmation() {
+    let elected = || two().chosen("a", set(&["b"], 1)).promised("a", 2, at(2, END)).promised("b", 2, at(2, END));
+    let mut world = elected().gone("a");
+    assert_eq!(world.findings(), ["leader_needed"]);
+    let mut world = world.returned("a").later(Duration::from_secs(600));
+    assert_eq!(begins_epoch(&mut world), None, "the break does not count against the promotion");
+    assert_eq!(begins_epoch(&mut world.promised("a", 2, at(3, END + 100))), Some(Some(member("a"))));
+    assert_eq!(elected().noted("a").gone("a").findings(), ["leader_needed", "leader_lost"]);
+}
+
+#[test]
+fn the_second_epoch_that_ends_unconfirmed_is_an_error() {
+    let ended = |epochs: u64| {
+        let mut world = two().chosen("b", set(&["a"], 1)).electing(EpochReason::SyncSetChange, Some("b"));
+        let unconfirmed = world.record.configs[1].clone();
+        world.record.configs.resize(1 + epochs as usize, unconfirmed);
+        world.record.epoch = pgstead_types::Epoch(2 + epochs);
+        world.decide().findings.into_iter().find(|finding| finding.code == "epochs_unconfirmed")
+    };
+    assert_eq!(ended(1), None);
+    let found = ended(2).unwrap();
+    assert_eq!(found.severity, pgstead_types::Severity::Error);
+    assert!(found.message.contains("2 epochs") && found.message.contains("--durability available"), "{found}");
+}
+
+#[test]
 fn a_restart_waits_for_a_standby_that_recovers() {
     let mut world = three().restart(&["a"], Some("b")).report("b", |report| {
         (report.postgres, report.restarts) = (PostgresSeen::Starting, u32::MAX);
