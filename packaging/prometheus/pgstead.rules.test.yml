@@ -57,3 +57,38 @@ tests:
             value: 1
           - labels: '{alertname="PgsteadJournalFailing"}'
             value: 1
+
+  - name: alerts about a node have its name, or else its id
+    interval: 1m
+    input_series:
+      - series: 'pgstead_node_info{instance="a", node="id1", node_name="n1"}'
+        values: "1x10"
+      - series: 'pgstead_node_info{instance="b", node="id1", node_name="n1"}'
+        values: "1x10"
+      - series: 'pgstead_node_silent_seconds{instance="a", node="id1"}'
+        values: "90x10"
+      - series: 'pgstead_node_silent_seconds{instance="a", node="id2"}'
+        values: "90x10"
+      - series: 'pgstead_pool_full{instance="a", node="id1", pool="fast"}'
+        values: "1x10"
+      - series: 'pgstead_pool_full{instance="a", node="id1", pool="slow"}'
+        values: "0x10"
+    alert_rule_test:
+      - alertname: PgsteadNodeSilent
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, node: id1, node_name: n1 }
+            exp_annotations:
+              summary: "The controller has heard nothing from node n1 for over a minute."
+              description: &silent "Its members are replaced after 10 minutes by default. `pgstead node list` shows the nodes."
+          - exp_labels: { severity: warning, node: id2 }
+            exp_annotations:
+              summary: "The controller has heard nothing from node id2 for over a minute."
+              description: *silent
+      - alertname: PgsteadPoolFull
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { severity: warning, node: id1, node_name: n1, pool: fast }
+            exp_annotations:
+              summary: "Pool fast of node n1 takes no new volumes."
+              description: "Add disks or remove snapshots before it is full: then its leaders hand over. `pgstead status` has the reason."

@@ -61,21 +61,28 @@ groups:
           description: "If the leader's disk is lost now, acknowledged commits may be lost with it."
 
       - alert: PgsteadPoolFull
-        expr: max by (node, pool) (pgstead_pool_full) == 1
+        # The last line keeps the alert if the controller is too old to report the names.
+        expr: |
+          (max by (node, pool) (pgstead_pool_full) == 1)
+            * on (node) group_left (node_name) topk by (node) (1, pgstead_node_info)
+          or on (node) (max by (node, pool) (pgstead_pool_full) == 1)
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "Pool {{ $labels.pool }} of node {{ $labels.node }} takes no new volumes."
+          summary: "Pool {{ $labels.pool }} of node {{ or $labels.node_name $labels.node }} takes no new volumes."
           description: "Add disks or remove snapshots before it is full: then its leaders hand over. `pgstead status` has the reason."
 
       - alert: PgsteadNodeSilent
-        expr: max by (node) (pgstead_node_silent_seconds) > 60
+        expr: |
+          (max by (node) (pgstead_node_silent_seconds) > 60)
+            * on (node) group_left (node_name) topk by (node) (1, pgstead_node_info)
+          or on (node) (max by (node) (pgstead_node_silent_seconds) > 60)
         labels:
           severity: warning
         annotations:
-          summary: "The controller has heard nothing from node {{ $labels.node }} for over a minute."
-          description: "Its members are replaced after 10 minutes by default. `pgstead node list --output json` has the ids."
+          summary: "The controller has heard nothing from node {{ or $labels.node_name $labels.node }} for over a minute."
+          description: "Its members are replaced after 10 minutes by default. `pgstead node list` shows the nodes."
 
       - alert: PgsteadStandbyNotStreaming
         expr: max by (cluster, member) (pgstead_member_streaming) == 0

@@ -90,7 +90,7 @@ pub fn parse(name: &str, text: &str) -> Result<Drill, Mistake> {
             rest if rest.starts_with("[line]") => "each line needs double brackets; write [[line]]",
             _ => error.message(),
         };
-        at.map_or(Origin::Default, |at| source.line(at)).refuses(why)
+        at.map_or(Origin::Default, |at| source.line(at)).refuses(pgstead_types::json::for_people(why))
     })?;
     if !(1..=FAULTS_MAX).contains(&file.fault.len()) {
         let why = format!("it has {} faults; expected 1 to {FAULTS_MAX} tables [[fault]]", file.fault.len());

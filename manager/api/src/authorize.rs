@@ -117,9 +117,13 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     let caller = Caller::of(&token);
     let path = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
     let route = format!("{} {path}", parts.method);
-    let forbidden = |why: String| Box::new(Denied::of(&caller, Code::Forbidden, why));
+    // The audit's event begins with the request, so its reason does not repeat the route.
+    let forbidden = |why: String| {
+        let problem = Problem::new(Code::Forbidden, format!("{route} {why}"));
+        Box::new(Denied(problem, Some(caller.refused(format!("it {why}")))))
+    };
     let Some((role, reach)) = permissions::of_route(&parts.method, path) else {
-        return Err(forbidden(format!("{route} has no role, so no token may use it; this is a bug in pgstead")));
+        return Err(forbidden("has no role, so no token may use it; this is a bug in pgstead".to_string()));
     };
     // A name that cannot be decoded becomes the empty name, which no cluster has.
     let names_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
@@ -129,7 +133,7 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
         names_cluster.then(|| Target { cluster: cluster.unwrap_or_default(), reach, may_be_new, may_be_removed });
     if caller.role < role {
         let why = format!(
-            "{route} needs the role {role}, and token {} has the role {}; use another token",
+            "needs the role {role}, and token {} has the role {}; use another token",
             caller.name, caller.role
         );
         // A cluster outside the scope gets the same answer with every role.
@@ -139,13 +143,13 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     if reach == Reach::Deployment && !caller.sees_all() {
         let own = if caller.scope.project().is_some() { "project" } else { "cluster" };
         return Err(forbidden(format!(
-            "{route} needs a token for the whole deployment, and token {} is for one {own}; use another token",
+            "needs a token for the whole deployment, and token {} is for one {own}; use another token",
             caller.name
         )));
     }
     if reach == Reach::Project && !caller.sees_all() && caller.scope.project().is_none() {
         return Err(forbidden(format!(
-            "{route} needs a token for a project or the whole deployment, and token {} is for one cluster; use another token",
+            "needs a token for a project or the whole deployment, and token {} is for one cluster; use another token",
             caller.name
         )));
     }

@@ -94,7 +94,7 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     while let Some(deeper) = cause.source() {
         cause = deeper;
     }
-    pgstead_types::text::shortened(&cause.to_string())
+    pgstead_types::text::shortened(&pgstead_types::json::for_people(&cause.to_string()))
 }
 
 /// The parameters after the question mark.

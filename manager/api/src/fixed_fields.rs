@@ -8,6 +8,14 @@ use pgstead_types::json;
 use pgstead_types::spec::ClusterSpec;
 use serde_json::{Map, Value};
 
+/// A sentence to append to the refusal of a fixed field, if a command of its own changes that field.
+pub fn how_to_change(field: &str, cluster: &str) -> String {
+    match field {
+        "postgres" => format!(". `pgstead cluster upgrade {cluster} --to VERSION` changes the major version"),
+        _ => String::new(),
+    }
+}
+
 /// Reads the body of a request that changes the spec `held`.
 pub(crate) fn read_change(mut body: Map<String, Value>, held: &ClusterSpec) -> Result<SpecChange, Problem> {
     for name in &INPUTS.fixed_fields {
@@ -16,7 +24,9 @@ pub(crate) fn read_change(mut body: Map<String, Value>, held: &ClusterSpec) -> R
         let mut asked = json::to_value(held).expect("a spec is plain JSON");
         asked[name] = value;
         if !json::from_value::<ClusterSpec>(&asked).is_ok_and(|asked| asked == *held) {
-            let why = format!("{name} of a cluster cannot be changed; expected its present value, or no such field");
+            let advice = how_to_change(name, &held.name);
+            let why =
+                format!("{name} of a cluster cannot be changed; expected its present value, or no such field{advice}");
             return Err(Problem::new(Code::Invalid, why));
         }
     }

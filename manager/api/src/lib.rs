@@ -74,6 +74,7 @@ pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };
 pub use extract::{parse_duration, parse_since};
+pub use fixed_fields::how_to_change;
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;
@@ -91,6 +92,7 @@ pub use routes::settings::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::tokens::NewToken;
 pub use routes::top::TopParams;
+pub use routes::undo::UndoCheckView;
 pub use routes::upgrades::UpgradeBody;
 pub use spec_change::SpecChange;
 pub use spec_limits::check_spec_size;

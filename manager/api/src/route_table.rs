@@ -34,6 +34,7 @@ pub(crate) fn controller_routes() -> Vec<Route> {
         routes::rollback::routes(),
         routes::sleep::routes(),
         routes::upgrades::routes(),
+        routes::undo::routes(),
         routes::objects::routes(),
         routes::placement::routes(),
         routes::top::routes(),

@@ -2,7 +2,7 @@
 
 use crate::plain::one_line;
 use crate::render;
-use pgstead_api::{DifferenceView, PlanAction, PlanView};
+use pgstead_api::{DifferenceView, HIDDEN, PlanAction, PlanView};
 use pgstead_types::ClusterId;
 use pgstead_types::projects::Quotas;
 use pgstead_types::record::KEEP_DEFAULT;
@@ -66,6 +66,11 @@ impl Plan {
             .all(|one| one.refused.is_empty() && one.waiting.is_empty() && one.operation.is_none())
     }
 
+    /// Whether the file has values of secret settings that the token may not compare.
+    pub fn is_incomplete(&self) -> bool {
+        self.clusters.iter().any(|one| !one.not_compared.is_empty())
+    }
+
     /// The projects and clusters whose changes need `--allow-loss`.
     pub fn losing(&self) -> Vec<String> {
         let projects = self.projects.iter().filter(|one| !one.losses.is_empty());
@@ -118,6 +123,15 @@ impl Plan {
             let parts = plan.refused.iter().chain(&plan.waiting).chain(&running);
             lines.extend(parts.map(|part| format!("? cluster {}: {}", plan.name, one_line(part))));
         }
+        for plan in &self.clusters {
+            lines.extend(plan.not_compared.iter().map(|name| {
+                format!(
+                    "? cluster {}: settings.{} is not compared; use an owner's token, or write \"{HIDDEN}\" as its value",
+                    plan.name,
+                    one_line(name)
+                )
+            }));
+        }
         let [create, update, keep] =
             [PlanAction::Create, PlanAction::Update, PlanAction::None].map(|action| self.clusters_to(action).count());
         lines.push(match self.changed {
@@ -128,13 +142,14 @@ impl Plan {
             false if !self.is_in_effect() => {
                 "nothing to change, but the parts marked with ? are not in effect".to_string()
             }
+            false if self.is_incomplete() => "no difference found, but the parts marked with ? are unknown".to_string(),
             false => "nothing to change: the deployment matches the file".to_string(),
         });
         lines.join("\n")
     }
 }
 
-fn difference(one: &DifferenceView, action: PlanAction) -> String {
+pub fn difference(one: &DifferenceView, action: PlanAction) -> String {
     // A role or a database has no default.
     let is_object = one.name.starts_with("roles.") || one.name.starts_with("databases.");
     let said = |value: &Option<String>, is_derived: bool| match value {

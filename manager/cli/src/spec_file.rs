@@ -39,10 +39,9 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
     for fixed in ["database", "owner", "on_leader_crash", "postgres", "locale", "encoding"] {
         let is_kept = |said: &Value| present.get(fixed).map_or(*said == "failover", |held| held == said);
         if said.remove(fixed).is_some_and(|said| !is_kept(&said)) {
-            return Err(unusable(
-                path,
-                &format!("{fixed} of a cluster cannot be changed after it was made; remove this field"),
-            ));
+            let advice = pgstead_api::how_to_change(fixed, &held.name);
+            let why = format!("{fixed} of a cluster cannot be changed by its spec; remove this field{advice}");
+            return Err(unusable(path, &why));
         }
     }
     if let Some(settings) = said.get_mut("settings").and_then(Value::as_object_mut) {
@@ -59,7 +58,7 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
 pub(crate) fn read_keys<T: DeserializeOwned>(keys: &Value) -> Result<T, String> {
     // The API decodes its bodies in the same way, so both share the machine code.
     serde_path_to_error::deserialize(&mut serde_json::Deserializer::from_slice(&json::bytes_of(keys)))
-        .map_err(|error| json::without_position(&error.to_string()).to_string())
+        .map_err(|error| json::for_people(json::without_position(&error.to_string())))
 }
 
 fn unusable(path: &Path, why: &str) -> Failure {
@@ -237,6 +236,7 @@ mod tests {
         assert_eq!(changed.apply_to(held.clone()).settings, [("JIT".to_string(), "on".to_string())].into());
         assert!(change("members = 5").unwrap().settings.is_empty());
         assert!(change("owner = \"other\"").unwrap_err().contains("owner of a cluster cannot be changed"));
+        assert!(change("postgres = 17").unwrap_err().contains("pgstead cluster upgrade app"));
     }
 
     #[test]
@@ -295,7 +295,7 @@ mod tests {
             ("volume_size = 200", "volume_size: ", "such as \"200GB\""),
             ("volume_size = \"200 apples\"", "volume_size: ", "such as 200GB"),
             ("replace_after = 10", "replace_after: ", "such as \"10m\""),
-            ("members = \"five\"", "members: ", "expected u8"),
+            ("members = \"five\"", "members: the value is the text \"five\"", "expected a whole number without quotes"),
             ("[io_limits]\nread_rate = 5", "io_limits.read_rate: ", "such as \"200MB\""),
             ("[settings]\nwork_mem = []\nx = [[1]]", "settings.x ", "expected text"),
         ] {

@@ -15,6 +15,7 @@ use pgstead_types::{Epoch, Finding, OperationId, Secret, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
+mod access;
 mod addresses;
 mod advice;
 mod apply;
@@ -33,6 +34,7 @@ mod runtimes;
 mod sessions;
 mod shared_port;
 mod top;
+mod undo;
 mod updates;
 mod webhooks;
 
@@ -89,14 +91,19 @@ async fn deployment() -> Deployment {
 }
 
 impl Deployment {
-    fn client(&self) -> Client {
+    fn profile(&self, token: &str) -> Profile {
         let servers = vec![self.server.clone()];
-        let profile = Profile { servers, named: Vec::new(), ca_pem: self.ca.pem.clone(), token: Secret::new(TOKEN) };
-        Client::new(&profile).unwrap()
+        Profile { servers, named: Vec::new(), ca_pem: self.ca.pem.clone(), token: Secret::new(token) }
+    }
+    fn client(&self) -> Client {
+        Client::new(&self.profile(TOKEN)).unwrap()
     }
     async fn type_in(&self, line: &str, answer: Option<&str>) -> Said {
+        self.type_as(TOKEN, line, answer).await
+    }
+    async fn type_as(&self, token: &str, line: &str, answer: Option<&str>) -> Said {
         let parsed = Line::try_parse_from(std::iter::once("pgstead").chain(line.split_whitespace())).unwrap();
-        let client = self.client();
+        let client = Client::new(&self.profile(token)).unwrap();
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut input = answer.unwrap_or("").as_bytes();
         let mut screen = Screen {

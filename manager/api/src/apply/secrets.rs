@@ -29,6 +29,30 @@ pub(crate) fn hidden(mut spec: ClusterSpec) -> ClusterSpec {
     spec
 }
 
+/// Replaces by [`HIDDEN`] each value of `asked` that could equal a secret of `held`, and returns the names of those settings. A plan then
+/// gives the same answer to a right and to a wrong guess.
+pub(crate) fn drop_guesses(asked: &mut ClusterSpec, held: &ClusterSpec) -> Vec<String> {
+    let mut names = Vec::new();
+    for (name, value) in &mut asked.settings {
+        let is_held = secret_names(held).any(|own| own.eq_ignore_ascii_case(name));
+        if is_held && value != HIDDEN && is_secret(name, value) {
+            *value = HIDDEN.to_string();
+            names.push(name.clone());
+        }
+    }
+    names
+}
+
+/// The secret setting that a message of Postgres names. Such a message may quote the value.
+pub(crate) fn named_in<'a>(message: &str, spec: &'a ClusterSpec) -> Option<&'a String> {
+    let message = message.to_ascii_lowercase();
+    secret_names(spec).find(|name| message.contains(&name.to_ascii_lowercase()))
+}
+
+fn secret_names(spec: &ClusterSpec) -> impl Iterator<Item = &String> {
+    spec.settings.iter().filter(|(name, value)| is_secret(name, value)).map(|(name, _)| name)
+}
+
 /// A recorded event names settings with their values, as in `app.key = new (was old)`. Values are cut short and can hold any text, so
 /// a message with a secret keeps only the names.
 pub(crate) fn hidden_in_event(message: &str) -> String {

@@ -1,8 +1,10 @@
 //! Works out the spec that a request to replace a spec means, and names the spec that a plan was made for.
 
-use super::secrets::HIDDEN;
+use super::secrets::{HIDDEN, hidden};
+use crate::fixed_fields::how_to_change;
 use crate::problem::{Code, Problem};
 use pgstead_types::access::retries::request_sha256;
+use pgstead_types::access::tokens::Role;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::spec::{ClusterSpec, Runtime};
 use serde_json::json;
@@ -14,11 +16,11 @@ const NO_SPEC: &str = "none";
 const FIXED: [&str; 5] = ["database", "owner", "locale", "encoding", "on_leader_crash"];
 
 /// The revision cannot guard a plan, because the controller's own steps change it. The id tells a cluster from a later one of its name.
-pub(crate) fn spec_sha256(held: Option<&ClusterRecord>) -> String {
-    held.map_or_else(
-        || NO_SPEC.to_string(),
-        |held| request_sha256(&[json!([held.id, held.spec]).to_string().as_bytes()]),
-    )
+pub(crate) fn spec_sha256(held: Option<&ClusterRecord>, role: Role) -> String {
+    let Some(held) = held else { return NO_SPEC.to_string() };
+    // A caller who knows the rest of the spec could test guesses of a secret against the hash.
+    let spec = if role < Role::Owner { hidden(held.spec.clone()) } else { held.spec.clone() };
+    request_sha256(&[json!([held.id, spec]).to_string().as_bytes()])
 }
 
 /// Completes `asked` with the values that pgstead has chosen and with hidden secrets. Refuses a change of a fixed key.
@@ -53,7 +55,8 @@ pub(crate) fn wanted(mut asked: ClusterSpec, held: Option<&ClusterRecord>) -> Re
         asked.postgres.filter(|major| *major != held.postgres_major).map(|_| ("postgres", json!(held.postgres_major)));
     if let Some((key, present)) = fixed.or(major) {
         let expected = if present.is_null() { format!("no key {key}") } else { format!("{key} = {present}") };
-        let why = format!("{key} of cluster {} cannot be changed after it was made; expected {expected}", asked.name);
+        let (name, advice) = (&asked.name, how_to_change(key, &asked.name));
+        let why = format!("{key} of cluster {name} cannot be changed by its spec; expected {expected}{advice}");
         return Err(Problem::new(Code::Conflict, why));
     }
     Ok(ClusterSpec { postgres: held.spec.postgres, memory_default: held.spec.memory_default, ..asked })

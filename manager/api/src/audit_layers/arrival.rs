@@ -1,6 +1,6 @@
 //! Finds the client's address before a request runs, and reports a refused token afterwards.
 
-use super::subject::{cluster_in, printable};
+use super::subject::{cluster_in, printable, with_names};
 use crate::app::App;
 use crate::audit::sender::Arrival;
 use crate::caller::RefusedToken;
@@ -27,12 +27,13 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
     match answer.extensions_mut().remove::<RefusedToken>() {
         Some(RefusedToken { token, name, why }) if record.knows_access() => {
             let line = printable(&format!("{method} {}", masked_path(uri.path())));
+            let cluster = cluster_in(uri.path(), &record);
             let event = DeferredEvent {
                 exposes: None,
                 at: WallTime::now(),
                 kind: REQUEST_REFUSED.into(),
-                message: format!("{line} was refused: {}", printable(&why)),
-                cluster: cluster_in(uri.path(), &record),
+                message: with_names(&format!("{line} was refused: {}", printable(&why)), cluster, &record),
+                cluster,
                 by: arrival.by(&name, Some(token)),
             };
             app.audit().defer_event(event).await;

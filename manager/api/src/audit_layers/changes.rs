@@ -120,7 +120,9 @@ impl Run {
         };
         self.context.state().progress = Progress::Done { answer: kept };
         if has_proposed && !has_event {
-            self.note_result(ACTION_DONE, format!("{text}: done"), subject::cluster_in(&path, &record)).await;
+            let cluster = subject::cluster_in(&path, &record);
+            let text = subject::with_names(&text, cluster, &record);
+            self.note_result(ACTION_DONE, format!("{text}: done"), cluster).await;
         } else if !is_kept && let Err(why) = self.record(AuditChange::KeepAnswer).await {
             tracing::info!(%why, "the answer is not recorded for a repetition of the request");
         }
@@ -132,6 +134,7 @@ impl Run {
         if let Some(refusal) = cluster.and_then(|cluster| self.refuse_foreign_snapshot(&parts, cluster)) {
             return refusal;
         }
+        let text = subject::with_names(&text, cluster, &self.app.record());
         let text = job.map_or_else(|| text.clone(), |id| format!("{text}, id {id}"));
         let intent = format!("{text}: requested");
         self.context.state().progress = Progress::Begun;

@@ -6,8 +6,9 @@ use crate::masking::masked;
 use crate::percent::decoded;
 use http::Uri;
 use pgstead_types::record::Record;
-use pgstead_types::{ClusterId, SnapshotId};
+use pgstead_types::{AccessTokenId, ClusterId, MemberId, NodeId, SnapshotId, WebhookId};
 use serde_json::Value;
+use uuid::Uuid;
 
 /// Text from a request is cut at this length.
 const CHARS_MAX: usize = 400;
@@ -28,6 +29,33 @@ const QUOTED: [&str; 10] = [
 /// Makes text from a request fit for an event: no token, no control character, and a bounded length.
 pub(super) fn printable(text: &str) -> String {
     masked(text).chars().map(|letter| if letter.is_control() { '?' } else { letter }).take(CHARS_MAX).collect()
+}
+
+/// Replaces the ids in a text by names: those of the event's cluster and its members, and of nodes, tokens and webhooks. The console
+/// and the commands send ids. An event of a cluster must not name another cluster or a token, because its readers may not see them.
+pub(super) fn with_names(text: &str, cluster: Option<ClusterId>, record: &Record) -> String {
+    let held = cluster.and_then(|id| record.clusters.get(&id));
+    let name_of = |word: &str| {
+        let id = Uuid::try_parse(word).ok()?;
+        let of_cluster = match held {
+            Some(held) if held.id == ClusterId::from_uuid(id) => Some(&held.spec.name),
+            Some(held) => held.members.get(&MemberId::from_uuid(id)).map(|member| &member.name),
+            None if cluster.is_some() => None,
+            None => {
+                let token = record.tokens.by_id.get(&AccessTokenId::from_uuid(id)).map(|token| &token.name);
+                token.or(record.webhooks.get(&WebhookId::from_uuid(id)).map(|webhook| &webhook.name))
+            }
+        };
+        of_cluster.or(record.nodes.get(&NodeId::from_uuid(id)).map(|node| &node.name))
+    };
+    let ends_word = |letter: char| !letter.is_ascii_alphanumeric() && letter != '-';
+    let mut named = String::new();
+    for piece in text.split_inclusive(ends_word) {
+        let (word, end) = piece.split_at(piece.find(ends_word).unwrap_or(piece.len()));
+        named.push_str(name_of(word).map_or(word, String::as_str));
+        named.push_str(end);
+    }
+    named
 }
 
 /// The cluster that a path names, if the record has it.

@@ -114,6 +114,9 @@ impl Client {
     pub async fn roll_back(&self, cluster: &str, body: &RollBackBody) -> Result<AcceptedView, ClientError> {
         self.post(&format!("/v1/clusters/{}/rollback", encode(cluster)), body, None).await
     }
+    pub async fn check_rollback_undo(&self, cluster: &str) -> Result<crate::routes::undo::UndoCheckView, ClientError> {
+        self.get(&format!("/v1/clusters/{}/rollback/undo/check", encode(cluster))).await
+    }
     /// Cancels a rollback that has not completed.
     pub async fn cancel_rollback(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/rollback", encode(cluster));

@@ -3,6 +3,7 @@
 use super::answer::parse;
 use super::{Ask, Client, ClientError};
 use crate::percent::encode;
+use crate::routes::undo::UndoCheckView;
 use crate::routes::upgrades::UpgradeBody;
 use crate::view::{AcceptedView, UpgradeView};
 
@@ -13,6 +14,10 @@ fn path(cluster: &str) -> String {
 impl Client {
     pub async fn upgrade(&self, cluster: &str, body: &UpgradeBody) -> Result<AcceptedView, ClientError> {
         self.post(&path(cluster), body, None).await
+    }
+
+    pub async fn check_upgrade_undo(&self, cluster: &str) -> Result<UndoCheckView, ClientError> {
+        self.get(&format!("{}/undo/check", path(cluster))).await
     }
 
     pub async fn last_upgrade(&self, cluster: &str) -> Result<UpgradeView, ClientError> {

@@ -12,7 +12,7 @@ const KIND_BYTES_MAX: usize = 64;
 /// A reader's scope, and the conditions that it has named. An event must meet all of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFilter {
-    /// Only the scope of the whole deployment has the events that belong to no cluster.
+    /// The scope of the whole deployment has all events that belong to no cluster. A project has those about its tokens and quotas.
     pub scope: Scope,
     /// A cluster's name or id. A name also matches the clusters that had it before a rollback or a deletion.
     pub cluster: Option<String>,
@@ -37,7 +37,8 @@ impl EventFilter {
         // first events.
         let scopes = || record.tokens.by_id.values().map(|token| &token.scope);
         let current = self.scope.project().and_then(|name| scopes().find(|scope| scope.project() == Some(name)));
-        Matcher { filter: self, scope: current.unwrap_or(&self.scope).clone(), cluster_id, by_id }
+        let project_since = self.scope.project().and_then(|name| record.tokens.projects.get(name)?.first_event);
+        Matcher { filter: self, scope: current.unwrap_or(&self.scope).clone(), cluster_id, by_id, project_since }
     }
 }
 
@@ -47,12 +48,19 @@ pub(crate) struct Matcher<'a> {
     /// The id that the reader gave, or the id of the cluster that has the name now.
     cluster_id: Option<ClusterId>,
     by_id: Option<AccessTokenId>,
+    /// The first event of the scope's project. An earlier project may have had the same name.
+    project_since: Option<u64>,
 }
 
 impl Matcher<'_> {
     fn sees(&self, cluster: Option<ClusterId>) -> bool {
         let scope = &self.scope;
         cluster.map_or_else(|| *scope == Scope::Deployment, |cluster| scope.contains(cluster))
+    }
+
+    fn is_of_own_project(&self, event: &EventRecord) -> bool {
+        let project = event.data.as_ref().and_then(|data| data.project.as_deref());
+        project.is_some() && project == self.scope.project() && Some(event.sequence) >= self.project_since
     }
 
     fn is_of_cluster(&self, event: &EventRecord) -> bool {
@@ -64,7 +72,7 @@ impl Matcher<'_> {
         let EventFilter { by: asked, kinds, .. } = self.filter;
         let is_sender =
             |by: &Requester| Some(&by.name) == asked.as_ref() || by.token.is_some() && by.token == self.by_id;
-        self.is_of_cluster(event)
+        (self.is_of_cluster(event) || self.filter.cluster.is_none() && self.is_of_own_project(event))
             && (kinds.is_empty() || kinds.contains(&event.kind))
             && (asked.is_none() || event.by.as_ref().is_some_and(is_sender))
     }

@@ -97,7 +97,7 @@ async fn create(
 
 /// Gives an access token a new secret and expiry. The old secret stops working at once, and the token's descendants stay.
 ///
-/// A token that rotates another token becomes its parent.
+/// Every token can rotate itself, without a later expiry. Rotating another token needs the role owner, and makes the caller its parent.
 #[route(post, path = "/v1/access-tokens/{token}/rotate", tag = "access", operation_id = "rotateAccessToken",
     params(("token" = String, Path, description = "Name or id")), request_body = Option<RotateAccessToken>, responses(
     (status = 200, body = IssuedTokenView),
@@ -112,6 +112,13 @@ async fn rotate(
 ) -> Result<Json<IssuedTokenView>, Problem> {
     let (record, now) = (app.record(), WallTime::now());
     let tokens = record.access_tokens();
+    if caller.role < Role::Owner && tokens.find(&asked).is_none_or(|token| token.id != caller.token) {
+        let why = format!(
+            "token {0} has the role {1}, and can rotate only itself; run `pgstead access rotate {0}`, or use an owner's token",
+            caller.name, caller.role
+        );
+        return Err(Problem::new(Code::Forbidden, why));
+    }
     let (maker, token) = (own_token(&tokens, &caller)?, find_token(&tokens, &caller, &asked)?);
     let lifetime = token.expires_at.map(|end| Duration::from_millis(end.0.abs_diff(token.created_at.0)));
     let expires_at = expiry(body.ttl.as_deref(), lifetime, maker, now)?;

@@ -21,6 +21,7 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use pgstead_types::access::privileged;
+use pgstead_types::access::tokens::Role;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use pgstead_types::settings::RestartWhen;
@@ -42,8 +43,8 @@ pub(crate) fn routes() -> Vec<Route> {
 pub struct ExportedView {
     #[schema(value_type = String, format = "uuid")]
     pub id: ClusterId,
-    /// The keys of a `ClusterSpec`. It names the major version, and has `<secret>` for each setting that looks like a secret.
-    #[schema(value_type = Object)]
+    /// It names the major version, and has `<secret>` for each setting that looks like a secret.
+    #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// The cluster was restored from a backup, which no file can ask for.
     #[serde(default)]
@@ -75,6 +76,9 @@ pub struct PlanView {
     /// The parts of the present spec that wait for a restart, or for the leader's next check of the roles.
     #[serde(default)]
     pub waiting: Vec<String>,
+    /// The secret settings whose values in the request were not compared, because the caller's role is below `owner`.
+    #[serde(default)]
+    pub not_compared: Vec<String>,
     /// Why the project would refuse the spec now: it does not exist, or has no room. Another change may make room first.
     pub project_refusal: Option<String>,
     /// An earlier creation or change of the cluster that has not finished.
@@ -151,6 +155,7 @@ async fn list_specs(
 struct Checked {
     held: Option<ClusterRecord>,
     spec: ClusterSpec,
+    not_compared: Vec<String>,
 }
 
 impl Checked {
@@ -165,6 +170,8 @@ impl Checked {
             return Err(invalid("the spec and the path name different clusters; expected the same name".into()));
         }
         caller.fill_project(&mut asked)?;
+        let hides = held.filter(|_| caller.role < Role::Owner);
+        let not_compared = hides.map(|held| secrets::drop_guesses(&mut asked, &held.spec)).unwrap_or_default();
         match held {
             Some(held) => {
                 held.check_active().map_err(Rejected::from)?;
@@ -183,7 +190,7 @@ impl Checked {
             }
             caller.check_admin_for(privileged::in_spec(before, &spec))?;
         }
-        Ok(Self { held: held.cloned(), spec })
+        Ok(Self { held: held.cloned(), spec, not_compared })
     }
 
     /// A role or a database that the spec names for the first time may exist already, so Postgres is asked.
@@ -216,6 +223,8 @@ impl Checked {
 }
 
 /// Shows what `putCluster` would do, or why it would be refused, and changes nothing.
+///
+/// Below the role owner, the plan takes each secret setting to keep its present value.
 #[route(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
     params(("cluster" = String, Path, description = "The name in the spec, or the id"), ConsentParams), request_body = crate::schema::SpecSchema, responses(
     (status = 200, body = PlanView),
@@ -233,7 +242,8 @@ async fn plan_cluster(
     let checked = Checked::new(&record, &caller, &name, asked)?;
     let (held, spec) = (checked.held.as_ref(), &checked.spec);
     let (name, operation) = (spec.name.clone(), checked.pending());
-    let mut plan = PlanView { name, spec_sha256: spec_sha256(held), operation, ..PlanView::default() };
+    let (spec_sha256, not_compared) = (spec_sha256(held, caller.role), checked.not_compared.clone());
+    let mut plan = PlanView { name, spec_sha256, not_compared, operation, ..PlanView::default() };
     if held.is_some_and(|held| held.spec == *spec) {
         let observed = app.observed().await.unwrap_or_default();
         let cluster = held.map(|held| held.id);
@@ -255,7 +265,8 @@ async fn plan_cluster(
         }
         return Ok(Json(plan));
     }
-    let at_start = app.check_plan(held.map(|held| held.id), spec, consent.into()).await?;
+    let at_start = app.check_plan(held.map(|held| held.id), spec, consent.into()).await;
+    let at_start = at_start.map_err(|rejected| without_secret(rejected.into(), held, &caller))?;
     match held {
         Some(held) => {
             (plan.action, plan.differences) = (PlanAction::Update, shown_differences(&held.spec, spec, &at_start)?);
@@ -273,8 +284,16 @@ async fn plan_cluster(
     Ok(Json(plan))
 }
 
+/// Postgres quotes a value that it refuses, also one that the request has only kept.
+fn without_secret(problem: Problem, held: Option<&ClusterRecord>, caller: &Caller) -> Problem {
+    let held = held.filter(|_| caller.role < Role::Owner);
+    let Some(name) = held.and_then(|held| secrets::named_in(&problem.detail, &held.spec)) else { return problem };
+    let why = format!("the change is refused because of the secret setting {name}; plan with an owner's token to see why");
+    Problem::new(problem.code, why)
+}
+
 /// The differences with one entry for each role and database.
-fn shown_differences(
+pub(super) fn shown_differences(
     before: &ClusterSpec,
     after: &ClusterSpec,
     at_start: &BTreeSet<String>,
@@ -328,7 +347,7 @@ async fn put_cluster(
             let unchanged = UnchangedView { changed: false, cluster: held.id, operation: checked.pending() };
             return Ok(Json(unchanged).into_response());
         }
-        if params.spec_sha256.as_ref().is_some_and(|planned| *planned != spec_sha256(held)) {
+        if params.spec_sha256.as_ref().is_some_and(|planned| *planned != spec_sha256(held, caller.role)) {
             let why =
                 format!("cluster {} has changed since the plan was made; nothing was done. Plan again", spec.name);
             return Err(Problem::new(Code::RevisionChanged, why));

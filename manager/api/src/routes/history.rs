@@ -2,6 +2,7 @@
 //! controller.
 
 use super::history_search::Search;
+use super::noted_reads::{Read, note_read};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Params, find_cluster, parse_duration, parse_since};
@@ -18,6 +19,7 @@ use crate::view::{
 };
 use axum::Json;
 use axum::extract::State;
+use http::request::Parts;
 use pgstead_types::{ClusterId, WallTime};
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -218,11 +220,13 @@ async fn logs(
     caller: Caller,
     Asked(asked): Asked,
     Params(params): Params<LogParams>,
+    parts: Parts,
 ) -> Result<Json<ServerLogView>, Problem> {
     let part = params.part(WallTime::now())?;
     let mut search = Search::begin(&app, &caller, &asked).await?;
     let member = search.member_or_last_leader(params.member.as_deref())?;
     let found = search.read(&member, &Question::Log { member: member.id, part }, |answer| answer.log).await?;
+    note_read(&app, &parts, search.cluster.id, Read::Log).await;
     let view = |line: LogLine| ServerLogLineView {
         at: line.at.map(|at| at.to_string()),
         severity: line.severity,
@@ -261,10 +265,12 @@ async fn oldest_sessions(
     caller: Caller,
     Asked(asked): Asked,
     Params(params): Params<OldestSessionsParams>,
+    parts: Parts,
 ) -> Result<Json<OldestSessionsView>, Problem> {
     let mut search = Search::begin(&app, &caller, &asked).await?;
     let member = search.member_or_last_leader(params.member.as_deref())?;
     let found = search.read(&member, &Question::Sessions { member: member.id }, |answer| answer.sessions).await?;
+    note_read(&app, &parts, search.cluster.id, Read::RunningQueries).await;
     Ok(Json(OldestSessionsView {
         member,
         node: found.node_name,

@@ -2,6 +2,7 @@
 //! A spec can also declare them.
 
 use super::listed_roles::listed_roles;
+use super::noted_grants::Before;
 use super::role_limits::{LimitsChange, nullable};
 use crate::app::App;
 use crate::audit::context::will_answer;
@@ -55,7 +56,14 @@ fn unexpected() -> Problem {
 }
 
 async fn change(app: &App, cluster: &str, asked: ObjectsAsked) -> Result<Json<ChangedView>, Problem> {
-    match app.objects(cluster_of(app, cluster)?.id, asked).await? {
+    let cluster = cluster_of(app, cluster)?.id;
+    let before = Before::read(app, cluster, &asked).await;
+    let answer = app.objects(cluster, asked).await;
+    // A command that fails may have granted a part.
+    if let Some(before) = before.filter(|_| !matches!(answer, Ok(ObjectsAnswer::Done { changed: false }))) {
+        before.note_changes(app).await;
+    }
+    match answer? {
         ObjectsAnswer::Done { changed } => Ok(Json(ChangedView { changed, altered: false, warnings: Vec::new() })),
         ObjectsAnswer::Altered => Ok(Json(ChangedView { changed: true, altered: true, warnings: Vec::new() })),
         _ => Err(unexpected()),

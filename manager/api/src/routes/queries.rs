@@ -1,5 +1,6 @@
 //! `/v1/clusters/{cluster}/queries` and `statements`: the running queries of a member, cancelling one, and the top statements.
 
+use super::noted_reads::{Read, note_read};
 use crate::app::App;
 use crate::extract::{Asked, AskedBoth, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
@@ -8,6 +9,7 @@ use crate::schema::IntoParams;
 use crate::view::{CancelCheckView, ChangedView, MemberRef, QueriesView, StatementsView, explain_obstacle};
 use axum::Json;
 use axum::extract::State;
+use http::request::Parts;
 use pgstead_types::queries::{CancelAsked, CancelOutcome, StatementsSeen};
 use pgstead_types::record::MemberRecord;
 use pgstead_types::spec::ClusterSpec;
@@ -60,6 +62,19 @@ fn member_of(app: &App, cluster: &str, member: Option<&str>) -> Result<(MemberRe
     Ok((member.clone(), cluster.spec.clone()))
 }
 
+/// The member that a request names, for a read of its queries. The audit gets the read.
+async fn member_to_read(
+    app: &App,
+    parts: &Parts,
+    (cluster, member): (&str, Option<&str>),
+    read: Read,
+) -> Result<(MemberRecord, ClusterSpec), Problem> {
+    let found = member_of(app, cluster, member)?;
+    let cluster = find_cluster(&app.record(), cluster)?.id;
+    note_read(app, parts, cluster, read).await;
+    Ok(found)
+}
+
 fn reference(member: &MemberRecord) -> MemberRef {
     MemberRef { id: member.id, name: member.name.clone() }
 }
@@ -75,8 +90,9 @@ async fn list_queries(
     State(app): State<App>,
     Asked(asked): Asked,
     Params(params): Params<MemberParams>,
+    parts: Parts,
 ) -> Result<Json<QueriesView>, Problem> {
-    let (member, _) = member_of(&app, &asked, params.member.as_deref())?;
+    let (member, _) = member_to_read(&app, &parts, (&asked, params.member.as_deref()), Read::RunningQueries).await?;
     let seen = app.queries().list_queries(&member).await?;
     Ok(Json(QueriesView::new(reference(&member), &seen)))
 }
@@ -132,8 +148,9 @@ async fn check_cancel(
     State(app): State<App>,
     AskedBoth(cluster, pid): AskedBoth,
     Params(params): Params<CancelParams>,
+    parts: Parts,
 ) -> Result<Json<CancelCheckView>, Problem> {
-    let (member, _) = member_of(&app, &cluster, params.member.as_deref())?;
+    let (member, _) = member_to_read(&app, &parts, (&cluster, params.member.as_deref()), Read::RunningQueries).await?;
     let asked = read_cancel(&member, &pid, &params)?;
     let seen = app.queries().list_queries(&member).await?;
     let backend = seen.backends.iter().find(|backend| asked.judge(backend) != CancelOutcome::Gone);
@@ -187,8 +204,9 @@ async fn list_statements(
     State(app): State<App>,
     Asked(asked): Asked,
     Params(params): Params<MemberParams>,
+    parts: Parts,
 ) -> Result<Json<StatementsView>, Problem> {
-    let (member, spec) = member_of(&app, &asked, params.member.as_deref())?;
+    let (member, spec) = member_to_read(&app, &parts, (&asked, params.member.as_deref()), Read::TopStatements).await?;
     let (why, command) = match app.queries().top_statements(&member).await? {
         StatementsSeen::Listed { since_us, total_ms, statements } => {
             return Ok(Json(StatementsView::listed(reference(&member), since_us, total_ms, &statements)));

@@ -70,9 +70,9 @@ pub struct SpecSchema {
     /// `10.0.0.0/24`. The cluster's members and sources, its LDAP server and DNS are always allowed.
     #[schema(required = false)]
     egress: Vec<String>,
-    /// What happens when the leader's Postgres exits on a healthy node. `failover`: another member takes over
-    /// immediately. `restart`: the old leader is preferred if it is back within two seconds, at most twice in ten
-    /// minutes.
+    /// What happens when the leader's Postgres exits on a healthy node. `failover`: an election begins at once.
+    /// `restart`: the old leader is preferred if it is back within two seconds, at most twice in ten minutes. With either value, a
+    /// `strict` cluster prefers a leader that every new sync set needs, such as that of two members, at most twice in ten minutes.
     #[schema(required = false, default = "failover", value_type = String)]
     on_leader_crash: OnLeaderCrash,
     /// `zone`: in each zone other than the leader's, one standby replicates from the leader and the others replicate

@@ -150,3 +150,23 @@ async fn a_join_token_is_listed_until_it_is_revoked() {
     }
     assert_eq!(get(&api, "/v1/tokens").await.json()["items"], json!([]));
 }
+
+#[tokio::test]
+async fn a_viewer_rotates_only_itself_and_gains_no_time() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    let end = WallTime::now().plus(Duration::from_secs(3600));
+    let wall = fake.add_token("wall", Role::Viewer, Scope::Deployment, Some(end));
+    fake.add_token("peer", Role::Viewer, Scope::Deployment, Some(end));
+    let rotate = async |name: &str, body: Value| {
+        send_as(&api, &wall, "POST", &format!("/v1/access-tokens/{name}/rotate"), &body).await
+    };
+    let (peer, absent) = (rotate("peer", json!({})).await, rotate("absent", json!({})).await);
+    assert!(peer.problem() == "forbidden" && peer.text == absent.text, "{}", peer.text);
+    assert_eq!(rotate("wall", json!({ "ttl": "2h" })).await.problem(), "forbidden");
+    let rotated = rotate("wall", json!({})).await.json();
+    assert_eq!(rotated["token"]["expires_at"], end.to_string());
+    for (token, status) in [(wall.as_str(), 401), (secret(&rotated), 200)] {
+        assert_eq!(send_as(&api, token, "GET", "/v1/whoami", &Value::Null).await.status, status);
+    }
+}

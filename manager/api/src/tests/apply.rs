@@ -88,7 +88,7 @@ async fn a_missing_key_means_its_default_and_a_loss_needs_consent() {
     assert_eq!(plan(&api, &plain).await.json()["losses"], json!(["sync_replicas: fewer standbys have each commit"]));
     assert!(put(&api, &plain, "").await.detail().contains("needs allow_loss"));
     for (key, value, expected) in
-        [("owner", json!("clerk"), "owner = \"app\""), ("postgres", json!(17), "postgres = 15")]
+        [("owner", json!("clerk"), "owner = \"app\""), ("postgres", json!(17), "postgres = 15. `pgstead cluster upgrade app --to")]
     {
         let refused = put(&api, &json!({ "name": "app", key: value }), "allow_loss=true").await;
         assert!(refused.status == 409 && refused.detail().contains(expected), "{}", refused.text);
@@ -136,4 +136,50 @@ async fn a_cluster_is_exported_once_while_a_rollback_replaces_it() {
     assert_eq!((begun.status.as_u16(), fake.record().clusters.len()), (202, 2), "{}", begun.text);
     let items = get(&api, "/v1/specs").await.json()["items"].clone();
     assert_eq!((items.as_array().unwrap().len(), &items[0]["spec"]["name"]), (1, &json!("app")));
+}
+
+#[tokio::test]
+async fn a_change_of_the_major_version_is_sent_to_the_upgrade() {
+    let refused = send_as(&router(&Fake::new(1)), TOKEN, "PATCH", "/v1/clusters/app", &json!({ "postgres": 17 })).await;
+    assert!(refused.detail().contains("`pgstead cluster upgrade app --to VERSION`"), "{}", refused.text);
+}
+
+#[tokio::test]
+async fn a_viewer_plans_and_its_answer_does_not_depend_on_a_secret() {
+    let spec = |secret: &str, more: Value| {
+        let url = format!("postgres://u:{secret}@db/x");
+        let mut spec = json!({ "name": "app", "settings": { "app.jwt_secret": secret, "App.Upstream": url } });
+        spec["settings"].as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        spec
+    };
+    let mut answers = Vec::new();
+    for held in ["hunter2", "another"] {
+        let fake = Fake::new(1);
+        let api = router(&fake);
+        assert_eq!(put(&api, &spec(held, json!({})), "").await.status, 202);
+        let viewer = fake.add_token("pr", Role::Viewer, Scope::Deployment, None);
+        let mut texts = Vec::new();
+        for more in [json!({}), json!({ "work_mem": "8MB" }), json!({ "max_connections": "hunter2" })] {
+            texts.push(send_as(&api, &viewer, "POST", "/v1/clusters/app/plan", &spec("hunter2", more)).await.text);
+        }
+        let as_owner = plan(&api, &spec("hunter2", json!({}))).await.json();
+        assert_eq!((as_owner["action"] == "none", &as_owner["not_compared"]), (held == "hunter2", &json!([])));
+        // The fake's refusal quotes this text, as Postgres would quote the setting that it refuses.
+        let names_it = spec("hunter2", json!({ "max_connections": "app.jwt_secret MARK" }));
+        let refused = send_as(&api, &viewer, "POST", "/v1/clusters/app/plan", &names_it).await;
+        assert!(refused.detail().contains("owner's token") && !refused.text.contains("MARK"), "{}", refused.text);
+        answers.push(texts);
+    }
+    assert_eq!(answers[0], answers[1]);
+    let [same, other] = [0, 1].map(|index| serde_json::from_str::<Value>(&answers[0][index]).unwrap());
+    assert_eq!((&same["action"], &same["not_compared"]), (&json!("none"), &json!(["App.Upstream", "app.jwt_secret"])));
+    assert_eq!(other["differences"][0]["name"], "settings.work_mem", "{other}");
+}
+
+#[test]
+fn an_exported_spec_is_described_as_the_body_of_a_put() {
+    let whole = crate::openapi::description();
+    let body = &whole["paths"]["/v1/clusters/{cluster}"]["put"]["requestBody"]["content"]["application/json"]["schema"];
+    let page = &whole["components"]["schemas"]["Page_ExportedView"]["properties"]["items"]["items"];
+    assert!(body["$ref"].is_string() && page["properties"]["spec"]["$ref"] == body["$ref"], "{page}");
 }

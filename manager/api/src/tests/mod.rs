@@ -9,6 +9,7 @@ mod description;
 mod event_search;
 mod event_stream;
 mod forwarding;
+mod grants;
 mod history;
 mod images;
 mod lock_outs;

@@ -49,7 +49,7 @@ async fn an_oversized_spec_is_refused_with_its_limit() {
         (json!({ "settings": many }), "at most 1000"),
         (json!({ "settings": { "a.b": "x".repeat(200_000) } }), "at most 16384"),
         (json!({ "roles": { "reporter": { "member_of": roles } } }), "at most 200"),
-        (json!({ "members": "x".repeat(200_000) }), "expected u8"),
+        (json!({ "members": "x".repeat(200_000) }), "expected a whole number without quotes"),
     ] {
         let changed = patch(&api, &body).await;
         let checked = post(&api, "/v1/clusters/app/check-update", &body.to_string()).await;

@@ -1,6 +1,7 @@
 //! The fields of an event for programs, as the API shows them.
 
 use crate::schema::ToSchema;
+use pgstead_types::access::changed_value::ChangedValue;
 use pgstead_types::record::event_data::{EventData, NamedMember, Promised};
 use pgstead_types::record::{EpochReason, EventRecord};
 use pgstead_types::{BackupId, MemberId, NodeId, OperationId, Severity};
@@ -98,6 +99,28 @@ pub struct EventDataView {
     /// Whether the role had no recorded password before, as when it is created.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_password: Option<bool>,
+    /// The rights or quotas that the event grants or takes.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<ChangedValueView>,
+    /// The name of the access token that the event is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The names of the tokens that a revocation has ended as descendants.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub descendants: Vec<String>,
+    /// The project whose tokens or quotas the event is about.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
+}
+
+/// One value before and after an event.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChangedValueView {
+    /// Such as `scope`, `quotas.memory` or `roles.etl.member_of`.
+    pub name: String,
+    /// `null` if it was not set. A list is written in JSON.
+    pub before: Option<String>,
+    pub after: Option<String>,
 }
 
 /// A member's promise in an election, with the end of its WAL.
@@ -130,6 +153,7 @@ impl EventDataView {
                 .filter(|chosen| chosen.timeline == position.timeline)
                 .and_then(|chosen| chosen.lsn.0.checked_sub(position.lsn.0)),
         };
+        let changed = |ChangedValue { name, before, after }| ChangedValueView { name, before, after };
         Some(Self {
             member,
             member_name,
@@ -160,6 +184,10 @@ impl EventDataView {
             took_ms: data.took_ms,
             role: data.role,
             first_password: data.first_password,
+            changes: data.changes.into_iter().map(changed).collect(),
+            token: data.token,
+            descendants: data.descendants,
+            project: data.project,
         })
     }
 }

@@ -73,7 +73,7 @@ pub use connection::{
 pub(crate) use connection_hosts::Entry;
 pub use dns::{DnsServerView, DnsView};
 pub use edge::EdgeView;
-pub use event_data::{EventDataView, PromiseView};
+pub use event_data::{ChangedValueView, EventDataView, PromiseView};
 pub(crate) use events::EventPage;
 pub use events::{BeatView, EventView, EventsView, MissedView, RequesterView};
 pub use finding::FindingView;

@@ -34,8 +34,8 @@ pub enum AccessCommands {
     },
     /// List tokens, without their secrets
     List,
-    /// Give a token a new secret and expiry. The old secret stops working at once. If it is the token of your own profile, the
-    /// profile is updated
+    /// Give a token a new secret and expiry. The old secret stops working at once. Every role can rotate the token of its own
+    /// profile, which is then updated
     Rotate {
         /// Name or id
         name: String,
@@ -50,9 +50,12 @@ pub enum AccessCommands {
     Revoke {
         /// Name or id
         name: String,
-        /// Do not ask before your own token is revoked
+        /// Do not ask before descendants or your own token are revoked
         #[arg(long)]
         yes: bool,
+        /// List the tokens, join tokens and webhooks that would end, and change nothing
+        #[arg(long, conflicts_with = "yes")]
+        dry_run: bool,
     },
     /// Show the role, scope and expiry of your own token
     Whoami,

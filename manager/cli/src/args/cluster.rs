@@ -431,8 +431,8 @@ pub struct RollbackArgs {
     /// Start from this backup, with any target [default: the newest one before the target]
     #[arg(long, value_name = "ID", conflicts_with_all = ["to", "undo", "cancel"])]
     pub from_backup: Option<pgstead_types::BackupId>,
-    /// Show the plan of a rollback from backups, and change nothing
-    #[arg(long, conflicts_with_all = ["to", "undo", "cancel"])]
+    /// Show the plan of a rollback from backups, or the changes of the spec that --undo makes, and change nothing
+    #[arg(long, conflicts_with_all = ["to", "cancel"])]
     pub dry_run: bool,
     /// Swap back to the cluster that the last rollback kept. The current cluster is then kept aside, with the data
     /// written since the rollback

@@ -1,17 +1,16 @@
 //! `pgstead access`: creates, lists, rotates and revokes the API's tokens, and writes profiles for them.
 
-use super::dialog::type_the_name;
+use super::revocation::{Revocation, find};
 use crate::args::AccessCommands;
 use crate::exit::Failure;
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::access::NewAccessToken;
 use pgstead_api::client::{Client, Profile};
-use pgstead_api::view::{AccessTokenView, IssuedTokenView};
+use pgstead_api::view::IssuedTokenView;
 use pgstead_types::Secret;
-use pgstead_types::access::tokens::Presented;
+use pgstead_types::access::tokens::{Presented, Role};
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::path::Path;
 
 /// `own` is the path of the profile that `client` uses.
@@ -40,7 +39,10 @@ pub async fn run(
         }
         AccessCommands::Rotate { name, ttl, save } => {
             let profile = Profile::load(own)?;
-            let id = find(&client.access_tokens().await?, name).map(|token| token.id);
+            let caller = client.whoami().await?;
+            // Below owner, a token cannot list tokens, and rotates only itself.
+            let known = if caller.role < Role::Owner { vec![caller] } else { client.access_tokens().await? };
+            let id = find(&known, name).map(|token| token.id);
             let holds_it =
                 |path: &Path| Profile::load(path).is_ok_and(|held| Some(Presented::of(held.token.expose()).id) == id);
             // The secret in the user's own profile is about to stop working.
@@ -54,13 +56,13 @@ pub async fn run(
             let issued = client.rotate_access_token(name, ttl.clone()).await?;
             hand_over(&issued, Profile { named: client.named(), ..profile }, &files, screen)
         }
-        AccessCommands::Revoke { name, yes } => {
-            if !yes && ends_own_token(client, name).await? {
-                let text = format!(
-                    "Revoking {name} also ends the token of your own profile, and every token that {name} has made. To replace \
-                     only its secret, run `pgstead access rotate {name}`."
-                );
-                type_the_name(name, &text, "revoking your own token with", screen)?;
+        AccessCommands::Revoke { name, yes, dry_run } => {
+            let revocation = Revocation::of(name, client).await?;
+            if *dry_run {
+                return screen.show(&revocation, |all, _| format!("{}\nNothing was changed.", all.in_words()));
+            }
+            if !yes {
+                revocation.confirm(name, screen)?;
             }
             screen.show(&client.revoke_access_token(name).await?, render::revoked)
         }
@@ -77,23 +79,6 @@ pub fn check_new_profile(path: &Path) -> Result<(), Failure> {
     tempfile::tempfile_in(nearest).map(drop).map_err(|error| {
         Failure::usage(format!("{} cannot be written: {error}; give --save another path", path.display()))
     })
-}
-
-fn find<'a>(all: &'a [AccessTokenView], asked: &str) -> Option<&'a AccessTokenView> {
-    all.iter().find(|token| token.name == asked || asked.parse().ok() == Some(token.id))
-}
-
-/// Whether the named token is the user's own, or one of its ancestors.
-async fn ends_own_token(client: &Client, name: &str) -> Result<bool, Failure> {
-    let (all, own) = (client.access_tokens().await?, client.whoami().await?);
-    let Some(target) = find(&all, name) else { return Ok(false) };
-    let (mut line, mut open) = (BTreeSet::new(), vec![&own]);
-    while let Some(token) = open.pop() {
-        if line.insert(token.id) {
-            open.extend(token.parents.iter().filter_map(|parent| find(&all, parent)));
-        }
-    }
-    Ok(line.contains(&target.id))
 }
 
 /// Writes the secret into the profiles. It prints the secret if there is no profile, or if one cannot be written.

@@ -25,6 +25,9 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
         cluster.warnings.iter().try_for_each(|warning| screen.warn(&format!("{}: {warning}", cluster.name)))?;
     }
     screen.show(&plan, Plan::in_words)?;
+    if plan.is_incomplete() && !plan.changed {
+        return Err(Failure::new(Exit::Drift, "the deployment may differ from the file; nothing was changed"));
+    }
     if args.check {
         let drift = Failure::new(Exit::Drift, "the deployment differs from the file; nothing was changed");
         return if plan.changed || !plan.is_in_effect() { Err(drift) } else { Ok(()) };

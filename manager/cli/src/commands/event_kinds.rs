@@ -36,3 +36,19 @@ pub(super) fn warn_of_unknown(kinds: &[String], screen: &mut Screen<'_>) -> Resu
     }
     Ok(())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn the_reference_has_each_kind_and_each_subject_once() {
+        let (_, others) = REFERENCE.split_once("| subject | kinds |").unwrap();
+        let subjects = others.lines().filter_map(|line| line.split('|').nth(1));
+        let mut seen = BTreeSet::new();
+        for word in known_kinds().into_iter().chain(subjects) {
+            assert!(seen.insert(word), "{word} is there twice");
+        }
+    }
+}

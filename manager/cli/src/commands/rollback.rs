@@ -1,6 +1,7 @@
 //! `pgstead cluster rollback`.
 
 use super::dialog::{finish, type_the_name};
+use super::undo;
 use crate::args::RollbackArgs;
 use crate::exit::Failure;
 use crate::screen::Screen;
@@ -26,6 +27,13 @@ pub async fn run(args: &RollbackArgs, client: &Client, screen: &mut Screen<'_>) 
         if args.undo { done } else { format!("{done}\n{}", crate::render::no_subscription_workers(&cluster.name)) };
     if args.to.is_none() && !args.undo {
         return super::restore::in_place(&id, args, &done, client, screen).await;
+    }
+    if args.undo {
+        let check = client.check_rollback_undo(&id).await;
+        if args.dry_run {
+            return undo::show_dry_run(&cluster.name, &check?, screen);
+        }
+        undo::announce(&cluster.name, check, screen)?;
     }
     let body = RollBackBody {
         snapshot: args.to.map(|snapshot| snapshot.to_string()),

@@ -1,6 +1,7 @@
 //! `pgstead cluster upgrade`: begins, watches, cancels or undoes a major upgrade.
 
 use super::dialog::{finish, type_the_name};
+use super::undo;
 use crate::args::UpgradeArgs;
 use crate::exit::Failure;
 use crate::render::upgrades::{describe_obstacles, describe_upgrade};
@@ -9,7 +10,7 @@ use crate::wait;
 use pgstead_api::UpgradeBody;
 use pgstead_api::client::Client;
 use pgstead_api::minor_upgrade::MinorUpgradeBody;
-use pgstead_api::view::ClusterView;
+use pgstead_api::view::{ClusterView, UpgradeView};
 use pgstead_types::upgrades::{MAX_PAUSE_DEFAULT, UpgradeKind};
 
 pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
@@ -43,17 +44,11 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     let id = cluster.id.to_string();
     let last = client.last_upgrade(&id).await.ok();
     let is_running = last.as_ref().is_some_and(|last| last.progress.is_some());
-    // Repeating the other forms only watches. Repeating an undo would hide writes again, so that needs a confirmation.
-    if let Some(undone) = last.as_ref().filter(|last| last.kind == UpgradeKind::Undo && last.failure.is_none())
-        && args.undo
-        && !args.yes
-        && !is_running
-    {
-        let plan = format!(
-            "The last undo has brought {} to Postgres {}. Another one returns it to {}, without the writes since.",
-            cluster.name, undone.to, undone.from
-        );
-        type_the_name(&cluster.name, &plan, "a second undo of", screen)?;
+    if args.dry_run {
+        return undo::show_dry_run(&cluster.name, &client.check_upgrade_undo(&id).await?, screen);
+    }
+    if args.undo && !is_running {
+        confirm_undo(args, &cluster, last.as_ref(), client, screen).await?;
     }
     let has_image = args.image.is_some() && args.image == cluster.spec.image;
     let to = args.to.or(has_image.then_some(cluster.postgres_major));
@@ -98,6 +93,37 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
         failure.message = format!("{} stays on Postgres {}: {why}", cluster.name, view.from);
     }
     Err(failure)
+}
+
+/// A first undo has its consent in `--accept-data-loss`, or loses no write. It asks only at a terminal, and only if more changes than the
+/// version.
+async fn confirm_undo(
+    args: &UpgradeArgs,
+    cluster: &ClusterView,
+    last: Option<&UpgradeView>,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let name = &cluster.name;
+    let check = undo::announce(name, client.check_upgrade_undo(&cluster.id.to_string()).await, screen)?;
+    if args.yes {
+        return Ok(());
+    }
+    // Repeating the other forms only watches. Repeating an undo would hide writes again, so that needs a confirmation.
+    if let Some(undone) = last.filter(|last| last.kind == UpgradeKind::Undo && last.failure.is_none()) {
+        let plan = format!(
+            "The last undo has brought {name} to Postgres {}. Another one returns it to {}, without the writes since.",
+            undone.to, undone.from
+        );
+        return type_the_name(name, &plan, "a second undo of", screen);
+    }
+    let changes_more = check
+        .filter(|check| args.accept_data_loss || !check.hides_writes)
+        .is_some_and(|check| check.differences.iter().any(|one| !["postgres", "image"].contains(&one.name.as_str())));
+    match changes_more && screen.asks {
+        true => type_the_name(name, "The undo gives these keys their earlier values.", "an undo of", screen),
+        false => Ok(()),
+    }
 }
 
 fn describe_plan(args: &UpgradeArgs, cluster: &ClusterView, target: &str) -> String {

@@ -147,3 +147,24 @@ async fn the_clusters_of_a_file_must_fit_its_quotas_together() {
     assert_eq!(all.apply(&two("memory = '3GB'", "2GB", "1GB"), "--check").await.exit(), Exit::Drift);
     assert_eq!(all.apply(&two("memory = '3GB'", "2GB", "2GB"), "--check").await.exit(), Exit::Refused);
 }
+
+#[tokio::test]
+async fn a_viewer_checks_a_file_and_is_told_which_secrets_it_cannot_compare() {
+    use pgstead_types::access::tokens::{Role, Scope};
+    let all = deployment().await;
+    let mut record = (*all.fake.record()).clone();
+    let app = record.clusters.get_mut(&APP).unwrap();
+    app.creating = None;
+    app.spec.settings.insert("app.token".into(), "hunter2".into());
+    all.fake.reset_to(&std::sync::Arc::new(record));
+    let viewer = all.fake.add_token("pr", Role::Viewer, Scope::Deployment, None);
+    for (lines, exit, says) in [
+        ("'app.token' = '<secret>'", None, "the deployment matches the file"),
+        ("'app.token' = '<secret>'\njit = false", Some(Exit::Drift), "settings.jit: default -> off"),
+        ("'app.token' = 'hunter2'", Some(Exit::Drift), "? cluster app: settings.app.token is not compared"),
+    ] {
+        let said = all.type_as(&viewer, "apply - --check", Some(&format!("[clusters.app.settings]\n{lines}"))).await;
+        assert!(said.out.contains(says), "{lines}: {} {:?}", said.out, said.result);
+        assert_eq!(said.result.err().map(|failure| failure.exit), exit, "{lines}");
+    }
+}

@@ -310,7 +310,7 @@ impl NodeConfig {
         }
         let mut config: Self = toml::from_str(&text).map_err(|error| ConfigError::Parse {
             path: path.to_path_buf(),
-            why: error.to_string().trim().to_string(),
+            why: pgstead_types::json::for_people(error.to_string().trim()),
         })?;
         config.fill_in();
         config.check().map_err(|why| ConfigError::Check { path: path.to_path_buf(), why })?;

@@ -56,6 +56,19 @@ impl Source {
     }
 }
 
+/// Trusts the host's CAs, and the certificates of `--ca-file`. A registry may present one of the latter as its own.
+async fn registry_tls(ca_pem: &str) -> anyhow::Result<rustls::ClientConfig> {
+    let of_host = tasks::spawn_blocking(rustls_native_certs::load_native_certs).await?;
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(of_host.certs);
+    ensure!(
+        !roots.is_empty() || !ca_pem.is_empty(),
+        "the controller's host has no CA certificates; install the package ca-certificates"
+    );
+    crate::network::tls::install_provider();
+    Ok(pgstead_backups::trust_also(roots, ca_pem)?)
+}
+
 impl Images {
     /// Does the work of `job`. `recorded` is the image that has the name already, and `record` proposes a new image.
     pub async fn add<F: Future<Output = Result<(), Rejected>>>(
@@ -136,15 +149,7 @@ impl Images {
         match source {
             Source::Registry { reference, login, ca_pem } => {
                 let step = CancelOnDrop(job.begin_step("pulling"));
-                let of_host = tasks::spawn_blocking(rustls_native_certs::load_native_certs).await?;
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(of_host.certs);
-                ensure!(
-                    !roots.is_empty() || !ca_pem.is_empty(),
-                    "the controller's host has no CA certificates; install the package ca-certificates"
-                );
-                crate::network::tls::install_provider();
-                let tls = pgstead_backups::trust_also(roots, &ca_pem)?;
+                let tls = registry_tls(&ca_pem).await?;
                 let pulled = pull(self.store(), &reference, login.as_ref(), tls, &step.0).await;
                 let is_hopeless =
                     matches!(pulled, Err(PullError::Layer { .. } | PullError::Manifest(_) | PullError::Store(_)));
@@ -173,6 +178,36 @@ impl Images {
                 return full;
             }
             tokio::time::sleep(ROOM_CHECK_EVERY).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{BasicConstraints, Certificate, CertificateParams, IsCa, KeyPair};
+    use rustls::pki_types::PrivateKeyDer;
+    use std::sync::Arc;
+
+    /// As `openssl req -x509` makes it: marked as a CA.
+    fn self_signed() -> (Certificate, KeyPair) {
+        let (mut params, key) = (CertificateParams::new(["reg.test".to_string()]).unwrap(), KeyPair::generate().unwrap());
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        (params.self_signed(&key).unwrap(), key)
+    }
+
+    #[tokio::test]
+    async fn a_self_signed_registry_is_trusted_only_with_its_own_certificate_in_the_ca_file() {
+        let ((own, key), (other, _)) = (self_signed(), self_signed());
+        for (listed, is_trusted) in [(&own, true), (&other, false)] {
+            let client = tokio_rustls::TlsConnector::from(Arc::new(registry_tls(&listed.pem()).await.unwrap()));
+            let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+            let server = rustls::ServerConfig::builder().with_no_client_auth();
+            let server = server.with_single_cert(vec![own.der().clone()], key).unwrap();
+            let server = tokio_rustls::TlsAcceptor::from(Arc::new(server));
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (connected, _) = tokio::join!(client.connect("reg.test".try_into().unwrap(), near), server.accept(far));
+            assert_eq!(connected.is_ok(), is_trusted, "{:?}", connected.err());
         }
     }
 }

@@ -1,5 +1,6 @@
 //! The audit: who asked for a change, and the events about requests that change nothing in the record.
 
+use super::changed_value::ChangedValue;
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::time::WallTime;
 use crate::trust::lock_out::Fingerprint;
@@ -10,6 +11,10 @@ pub use super::retries::RetryKey;
 
 /// The kind of the event that says that a password was given out.
 pub const PASSWORD_READ: &str = "password_read";
+/// The kind of the event that says that a server log was read. It needs the format version [`crate::record::RIGHTS`].
+pub const LOG_READ: &str = "log_read";
+/// The kind of the event that says that the texts of queries were read. It needs the same version.
+pub const QUERIES_READ: &str = "queries_read";
 /// The kind of the event that says that an exposed token has supplied a password.
 pub const PASSWORD_EXPOSED: &str = "password_exposed";
 /// The kind of the event that says that a known token was refused.
@@ -23,6 +28,8 @@ pub const ACTION_FAILED: &str = "action_failed";
 
 /// Password reads and refusals make one event in this time. Otherwise a script in a loop would flood the Raft log and the journal.
 pub const QUIET_MS: u64 = 60_000;
+/// Reads of logs and queries make one event in this time, because a page that stays open repeats them for days.
+pub const POLLS_QUIET_MS: u64 = 3_600_000;
 
 /// The sender of a request to the admin API.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
@@ -73,6 +80,7 @@ impl DeferredEvent {
             && match kind {
                 REQUEST_REFUSED => is_near,
                 PASSWORD_READ => is_near && message == self.message,
+                LOG_READ | QUERIES_READ => at.0.abs_diff(self.at.0) < POLLS_QUIET_MS && message == self.message,
                 _ => at == self.at && message == self.message,
             }
     }
@@ -84,6 +92,8 @@ impl DeferredEvent {
 pub enum AuditChange {
     /// Adds an event about an action outside the record.
     Note { kind: String, message: String, cluster: Option<ClusterId> },
+    /// Adds an event about the rights that a command has granted in Postgres. It needs the format version [`crate::record::RIGHTS`].
+    Granted { cluster: ClusterId, changes: Vec<ChangedValue> },
     /// Adds the events that have waited on a node's disk. Repetitions are left out, so a node may deliver an event twice.
     Deferred { events: Vec<DeferredEvent> },
     /// Adds no event. The surrounding [`crate::record::Command::Requested`] carries the answer that a repeated request gets.

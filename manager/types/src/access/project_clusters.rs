@@ -15,6 +15,9 @@ pub struct ProjectClusters {
     /// Clusters that were removed earlier, oldest first.
     #[serde(default, skip_serializing_if = "VecDeque::is_empty")]
     pub removed: VecDeque<ClusterId>,
+    /// The sequence number of the project's first event. Earlier events with its name are those of a deleted project.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_event: Option<u64>,
 }
 
 impl ProjectClusters {

@@ -150,9 +150,14 @@ async fn an_undo_keeps_newer_rules_and_locks_dropped_roles_out() -> anyhow::Resu
     let file = "[clusters.app]\nmembers = 1\nclients.allow = [{ roles = ['leaver'], from = ['127.0.0.0/8'] }]";
     bed.pgstead_with(&["apply", "-", "--yes"], file).await?.output()?;
     bed.run_command("cluster rollback app --undo --yes").await?;
-    for (target, code) in [(leaver, "28P01"), (bed.read_write("app").await?, "28000")] {
-        let is_refused = async || refuses(&target, code).await.map_err(|error| error.to_string());
-        bed.wait_for("the login is refused", SOON, is_refused).await?;
-    }
+    // The command ends before the leader admits clients, so this role is among the first to try.
+    let gets_in = async || match leaver.connect().await.map_err(|refused| format!("{refused:?}")) {
+        Err(refused) if !refused.contains("28P01") => Err(refused),
+        answer => Ok(answer.is_ok()),
+    };
+    ensure!(!bed.wait_for("the password is judged", SOON, gets_in).await?, "the dropped role has logged in");
+    let owner = bed.read_write("app").await?;
+    let is_refused = async || refuses(&owner, "28000").await.map_err(|error| error.to_string());
+    bed.wait_for("the login is refused", SOON, is_refused).await?;
     Ok(())
 }

@@ -41,7 +41,7 @@ fn is_skipped(event: &EventView, all: &[EventView]) -> bool {
     let is_absence = event.data.as_ref().is_some_and(|data| data.code.as_deref() == Some("node_unreachable"));
     let has_twin = |kind: &str| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
     match event.kind.as_str() {
-        "action_began" | "password_read" => true,
+        "action_began" | "password_read" | "log_read" | "queries_read" => true,
         "finding_raised" => has_twin("node_unreachable"),
         "finding_cleared" => has_twin("node_reachable"),
         _ => false,

@@ -1,12 +1,14 @@
 //! Sets up the roles and passwords that logins need, before a member admits clients or standbys.
 
 use super::execute::{ExecuteError, Executor};
-use pgstead_replication::instance::Isolation;
+use pgstead_replication::instance::{Isolation, ObjectsWanted, PasswordsSeen};
 use pgstead_types::Tick;
 use std::time::Duration;
 
 /// How long one step waits for a fork's standby to replay the leader's password changes. The task then observes the member and waits again.
 const ISOLATION_WAIT: Duration = Duration::from_millis(500);
+/// Clients wait this long at most for pending passwords. A prepared transaction can hold a role's lock for any time.
+const PASSWORDS_WAIT: Duration = Duration::from_secs(5);
 
 impl Executor<'_> {
     /// Waits until a standby that started from a seed snapshot has replayed the leader's password changes. Until then it has the source
@@ -29,11 +31,30 @@ impl Executor<'_> {
     pub(super) async fn prepare_logins(&self) -> Result<(), ExecuteError> {
         self.isolate().await?;
         self.restrict_imported_roles().await?;
+        self.set_pending_passwords().await;
         // Admit clients in any case. Those without channel binding can log in, and the upkeep repairs the role.
         if let Err(error) = self.instance.ensure_gateway_role_once().await {
             tracing::warn!(cluster = %self.cluster.spec.name, %error, "cannot make the gateways' role");
         }
         Ok(())
+    }
+
+    /// After an undo, the data still has the passwords from before, also those of roles that were dropped since. Clients are admitted
+    /// even if this fails, and the upkeep tries again.
+    async fn set_pending_passwords(&self) {
+        if self.cluster.secrets.roles.waiting.is_empty() {
+            return;
+        }
+        let mut wanted = ObjectsWanted { passwords: self.cluster.passwords(), ..ObjectsWanted::default() };
+        wanted.passwords.retain(|_, held| held.waits);
+        let (mut seen, mut created) = (PasswordsSeen::default(), Vec::new());
+        let work = self.instance.ensure_objects(&wanted, &mut seen, &mut created, self.cluster.revision);
+        let error = match tokio::time::timeout(PASSWORDS_WAIT, work).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => error.to_string(),
+            Err(late) => late.to_string(),
+        };
+        tracing::warn!(cluster = %self.cluster.spec.name, %error, "admits clients before their new passwords are set");
     }
 
     /// The roles were checked when the promotion was requested, but the source could change them until it stopped.

@@ -2,6 +2,7 @@
 //! They are part of the replicated record: a build may fill a further field only under a new format version.
 
 use super::leadership::EpochReason;
+use crate::access::changed_value::ChangedValue;
 use crate::finding::Severity;
 use crate::ids::{BackupId, MemberId, OperationId};
 use crate::position::{Bytes, Epoch, Position, Timeline};
@@ -70,6 +71,19 @@ pub struct EventData {
     /// Whether that role had no recorded password before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub first_password: Option<bool>,
+    /// The rights or quotas that the event grants or takes. This field and the next three need the format version
+    /// [`crate::record::RIGHTS`].
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<ChangedValue>,
+    /// The name of the access token that the event is about.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub token: Option<String>,
+    /// The names of the tokens that a revocation has ended as descendants.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub descendants: Vec<String>,
+    /// The project whose tokens may read the event, although it has no cluster. The event must name nothing of another project.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub project: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -180,3 +180,14 @@ fn the_finding_comes_fourteen_days_before_the_expiry() {
     rotate(&mut record, 1, 2, 0).unwrap();
     assert_eq!(found(&record, 0)[0].0, Severity::Info, "a token for two days is meant to expire");
 }
+
+#[test]
+fn events_of_tokens_get_their_fields_only_in_the_format_for_rights() {
+    let mut record = founded();
+    record.form = crate::record::RUNTIMES;
+    create(&mut record, of_app(1), 0).unwrap();
+    create(&mut record, of_app(2), 1).unwrap();
+    revoke(&mut record, 1, 0).unwrap();
+    let last = record.events.back().unwrap();
+    assert_eq!((last.message.as_str(), &last.data), ("token t1 was revoked (descendants: 1, join tokens: 0)", &None));
+}

@@ -92,6 +92,7 @@ impl Record {
                 ("join_token_revoked", format!("join token {id} was revoked"))
             }
         };
+        let events = self.token_events(change, &tokens, message);
         tokens.join_makers.retain(|id, _| self.join_tokens.contains_key(id));
         tokens.link_projects();
         self.tokens = tokens;
@@ -105,7 +106,9 @@ impl Record {
             AccessChange::Recover { node, .. } => Some(*node),
             _ => None,
         };
-        self.note(at, kind, message, None, node);
+        for (message, data) in events {
+            self.note_with(at, kind, message, None, node, data);
+        }
         self.remove_webhooks_without_token(at);
         Ok(())
     }

@@ -37,6 +37,7 @@ impl Record {
     pub(super) fn change_audit(&mut self, at: WallTime, change: &AuditChange) -> Result<(), Refusal> {
         match change {
             AuditChange::Note { kind, message, cluster } => self.note(at, kind, message.clone(), *cluster, None),
+            AuditChange::Granted { cluster, changes } => self.note_granted(at, *cluster, changes.clone()),
             AuditChange::Deferred { events } => events.iter().for_each(|event| self.note_deferred(event)),
             AuditChange::KeepAnswer => {}
         }

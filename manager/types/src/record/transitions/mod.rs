@@ -54,6 +54,7 @@ pub(super) mod soft_delete;
 mod sources;
 mod spread_exposure;
 mod sync_set;
+mod token_events;
 mod trust;
 mod update_spec;
 mod upgrades;

@@ -4,11 +4,13 @@ use crate::access::project_clusters::ProjectClusters;
 use crate::access::tokens::{AccessChange, Scope};
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::projects::{PROJECTS_MAX, ProjectChange, Quotas};
+use crate::access::changed_value::ChangedValue;
+use crate::record::event_data::EventData;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::{ClusterRecord, Record, Refusal};
 use crate::spec::{DEFAULT_PROJECT, check_name};
 use crate::time::WallTime;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 impl Record {
     /// The quotas of a project, or `None` if there is no such project.
@@ -33,6 +35,9 @@ impl Record {
 
     pub(super) fn change_project(&mut self, at: WallTime, change: &ProjectChange) -> Result<(), Refusal> {
         self.check_knows_projects()?;
+        let (ProjectChange::Create { name, .. } | ProjectChange::SetQuotas { name, .. } | ProjectChange::Delete { name }) =
+            change;
+        let quotas_before = quota_values(self.quotas_of(name));
         let (kind, message) = match change {
             ProjectChange::Create { name, quotas } => {
                 check_name("project name", name).map_err(|error| conflict(error.to_string()))?;
@@ -45,7 +50,8 @@ impl Record {
                     )));
                 }
                 self.projects.insert(name.clone(), *quotas);
-                self.tokens.projects.insert(name.clone(), ProjectClusters::default());
+                let first_event = self.knows_rights().then_some(self.next_event);
+                self.tokens.projects.insert(name.clone(), ProjectClusters { first_event, ..ProjectClusters::default() });
                 ("project_created", format!("project {name} was created; quotas: {quotas}"))
             }
             ProjectChange::SetQuotas { name, quotas } => {
@@ -58,7 +64,12 @@ impl Record {
                 ("project_deleted", format!("project {name} was deleted"))
             }
         };
-        self.note(at, kind, message, None, None);
+        let mut data = EventData::default();
+        if self.knows_rights() {
+            data.changes = ChangedValue::between("quotas", &quotas_before, &quota_values(self.quotas_of(name)));
+            data.project = Some(name.clone());
+        }
+        self.note_with(at, kind, message, None, None, data);
         Ok(())
     }
 
@@ -139,4 +150,13 @@ impl Record {
         }
         self.revoke_all(at, emptied);
     }
+}
+
+fn quota_values(quotas: Option<Quotas>) -> BTreeMap<String, String> {
+    let Quotas { clusters, memory, storage } = quotas.unwrap_or_default();
+    let mut values = BTreeMap::new();
+    values.extend(clusters.map(|quota| ("clusters".to_string(), quota.to_string())));
+    values.extend(memory.map(|quota| ("memory".to_string(), quota.to_string())));
+    values.extend(storage.map(|quota| ("storage".to_string(), quota.to_string())));
+    values
 }

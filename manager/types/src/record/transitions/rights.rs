@@ -1,10 +1,10 @@
 //! The rules of the format version [`RIGHTS`]. Who may connect, and where backups go, belong to a cluster's name. They stay with the name
 //! when another cluster takes it, and events say how they have changed.
 
-use super::outcome::Outcome;
-use super::update_spec::note_keys;
 use crate::access::retries::request_sha256;
-use crate::access::tokens::Scope;
+use crate::ids::ClusterId;
+use crate::access::changed_value::ChangedValue;
+use crate::record::event_data::EventData;
 use crate::record::{ClusterRecord, RIGHTS, Record, Refusal};
 use crate::secret::Secret;
 use crate::spec::ClusterSpec;
@@ -28,26 +28,18 @@ impl Record {
     pub(super) fn note_rights(&mut self, at: WallTime, before: &ClusterRecord) {
         let Some(after) = self.clusters.get(&before.id).filter(|_| self.knows_rights()) else { return };
         let (old, new) = (&before.spec, &after.spec);
-        let mut outcome = Outcome::default();
         if (&old.roles, &old.databases) != (&new.roles, &new.databases) {
-            note_keys("roles", &options(&old.roles), &options(&new.roles), &mut outcome);
-            note_keys("databases", &options(&old.databases), &options(&new.databases), &mut outcome);
-        }
-        for (_, message) in outcome.into_events() {
-            self.note(at, "objects_changed", message, Some(before.id), None);
+            let mut changes = ChangedValue::between("roles", &options(&old.roles), &options(&new.roles));
+            changes.extend(ChangedValue::between("databases", &options(&old.databases), &options(&new.databases)));
+            self.note_granted(at, before.id, changes);
         }
     }
 
-    /// The words that follow a token's role in an event.
-    pub(super) fn scope_in_words(&self, scope: &Scope) -> String {
-        match scope {
-            _ if !self.knows_rights() => String::new(),
-            Scope::Deployment => " for the deployment".to_string(),
-            Scope::Project { name, .. } => format!(" for project {name}"),
-            Scope::Cluster { ids } => {
-                let names = ids.iter().filter_map(|id| self.clusters.get(id)).map(|held| held.spec.name.as_str());
-                format!(" for cluster {}", Vec::from_iter(names).join(", "))
-            }
+    pub(super) fn note_granted(&mut self, at: WallTime, cluster: ClusterId, changes: Vec<ChangedValue>) {
+        if !changes.is_empty() {
+            let message = Vec::from_iter(changes.iter().map(ChangedValue::to_string)).join(", ");
+            let data = EventData { changes, ..EventData::default() };
+            self.note_with(at, "objects_changed", message, Some(cluster), None, data);
         }
     }
 }
@@ -58,7 +50,9 @@ fn options(objects: &BTreeMap<String, impl Serialize>) -> BTreeMap<String, Strin
     for (name, object) in objects {
         let rights =
             keys_of(object).into_iter().filter(|(key, _)| !key.starts_with("pool") && key != "transactions_per_second");
-        all.extend(rights.map(|(key, value)| (format!("{name}.{key}"), value.to_string())));
+        for (key, value) in rights {
+            all.insert(format!("{name}.{key}"), value.as_str().map_or_else(|| value.to_string(), str::to_string));
+        }
     }
     all
 }
@@ -67,27 +61,22 @@ fn keys_of(table: &impl Serialize) -> serde_json::Map<String, serde_json::Value>
     if let Ok(serde_json::Value::Object(keys)) = serde_json::to_value(table) { keys } else { serde_json::Map::new() }
 }
 
+/// Takes everything that belongs to the name from the cluster that has had it. In a rollback or an upgrade, both are equal already.
+/// In an undo, `own` is the spec from before.
+pub(super) fn with_rights_of(own: ClusterSpec, other: &ClusterSpec) -> ClusterSpec {
+    let ClusterSpec { clients, tls, egress, roles, repositories, backups, recovery_window, drills, build_from, .. } =
+        other.clone();
+    // Only an isolated cluster can have the key.
+    let egress = if own.runtime == other.runtime { egress } else { own.egress.clone() };
+    let mut spec =
+        ClusterSpec { clients, tls, egress, roles, repositories, backups, recovery_window, drills, build_from, ..own };
+    spec.gateway.forward_writes = other.gateway.forward_writes;
+    spec
+}
+
 impl ClusterRecord {
-    /// Takes everything that belongs to the name from the cluster that has had it. In a rollback or an upgrade, both are equal already.
-    /// In an undo, this cluster has the spec from before.
-    pub(super) fn take_rights_of(&mut self, other: &Self) -> Result<(), Refusal> {
-        let ClusterSpec {
-            clients, tls, egress, roles, repositories, backups, recovery_window, drills, build_from, ..
-        } = other.spec.clone();
-        self.spec = ClusterSpec {
-            clients,
-            tls,
-            roles,
-            repositories,
-            backups,
-            recovery_window,
-            drills,
-            build_from,
-            // Only an isolated cluster can have the key.
-            egress: if self.spec.runtime == other.spec.runtime { egress } else { self.spec.egress.clone() },
-            ..self.spec.clone()
-        };
-        self.spec.gateway.forward_writes = other.spec.gateway.forward_writes;
+    /// Gives a new password to each role that the other cluster has dropped.
+    pub(super) fn lock_out_roles_dropped_by(&mut self, other: &Self) -> Result<(), Refusal> {
         let dropped = self.secrets.roles.known.keys().filter(|role| other.password(role).is_none());
         for role in Vec::from_iter(dropped.cloned()) {
             // Every voter must choose the same password, and the role's former users must not be able to guess it.

@@ -7,6 +7,7 @@
 use super::create::Origin;
 use super::outcome::Outcome;
 use super::quotas::Admission;
+use super::rights::with_rights_of;
 use crate::ids::{ClusterId, OperationId};
 use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
@@ -195,6 +196,17 @@ impl Record {
         }
     }
 
+    /// The spec that `new` gets when it takes the name of `old`.
+    pub fn spec_after_swap(&self, old: &ClusterRecord, new: &ClusterRecord) -> ClusterSpec {
+        let mut spec = ClusterSpec { name: old.spec.name.clone(), snapshots: old.spec.snapshots, ..new.spec.clone() };
+        if self.knows_rights() {
+            spec = with_rights_of(spec, &old.spec);
+        }
+        hand_over_consent(&old.spec, &mut spec);
+        align_with_ports(&mut spec, old.ports.read_write);
+        spec
+    }
+
     /// Completes a rollback: the cluster that was set aside hands its name, gateway ports and passwords to its replacement.
     pub(crate) fn complete_rollback(
         &mut self,
@@ -218,24 +230,20 @@ impl Record {
         if old.aside.is_none_or(|aside| aside.to != new.id) {
             return Err(conflict(format!("cluster {} is not set aside yet", old.spec.name)));
         }
-        let name = old.spec.name.clone();
+        let (name, spec) = (old.spec.name.clone(), self.spec_after_swap(&old, &new));
         old.rename(&place.kept_as);
         new.rename(&name);
         std::mem::swap(&mut old.ports.read_write, &mut new.ports.read_write);
         std::mem::swap(&mut old.ports.read_only, &mut new.ports.read_only);
-        new.spec.snapshots = std::mem::replace(&mut old.spec.snapshots, SnapshotSchedule::Off);
+        new.spec = spec;
+        old.spec.snapshots = SnapshotSchedule::Off;
         if self.knows_rights() {
-            new.take_rights_of(&old)?;
+            new.lock_out_roles_dropped_by(&old)?;
         }
         new.take_passwords_of(&old)?;
         self.hand_over_trust(&mut old, &mut new);
         self.hand_over_former_nodes(&old, &mut new);
-        hand_over_consent(&old.spec, &mut new.spec);
-        for held in [&mut old, &mut new] {
-            // A backup may come from a cluster with the other kind of ports.
-            held.spec.gateway.own_ports = held.ports.read_write != 0;
-            held.spec.gateway.shared_port |= !held.spec.gateway.own_ports;
-        }
+        align_with_ports(&mut old.spec, old.ports.read_write);
         new.aside = None;
         old.revision += 1;
         new.revision += 1;
@@ -335,6 +343,12 @@ impl ClusterRecord {
             }
         }
     }
+}
+
+/// A backup may come from a cluster with the other kind of ports.
+fn align_with_ports(spec: &mut ClusterSpec, read_write_port: u16) {
+    spec.gateway.own_ports = read_write_port != 0;
+    spec.gateway.shared_port |= !spec.gateway.own_ports;
 }
 
 /// The consent to the shared port and to edges follows the name when a rollback is undone. A cluster with other rules for clients gains

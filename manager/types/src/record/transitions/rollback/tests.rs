@@ -145,8 +145,10 @@ fn rules_repositories_and_dropped_roles_follow_the_name_through_an_undo() {
     present.repositories = serde_json::from_value(serde_json::json!(["near"])).unwrap();
     present.settings.insert("work_mem".into(), "8MB".into());
     let present = present.clone();
+    let foreseen = record.spec_after_swap(&record.clusters[&NEW], &record.clusters[&APP]);
     take(&mut record, APP, NEW).unwrap();
     let app = &record.clusters[&APP];
+    assert_eq!(app.spec, foreseen);
     assert_eq!((&app.spec.clients, &app.spec.repositories), (&present.clients, &present.repositories));
     let leaver = &app.passwords()["leaver"];
     assert!(leaver.waits && leaver.password != leaked);
