@@ -448,6 +448,14 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             let member = resolve_machine(world, member)?;
             world.schedule(Some(member), time(from)?, time(until)?)
         }
+        ["cancel", "restart"] => {
+            let cancellation = world.cluster().ok_or("there is no cluster")?.restart_cancellation();
+            request(world, cancellation.map_err(|refusal| refusal.to_string())?.1)
+        }
+        ["begin", "the", "newest", "format"] => {
+            world.propose(pgstead_types::record::Command::BeginRights { at: WallTime(0) });
+            world.run_for(Duration::from_secs(1))
+        }
         ["cancel", "switchover"] => world.cancel(),
         ["undo", "switchover"] => world.undo(),
         ["calm"] => {

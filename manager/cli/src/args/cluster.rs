@@ -163,10 +163,10 @@ pub enum ClusterCommands {
         /// Do not wait for open transactions; their sessions end
         #[arg(long, conflicts_with_all = ["in_window", "cancel"])]
         now: bool,
-        /// List the sessions that would end, and change nothing
+        /// Say whether the restart would begin, list the sessions that would end, and change nothing
         #[arg(long, conflicts_with_all = ["in_window", "cancel", "no_wait", "timeout"])]
         dry_run: bool,
-        /// Cancel a restart that is waiting for the maintenance window
+        /// Cancel the running restart, or else the one that is waiting for the maintenance window
         #[arg(long, conflicts_with_all = ["in_window", "no_wait", "timeout"])]
         cancel: bool,
         /// Accepted for scripts; this command asks nothing

@@ -121,6 +121,21 @@ fn a_recovery_of_the_quorum_does_not_start_the_kept_cluster() {
 }
 
 #[test]
+fn the_kept_cluster_can_be_forked_but_not_in_an_older_format() {
+    let mut record = converted();
+    take_place(&mut record, 1).unwrap();
+    let (mut new, mut forked) = fork_of(&record);
+    (new.id, new.operation) = (ClusterId::from_u128(3), OperationId::from_u128(70));
+    (new.members[0].id, forked.first) = (MemberId::from_u128(21), MemberId::from_u128(21));
+    new.ports = crate::record::ClusterPorts { postgres: 6020, read_write: 6021, read_only: 6022 };
+    let fork = Command::ForkCluster { at: WallTime(9), cluster: Box::new(new), forked };
+    assert!(record.apply(&fork).unwrap_err().to_string().contains("kept for"));
+    record.form = crate::record::RIGHTS;
+    record.apply(&fork).unwrap();
+    assert!(record.clusters[&APP].is_kept_by_upgrade());
+}
+
+#[test]
 fn an_undo_needs_the_old_version_on_the_kept_clusters_hosts() {
     let mut record = converted();
     take_place(&mut record, 1).unwrap();
