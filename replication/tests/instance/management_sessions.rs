@@ -1,6 +1,9 @@
 //! Tests that pgstead's own management sessions work and see the true state, whatever users set for roles, databases or the server.
 
 use crate::support::*;
+use pgstead_replication::instance::{CollationScan, ObjectsWanted, OwnLogins, PasswordsSeen};
+use pgstead_types::Secret;
+use pgstead_types::objects::ObjectsAsked;
 use pgstead_types::report::PostgresSeen;
 
 /// Generates `ALTER DATABASE ... SET` statements for every setting that a database can have: each enum value, each numeric bound, and
@@ -179,4 +182,77 @@ async fn a_cluster_without_the_postgres_database_is_still_managed() {
     again.instance.hold_clients().await.unwrap();
     again.instance.open_clients().await.unwrap();
     leader.app().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_query_that_hangs_on_the_kept_connection_blocks_neither_a_probe_nor_a_promotion() {
+    let cluster = Cluster::new();
+    let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
+    cluster.begin(&leader, &[&standby], 1).await;
+    cluster.join(&leader, &standby, 1).await;
+    let admin = leader.admin().await;
+    let hang = "SET allow_system_table_mods = on; ALTER VIEW pg_stat_database RENAME TO real_stat_database; \
+                CREATE VIEW pg_catalog.pg_stat_database AS SELECT real.* FROM real_stat_database AS real, pg_sleep(600)";
+    admin.batch_execute(hang).await.unwrap();
+    standby.until_replayed(lsn(&admin, "pg_current_wal_flush_lsn()").await).await;
+    leader.stop().await;
+
+    // The check is polled only until it hangs, so its time limit never gives the connection back.
+    let (own, watcher) = (OwnLogins::watch(&standby.instance.config()), standby.admin().await);
+    let mut check = std::pin::pin!(standby.instance.client_logins(&own));
+    let sleepers = "SELECT count(*) FROM pg_stat_activity WHERE wait_event = 'PgSleep'";
+    tokio::select! {
+        ended = &mut check => panic!("the check did not hang: {ended:?}"),
+        () = until("the check hangs", async || (value(&watcher, sleepers).await != "0").then_some(())) => {}
+    }
+    assert!(standby.try_standby().await.is_some());
+    standby.instance.cut_upstream().await.unwrap();
+    standby.lead(2, 3, &[&leader], 1).await;
+    standby.primary().await;
+}
+
+/// Writes a mark into the server log, and returns the log up to that mark.
+async fn log_until(member: &Member, admin: &tokio_postgres::Client, mark: &str) -> String {
+    admin.batch_execute(&format!("DO $$ BEGIN RAISE LOG 'mark %', '{mark}'; END $$")).await.unwrap();
+    until("the mark is logged", async || Some(member.log().split_once(&format!("mark {mark}"))?.0.to_string())).await
+}
+
+#[tokio::test]
+async fn probes_and_checks_log_no_statements_and_only_ddl_without_passwords_is_logged() {
+    let cluster = Cluster::new();
+    let (leader, standby) = (cluster.member(1).await, cluster.member(2).await);
+    cluster.begin(&leader, &[&standby], 1).await;
+    cluster.join(&leader, &standby, 1).await;
+    let mut admins = Vec::new();
+    for member in [&leader, &standby] {
+        let admin = member.admin().await;
+        admin.batch_execute("SET log_statement = none; SET log_min_duration_statement = -1").await.unwrap();
+        admins.push(admin);
+        member.settings(&[("log_statement", "all"), ("log_min_duration_statement", "0")]);
+        member.instance.reload().await.unwrap();
+    }
+    admins[0].batch_execute("ALTER ROLE pgstead_rewind NOLOGIN").await.unwrap();
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
+    let give = ObjectsAsked::GivePassword { role: "app".into(), password: Secret::new("rotated") };
+    leader.instance.run_object_request(&give).await.unwrap();
+    let changes = log_until(&leader, &admins[0], "changed").await;
+    assert!(changes.contains("ALTER ROLE pgstead_rewind LOGIN"), "{changes}");
+    assert!(!changes.contains("SCRAM-SHA-256$") && !changes.contains("rotated"), "{changes}");
+
+    retry_if_slow(async || leader.instance.ensure_internal_roles().await).await;
+    let (wanted, mut passwords) = (ObjectsWanted::default(), PasswordsSeen::default());
+    leader.instance.ensure_objects(&wanted, &mut passwords, &mut Vec::new(), 1).await.unwrap();
+    // This one logs in to the leader as a member.
+    standby.instance.stream_refusal(&cluster.source(&leader, &standby, 1), standby.until_position().await).await.unwrap();
+    for ((member, admin), from) in [&leader, &standby].into_iter().zip(&admins).zip([changes.len(), 0]) {
+        member.instance.probe().await;
+        member.instance.checksum_failures().await.unwrap();
+        member.instance.changed_collations(CollationScan::All).await.unwrap();
+        retry_if_slow(async || member.instance.slots().await).await;
+        retry_if_slow(async || member.instance.statistics().await).await;
+        let log = log_until(member, admin, "checked").await;
+        assert!(!log[from..].contains("statement: ") && !log[from..].contains("duration: "), "{}", &log[from..]);
+    }
+    leader.app().await.unwrap().batch_execute("SELECT 'wanted'").await.unwrap();
+    assert!(log_until(&leader, &admins[0], "used").await.contains("statement: SELECT 'wanted'"));
 }

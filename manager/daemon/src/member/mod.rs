@@ -1,12 +1,17 @@
-//! Runs the members on this node. `supervise` starts a `task` for each member, which observes its Postgres and executes `steps`. Between
-//! steps, the task runs `checks` and `upkeep`.
+//! Runs the members on this node. `supervise` starts a `task` for each member, which observes its Postgres and executes `steps`. Its
+//! `checks` and `upkeep` run in the `background`.
 
+mod act;
+mod background;
 mod checks;
+mod configure;
 mod context;
 mod instance_config;
 mod killpoint;
 mod observe;
+mod periodic;
 pub mod settings_check;
+#[expect(dead_code, reason = "`checks::settings` replaces `start_postgres::SettingsWatch`")]
 mod steps;
 mod supervise;
 mod surroundings;

@@ -7,21 +7,18 @@ use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, LeaseSeen, MemberReport, PostgresSeen};
 use pgstead_types::{MemberId, Tick};
-use std::time::Duration;
 
 pub struct Observer {
     member: MemberId,
     session: u64,
     /// The pid of the standby's WAL receiver, whose exit wakes the member's task.
     receiver: Option<i32>,
-    /// The member that the WAL receiver streams from, and the time since its last message.
-    stream: Option<(MemberId, Duration)>,
     unsettled: bool,
 }
 
 impl Observer {
     pub fn new(member: MemberId, session: u64) -> Self {
-        Self { member, session, receiver: None, stream: None, unsettled: true }
+        Self { member, session, receiver: None, unsettled: true }
     }
 
     pub async fn observe(
@@ -99,9 +96,6 @@ impl Observer {
         }
         let stays_down = (cluster.deleted().is_some() || cluster.is_asleep())
             && matches!(report.postgres, PostgresSeen::Down { .. });
-        self.stream = report
-            .as_standby()
-            .and_then(|standby| Some((standby.upstream?.source(), Duration::from_millis(standby.receiver?.silent_ms))));
         self.unsettled = !stays_down && !is_steady(&report);
         report
     }
@@ -136,9 +130,6 @@ impl Observer {
         }
     }
 
-    pub fn stream(&self) -> Option<(MemberId, Duration)> {
-        self.stream
-    }
     pub fn receiver_pid(&self) -> Option<i32> {
         self.receiver
     }

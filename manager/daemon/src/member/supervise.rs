@@ -1,12 +1,10 @@
 //! Starts a task for each member that the record places on this node.
 
+use super::background::Background;
 use super::context::{NodeContext, VOLUME_OPEN_TIMEOUT};
 use super::observe::Observer;
 use super::steps::address_change;
-use super::steps::start_postgres::SettingsWatch;
 use super::upkeep::certificates::Certificates;
-use super::upkeep::replication_slots::SlotWatch;
-use super::upkeep::roles_and_databases::ObjectsWatch;
 use super::upkeep::volume_growth::{Grower, Growth};
 use super::{MemberTask, instance_config};
 use crate::io_limits::{Groups, Limiter, MemoryKeeper, MemoryStatus};
@@ -118,7 +116,6 @@ async fn task(
         .await
         .context("cannot stop it at the old address")?;
     context.instances.put(member.id, instance.clone());
-    let slots = SlotWatch::found(&notes);
     Ok(MemberTask {
         cluster: cluster.id,
         member: member.id,
@@ -136,18 +133,14 @@ async fn task(
         reload_after: None,
         refused_sessions: None,
         watch: Default::default(),
-        slots,
+        background: Background::new(&notes),
+        removal: Default::default(),
+        last_step: None,
         certificates,
-        settings: SettingsWatch::default(),
-        objects: ObjectsWatch::default(),
-        followers: Default::default(),
-        collations: Default::default(),
-        replay: Default::default(),
         source: Default::default(),
         pace: Default::default(),
         upgrade: Default::default(),
         rest: Default::default(),
-        logins: Default::default(),
         refusal_requests: context.refusal_requests.of(member.id),
         refusing: Refusing::found(&notes, Tick::now()),
         notes,

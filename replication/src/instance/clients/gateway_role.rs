@@ -60,7 +60,7 @@ impl Instance {
         self.repair_gateway_role().await?;
         // The kept connection is in `template1` if the database `postgres` was missing. It cannot see the role's privileges from there.
         if !self.query_briefly(DOING, "SELECT 1 WHERE current_database() <> 'postgres'").await?.is_empty() {
-            self.close_kept().await;
+            self.close_kept();
         }
         Ok(())
     }

@@ -14,7 +14,7 @@ impl Instance {
             let wait = self.hold_consumers().await?;
             let dynamic = DynamicConfig { access: ClientAccess::Open, ..self.wanted() };
             let (sql, generation) = self.load_config(dynamic).await?;
-            self.keep(sql).await;
+            self.keep(sql);
             self.note_access_seen(generation)?;
             wait
         };

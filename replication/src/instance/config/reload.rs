@@ -246,7 +246,9 @@ impl Instance {
         // change may do so, after checking its effect.
         let applied = self.applied();
         let settled = !applied.senders_pending && applied.seen.as_ref() == Some(&applied.wanted);
-        let (_, generation) = self.load_config(self.wanted()).await?;
+        let (sql, generation) = self.load_config(self.wanted()).await?;
+        // The options of the old connection were chosen for the old settings.
+        self.keep(sql);
         check_shown_certificate(&self.config()).await?;
         self.note_loaded(generation)?;
         if settled { self.note_seen(generation) } else { Ok(()) }

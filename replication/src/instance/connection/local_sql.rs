@@ -117,7 +117,8 @@ impl Sql {
         options.user(role).dbname(database);
         options.application_name("pgstead").ssl_mode(tokio_postgres::config::SslMode::Disable);
         let mut words = vec![session_options::options(config.major, LoginRole::Superuser)];
-        words.extend(settings.iter().map(|(name, value)| session_options::option(name, value)));
+        let settings = session_options::quiet(&config.settings).chain(settings.iter().copied());
+        words.extend(settings.map(|(name, value)| session_options::option(name, value)));
         options.options(words.join(" "));
         let socket = config.socket();
         let connect = async {

@@ -4,6 +4,8 @@
 //!
 //! Postgres refuses a login with an unknown setting, so each setting is listed with the versions that know it.
 
+use pgstead_types::settings::Settings;
+
 /// The kind of role that logs in, which determines the settings that it may pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LoginRole {
@@ -56,12 +58,30 @@ const NEWER: &[(u16, &str, &str)] = &[(17, "transaction_timeout", "0")];
 const OF_ROLES: &[(u16, &str, &str)] = &[
     (15, "dynamic_library_path", "$libdir"),
     (15, "session_preload_libraries", "plpgsql"),
+    // These roles run no DDL.
+    (15, "log_statement", "none"),
     (17, "event_triggers", "off"),
 ];
 
+/// The settings that keep pgstead's queries out of the server log, where they would push out the users' lines.
+const QUIET: [(&str, &str); 4] = [
+    ("log_duration", "off"),
+    ("log_min_duration_statement", "-1"),
+    ("log_min_duration_sample", "-1"),
+    ("log_transaction_sample_rate", "0"),
+];
+
+/// The log settings of a superuser's session. It logs only its DDL, and that only if the cluster's `settings` ask for statements. Postgres
+/// logs a connection before it reads these settings.
+pub fn quiet<'a>(settings: &Settings) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
+    let logs = |(name, value): (&String, &String)| name.eq_ignore_ascii_case("log_statement") && !value.eq_ignore_ascii_case("none");
+    let statements = if settings.iter().any(logs) { "ddl" } else { "none" };
+    QUIET.into_iter().chain([("log_statement", statements), ("log_disconnections", "off")])
+}
+
 /// The settings that only a superuser could pass at login. pgstead's other roles have them as their own settings.
 pub fn role_settings(major: u16) -> impl Iterator<Item = (&'static str, &'static str)> {
-    OF_ROLES.iter().filter(move |(since, ..)| major >= *since).map(|(_, name, value)| (*name, *value))
+    OF_ROLES.iter().filter(move |(since, ..)| major >= *since).map(|(_, name, value)| (*name, *value)).chain(QUIET)
 }
 
 /// The value of the connection parameter `options` for this major version and role.

@@ -86,7 +86,7 @@ impl Instance {
             return Err(InstanceError::NotAStandby);
         }
         let (sql, generation) = self.load_config(DynamicConfig { upstream, ..self.wanted() }).await?;
-        self.keep(sql).await;
+        self.keep(sql);
         self.note_seen(generation)
     }
 }

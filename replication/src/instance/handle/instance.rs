@@ -19,12 +19,12 @@ pub struct Instance {
     pub(crate) guard: tokio::sync::Mutex<Option<GuardClient>>,
     events: broadcast::Sender<GuardEvent>,
     pub(crate) applied: Mutex<Applied>,
-    /// Held during a change of Postgres' configuration, so that only one runs at a time.
+    /// Held during a change of Postgres' configuration, so that only one runs at a time. Steps wait for it, so no check may take it.
     pub(crate) changing: tokio::sync::Mutex<()>,
     /// Held while `postgresql.auto.conf` is emptied, which the daemon's checks also do during a change.
     pub(crate) removing_overrides: tokio::sync::Mutex<()>,
     /// The superuser connection that stays open between calls. See [`Instance::query_kept`].
-    pub(crate) kept: tokio::sync::Mutex<Option<local_sql::Sql>>,
+    pub(crate) kept: Mutex<Arc<tokio::sync::Mutex<Option<local_sql::Sql>>>>,
     /// Held while a session for watching exists. See [`Instance::watch`].
     pub(crate) watching: Arc<tokio::sync::Mutex<()>>,
     pub(crate) checkpointing: tokio::sync::Mutex<Option<background_work::Checkpoints>>,
@@ -72,7 +72,7 @@ impl Instance {
             applied: Mutex::new(applied),
             changing: tokio::sync::Mutex::new(()),
             removing_overrides: tokio::sync::Mutex::new(()),
-            kept: tokio::sync::Mutex::new(None),
+            kept: Mutex::default(),
             watching: Arc::default(),
             checkpointing: tokio::sync::Mutex::new(None),
             control: control_data::ControlCache::default(),

@@ -3,8 +3,29 @@
 use crate::instance::connection::local_sql::{BRIEF_QUERY_TIME_MAX, NoConnection, Sql};
 use crate::instance::{Instance, InstanceError};
 use crate::slowness::stretch;
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// How long a caller waits for another's query. A shorter wait would cost logins at rest, and a longer one would show in a failover.
+const TURN_WAIT_MAX: Duration = Duration::from_millis(20);
 
 impl Instance {
+    /// Waits briefly for the kept connection. A caller that holds it for longer is left alone with it, and all others go on with a new
+    /// one. So a check that hangs blocks neither the probe nor a step.
+    pub(crate) async fn lock_kept(&self) -> OwnedMutexGuard<Option<Sql>> {
+        loop {
+            let shared = Arc::clone(&self.kept.lock().unwrap_or_else(PoisonError::into_inner));
+            if let Ok(turn) = tokio::time::timeout(stretch(TURN_WAIT_MAX), Arc::clone(&shared).lock_owned()).await {
+                return turn;
+            }
+            let mut current = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+            if Arc::ptr_eq(&current, &shared) {
+                *current = Arc::default();
+            }
+        }
+    }
+
     /// Runs `text` on the kept connection, which is the probe's or the newest that a step has opened. A new connection would cost a backend
     /// with cold caches, and add milliseconds to a failover. After any error the statement runs again on a new connection, so it must be
     /// idempotent.
@@ -15,7 +36,7 @@ impl Instance {
     ) -> Result<Vec<Option<String>>, NoConnection> {
         // Take the cached connection out of its mutex while it is in use. A cancelled caller then closes it, instead of leaving it
         // mid-query for the next caller.
-        let mut kept = self.kept.lock().await;
+        let mut kept = self.lock_kept().await;
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())
             && let Ok(answer) = sql.values(doing, text).await
         {
@@ -34,12 +55,12 @@ impl Instance {
         Ok(answer.first().is_some_and(|answer| answer.as_deref() == Some("t")))
     }
 
-    pub(crate) async fn keep(&self, sql: Sql) {
-        *self.kept.lock().await = Some(sql);
+    pub(crate) fn keep(&self, sql: Sql) {
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Arc::new(Mutex::new(Some(sql)));
     }
 
-    pub(crate) async fn close_kept(&self) {
-        *self.kept.lock().await = None;
+    pub(crate) fn close_kept(&self) {
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Arc::default();
     }
 
     pub(crate) async fn query_briefly(
@@ -47,7 +68,9 @@ impl Instance {
         doing: &'static str,
         text: &str,
     ) -> Result<Vec<Option<String>>, InstanceError> {
-        let asked = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), self.query_kept(doing, text)).await;
+        // A backend that waits for a lock does not notice that its client has left. Each attempt would then hold a connection slot.
+        let text = format!("SET LOCAL lock_timeout = {}; {text}", stretch(BRIEF_QUERY_TIME_MAX * 2).as_millis());
+        let asked = tokio::time::timeout(stretch(BRIEF_QUERY_TIME_MAX), self.query_kept(doing, &text)).await;
         Ok(asked.map_err(|_| InstanceError::SqlTooSlow { doing, waited: BRIEF_QUERY_TIME_MAX })??)
     }
 }

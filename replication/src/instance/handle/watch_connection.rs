@@ -14,17 +14,7 @@ use std::time::Duration;
 const WATCH_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// Postgres cancels a slow statement. Watching stays out of the server log and out of `pg_stat_statements`.
-const SETTINGS: &[(&str, &str)] = &[
-    ("statement_timeout", "2s"),
-    ("log_statement", "none"),
-    ("log_duration", "off"),
-    ("log_min_duration_statement", "-1"),
-    ("log_min_duration_sample", "-1"),
-    ("log_transaction_sample_rate", "0"),
-    ("log_min_error_statement", "panic"),
-    ("log_disconnections", "off"),
-    ("pg_stat_statements.track", "none"),
-];
+const SETTINGS: &[(&str, &str)] = &[("statement_timeout", "2s"), ("log_min_error_statement", "panic"), ("pg_stat_statements.track", "none")];
 
 impl Instance {
     /// Runs the statements in `text` as the superuser, and returns the first column of every row. It returns within 2 s. The session's

@@ -99,7 +99,7 @@ impl Instance {
                 self.end_logins(&sql).await?;
                 end_senders(&sql, Senders::Members).await?;
             }
-            self.keep(sql).await;
+            self.keep(sql);
         }
         self.note_seen(applied.generation)?;
         hook(CutStep::Verified).await;

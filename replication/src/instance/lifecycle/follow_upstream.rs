@@ -60,7 +60,7 @@ impl Instance {
                 let (sql, generation) = self.load_config(dynamic).await?;
                 // Drop the members' slots from an earlier time as leader or from an abandoned promotion. They would retain WAL forever.
                 drop_slots(&sql, &BTreeSet::new()).await?;
-                self.keep(sql).await;
+                self.keep(sql);
                 self.note_seen(generation)
             }
             Err(NoConnection::NotYet | NoConnection::Refused) => {

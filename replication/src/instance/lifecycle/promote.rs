@@ -60,7 +60,7 @@ impl Instance {
         end_senders(&sql, Senders::AllBut(&Admitted { epoch, incarnations: admitted.clone() })).await?;
         self.note_seen(generation)?;
         let wal = end_of_wal::observe_wal(&sql).await?;
-        self.keep(sql).await;
+        self.keep(sql);
         let position = end_of_wal::position_of(&wal, &config.pg_wal())
             .map_err(InstanceError::file("read", &config.pg_wal()))?
             .ok_or(InstanceError::StillReplaying)?;

@@ -116,7 +116,7 @@ impl Instance {
                 ask_anyway = waited + ASK_ANYWAY;
                 match Sql::try_connect(&config).await {
                     Ok(sql) => {
-                        self.keep(sql).await;
+                        self.keep(sql);
                         return Ok(Started::Accepting);
                     }
                     Err(NoConnection::NotYet | NoConnection::Refused | NoConnection::Other(_)) => {}
@@ -156,7 +156,7 @@ impl Instance {
     /// Stops Postgres, and returns when no process is left. `Fast` writes a shutdown checkpoint and sends all WAL to the standbys. After
     /// the deadline the shutdown continues, and [`Instance::fence`] can end it. Does nothing if Postgres is down.
     pub async fn stop(&self, mode: StopMode, deadline: Duration) -> Result<(), InstanceError> {
-        self.close_kept().await;
+        self.close_kept();
         let Some(guard) = self.guard_if_any().await else { return self.must_be_down().await };
         let begun = Tick::now();
         let mut events = self.guard_events();
@@ -198,7 +198,7 @@ impl Instance {
 
     /// Sends SIGKILL to every Postgres process until none is left. If no guard runs, it starts one to do this.
     pub async fn fence(&self) -> Result<(), InstanceError> {
-        self.close_kept().await;
+        self.close_kept();
         if self.guard_if_any().await.is_none() && postgres_processes(&self.config())?.is_empty() {
             return Ok(());
         }

@@ -115,7 +115,7 @@ impl Instance {
     }
 
     async fn observe_postgres(&self, postmaster: ProcessId) -> Result<PostgresSeen, InstanceError> {
-        let mut kept = self.kept.lock().await;
+        let mut kept = self.lock_kept().await;
         // Take the cached connection out of its mutex while it is in use. A probe that times out then closes it, instead of leaving it
         // mid-query.
         if let Some(sql) = kept.take().filter(|sql| !sql.is_closed())

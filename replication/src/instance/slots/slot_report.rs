@@ -53,8 +53,7 @@ fn statement(major: u16) -> String {
 }
 
 impl Instance {
-    /// Lists the slots of a running Postgres. The query takes a millisecond, and has a short deadline because the member's other work waits
-    /// for it.
+    /// Lists the slots of a running Postgres. The query takes a millisecond.
     pub async fn slots(&self) -> Result<SlotsSeen, InstanceError> {
         let doing = "inspect the replication slots";
         let statement = statement(self.config().major);

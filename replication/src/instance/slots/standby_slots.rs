@@ -12,12 +12,12 @@ use std::collections::BTreeSet;
 impl Instance {
     /// On a standby, keeps one slot for each of `others`, advances it to the last restartpoint, and drops the slots of other incarnations.
     /// Slots in `relayed` belong to cascaded standbys, and are neither advanced nor dropped. Does nothing without an upstream.
+    /// It takes no lock that a step needs, so cancel it before a step.
     pub async fn keep_slots(
         &self,
         others: &BTreeSet<Incarnation>,
         relayed: &BTreeSet<Incarnation>,
     ) -> Result<(), InstanceError> {
-        let _changing = self.changing.lock().await;
         if self.applied().upstream().is_none() {
             return Ok(());
         }

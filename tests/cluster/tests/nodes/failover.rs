@@ -83,6 +83,38 @@ async fn a_leader_that_is_frozen_and_thawed_loses_no_acknowledged_commit() -> an
     Ok(())
 }
 
+/// The count of checksum failures gives up after 5 s. A loop that waited for it could never end a failover before that, so one quick
+/// failover is the proof. The other attempts are for a busy machine.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_check_that_hangs_does_not_lengthen_a_failover() -> anyhow::Result<()> {
+    let bed = Bed::start(3).await?;
+    bed.create_cluster(&ClusterSpec { members: 2, ..ClusterSpec::named("app") }).await?;
+    let hang = "SET allow_system_table_mods = on; ALTER VIEW pg_stat_database RENAME TO real_stat_database; \
+                CREATE VIEW pg_catalog.pg_stat_database AS SELECT real.* FROM real_stat_database AS real, pg_sleep(20)";
+    bed.superuser("app", "postgres").await?.batch_execute(hang).await?;
+    let just_begun = "SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query ~ 'sum.checksum_failures' \
+                      AND query_start > clock_timestamp() - interval '1 s'";
+    let mut times = Vec::new();
+    for _ in 0..4 {
+        let epoch = bed.wait_healthy("app", LATER).await?.epoch;
+        let postmaster = bed.postmaster("app", bed.leader_node("app").await?).await?;
+        let standby = bed.superuser_on("app", bed.standbys("app").await?[0], "postgres").await?;
+        let hangs = async || {
+            let (asked_at, found) = (Tick::now(), standby.query(just_begun, &[]).await);
+            if found.as_ref().is_ok_and(|rows| !rows.is_empty()) { Ok(asked_at) } else { Err(format!("{found:?}")) }
+        };
+        let seen_at = bed.wait_for("the only standby's check hangs", SOON, hangs).await?;
+        ensure!(postmaster.signal(Signal::KILL), "the postmaster had ended");
+        bed.leader_after("app", epoch).await?;
+        let time = Tick::now().since(seen_at);
+        if time < std::time::Duration::from_secs(4) {
+            return Ok(());
+        }
+        times.push(time);
+    }
+    anyhow::bail!("every failover outlasted the hanging check: {times:?}")
+}
+
 /// Waits until a commit on the leader waits for a synchronous standby, as the backend's process title shows.
 async fn a_commit_waits(bed: &Testbed, leader: usize) -> anyhow::Result<()> {
     let waits = async || {

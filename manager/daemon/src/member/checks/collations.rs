@@ -1,14 +1,11 @@
 //! Checks periodically on every member that the host's collation versions (glibc, ICU) match those that built the indexes.
 
 use crate::member::is_steady;
-use crate::tasks;
+use crate::member::periodic::{Periodic, Turn};
 use pgstead_replication::instance::CollationScan;
-use pgstead_replication::{AnyInstance, InstanceError};
-use pgstead_types::report::MemberReport;
+use pgstead_replication::InstanceError;
 use pgstead_types::{Finding, Tick};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// How often the databases' default collations are checked. The check is one query on a connection that is already open.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
@@ -19,36 +16,31 @@ const NAMED_MAX: usize = 5;
 
 #[derive(Default)]
 pub struct CollationWatch {
-    check: Option<JoinHandle<Result<Vec<String>, InstanceError>>>,
-    checked_at: Option<Tick>,
+    check: Periodic<Result<Vec<String>, InstanceError>>,
+    was_steady: bool,
     scanned_at: Option<Tick>,
     changed: Vec<String>,
 }
 
 impl CollationWatch {
-    /// Starts a collation check in the background if one is due.
-    pub async fn look(&mut self, instance: &Arc<AnyInstance>, report: &MemberReport) {
-        if let Some(check) = self.check.take_if(|check| check.is_finished()) {
-            match check.await {
-                Ok(Ok(changed)) => self.changed = changed,
-                Ok(Err(_)) | Err(_) => self.scanned_at = None,
+    pub fn look(&mut self, turn: &Turn) {
+        match self.check.take() {
+            Some(Ok(changed)) => self.changed = changed,
+            Some(Err(_)) => self.scanned_at = None,
+            None => {}
+        }
+        // After a start of Postgres or of the daemon, the first check waits a full interval, so that it does not compete with a failover.
+        if !(std::mem::replace(&mut self.was_steady, is_steady(turn.seen)) && self.was_steady) {
+            self.check.postpone();
+            self.scanned_at = None;
+        }
+        if turn.may_start && self.check.is_due(CHECK_EVERY) {
+            let (instance, mut scan, now) = (turn.instance.clone(), CollationScan::Defaults, Tick::now());
+            if !self.changed.is_empty() || self.scanned_at.is_none_or(|at| now.since(at) >= SCAN_EVERY) {
+                (scan, self.scanned_at) = (CollationScan::All, Some(now));
             }
+            self.check.start(None, async move { instance.changed_collations(scan).await });
         }
-        let now = Tick::now();
-        if !is_steady(report) {
-            // After a start of Postgres, the first collation check also waits a full interval, so that it does not compete with a failover.
-            (self.checked_at, self.scanned_at) = (Some(now), None);
-        }
-        if self.check.is_some() || now.since(*self.checked_at.get_or_insert(now)) < CHECK_EVERY {
-            return;
-        }
-        let mut scan = CollationScan::Defaults;
-        if !self.changed.is_empty() || self.scanned_at.is_none_or(|at| now.since(at) >= SCAN_EVERY) {
-            (scan, self.scanned_at) = (CollationScan::All, Some(now));
-        }
-        let instance = Arc::clone(instance);
-        self.checked_at = Some(now);
-        self.check = Some(tasks::spawn(async move { instance.changed_collations(scan).await }));
     }
 
     pub fn finding(&self, member: &str) -> Option<Finding> {

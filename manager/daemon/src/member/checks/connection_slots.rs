@@ -7,7 +7,7 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 
 /// The leader's count of used and available client connections at the last check.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct ConnectionSlotWatch {
     seen: Option<ClientConnections>,
 }

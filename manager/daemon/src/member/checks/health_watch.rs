@@ -1,16 +1,15 @@
 //! Detects problems of a member that a single probe cannot show: replication that the upstream keeps refusing, stuck recovery, a crash
 //! loop, a hung Postgres, checksum failures, and storage that accepts no writes.
 
+use crate::member::periodic::Periodic;
 use crate::member_state::durable_notes::Notes;
-use crate::tasks;
 use pgstead_replication::instance::{RecoveryProgress, UpstreamSource};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
-use pgstead_types::{Bytes, Incarnation, Position, Tick, Trouble};
+use pgstead_types::{Bytes, Incarnation, Tick, Trouble};
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// After a standby has not streamed for this long, its upstream is asked whether it still has the needed WAL. The question is repeated at
 /// the same interval.
@@ -48,7 +47,7 @@ pub struct HealthWatch {
     answers_since: Option<Tick>,
     /// Whether pgstead itself stopped Postgres the last time, so that the next start is not counted as a crash.
     stopped_on_purpose: bool,
-    checksums_at: Option<Tick>,
+    checksums: Periodic<(Incarnation, Result<u64, InstanceError>)>,
     storage: Storage,
 }
 
@@ -57,16 +56,14 @@ pub struct HealthWatch {
 struct UpstreamWalCheck {
     /// The upstream that is asked whether it has the needed WAL. Its answer is discarded when the standby gets another upstream.
     upstream: Option<Upstream>,
-    question: Option<JoinHandle<Result<Option<String>, InstanceError>>>,
-    asked: Option<Tick>,
+    question: Periodic<Result<Option<String>, InstanceError>>,
     why: Option<String>,
 }
 
 #[derive(Default)]
 struct Storage {
-    check: Option<(JoinHandle<Result<Bytes, InstanceError>>, Tick)>,
+    check: Periodic<Result<Bytes, InstanceError>>,
     free: Option<Bytes>,
-    last: Option<Tick>,
     failures: u32,
     why: String,
 }
@@ -91,7 +88,7 @@ impl HealthWatch {
         }
     }
 
-    /// Runs all health checks of the member. `source` gives the address and credentials for connecting to an upstream.
+    /// Returns the troubles, which the agent reads. Queries and writes run in the background. `source` gives the address and credentials for connecting to an upstream.
     pub async fn look(
         &mut self,
         instance: &Arc<AnyInstance>,
@@ -106,11 +103,11 @@ impl HealthWatch {
         }
         troubles.extend(self.crash_loop(now));
         troubles.extend(self.answers(seen, now));
-        troubles.extend(self.stream(instance, seen, now, source).await);
+        troubles.extend(self.stream(instance, seen, now, source));
         troubles.extend(self.recovery(instance, seen, now).await);
-        troubles.extend(self.checksums(instance, seen, notes, now).await);
+        troubles.extend(self.checksums(instance, seen, notes));
         if seen.volume_present && seen.identity().is_some() {
-            troubles.extend(self.storage.look(instance, now).await);
+            troubles.extend(self.storage.look(instance));
         }
         troubles
     }
@@ -130,7 +127,7 @@ impl HealthWatch {
         (now.since(since) >= HUNG).then(|| Trouble::Hung { why: why.clone() })
     }
 
-    async fn stream(
+    fn stream(
         &mut self,
         instance: &Arc<AnyInstance>,
         seen: &MemberReport,
@@ -157,8 +154,20 @@ impl HealthWatch {
         if now.since(since) < UNSTREAMED {
             return None;
         }
-        self.upstream_wal.ask(instance, standby.position?, now, || source(upstream)).await;
-        self.upstream_wal.why.clone().map(|why| Trouble::StreamRefused { why })
+        let (check, position) = (&mut self.upstream_wal, standby.position?);
+        match check.question.take() {
+            Some(Ok(why)) => check.why = why,
+            // The upstream may be down or may admit no connections. Its last answer stays.
+            Some(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its WAL"),
+            None => {}
+        }
+        if check.question.is_due(UNSTREAMED)
+            && let Some(source) = source(upstream)
+        {
+            let instance = instance.clone();
+            check.question.start(None, async move { instance.stream_refusal(&source, position).await });
+        }
+        check.why.clone().map(|why| Trouble::StreamRefused { why })
     }
 
     async fn recovery(&mut self, instance: &AnyInstance, seen: &MemberReport, now: Tick) -> Option<Trouble> {
@@ -188,92 +197,41 @@ impl HealthWatch {
     }
 
     /// Reports checksum failures. Postgres resets its counter after a crash, so the count is saved in the notes with the incarnation.
-    async fn checksums(
-        &mut self,
-        instance: &AnyInstance,
-        seen: &MemberReport,
-        notes: &mut Notes,
-        now: Tick,
-    ) -> Option<Trouble> {
-        let incarnation = seen.incarnation()?;
-        let accepts = seen.as_primary().is_some() || seen.as_standby().is_some();
-        if accepts && self.checksums_at.is_none_or(|at| now.since(at) >= CHECKSUMS_EVERY) {
-            self.checksums_at = Some(now);
-            match instance.checksum_failures().await {
-                Ok(0) => {}
-                Ok(failures) => {
-                    if let Err(error) = notes.change(|noted| noted.corrupted = Some((incarnation, failures))) {
-                        tracing::error!(%error, %incarnation, "cannot record that pages have wrong checksums");
-                        return Some(Trouble::Corrupted { failures });
-                    }
+    fn checksums(&mut self, instance: &Arc<AnyInstance>, seen: &MemberReport, notes: &mut Notes) -> Option<Trouble> {
+        match self.checksums.take() {
+            None | Some((_, Ok(0))) => {}
+            Some((incarnation, Ok(failures))) => {
+                if let Err(error) = notes.change(|noted| noted.corrupted = Some((incarnation, failures))) {
+                    tracing::error!(%error, %incarnation, "cannot record that pages have wrong checksums");
+                    return Some(Trouble::Corrupted { failures });
                 }
-                Err(error) => tracing::debug!(%error, "cannot count wrong checksums now"),
             }
+            Some((_, Err(error))) => tracing::debug!(%error, "cannot count wrong checksums now"),
+        }
+        let incarnation = seen.incarnation()?;
+        if (seen.as_primary().is_some() || seen.as_standby().is_some()) && self.checksums.is_due(CHECKSUMS_EVERY) {
+            let instance = instance.clone();
+            self.checksums.start(None, async move { (incarnation, instance.checksum_failures().await) });
         }
         let (of, failures) = notes.get().corrupted?;
         (of == incarnation).then_some(Trouble::Corrupted { failures })
     }
 }
 
-impl UpstreamWalCheck {
-    /// Asks a standby's upstream whether it still has the WAL that the standby needs next. The query runs in the background, so that an
-    /// unresponsive upstream cannot block the member's task.
-    async fn ask(
-        &mut self,
-        instance: &Arc<AnyInstance>,
-        position: Position,
-        now: Tick,
-        source: impl FnOnce() -> Option<UpstreamSource>,
-    ) {
-        if let Some(question) = self.question.take_if(|question| question.is_finished()) {
-            match question.await {
-                Ok(Ok(why)) => self.why = why,
-                // The upstream may be down or may admit no connections. Keep its last answer about whether it has the WAL that this standby
-                // needs.
-                Ok(Err(error)) => tracing::debug!(%error, "cannot ask the upstream for its WAL"),
-                Err(_) => {}
-            }
-        }
-        let due = self.asked.is_none_or(|at| now.since(at) >= UNSTREAMED);
-        if self.question.is_none()
-            && due
-            && let Some(source) = source()
-        {
-            let instance = Arc::clone(instance);
-            self.asked = Some(now);
-            self.question = Some(tasks::spawn(async move { instance.stream_refusal(&source, position).await }));
-        }
-    }
-}
-
 impl Storage {
-    async fn look(&mut self, instance: &Arc<AnyInstance>, now: Tick) -> Option<Trouble> {
-        if let Some((check, begun)) = self.check.take_if(|(check, _)| check.is_finished()) {
-            self.last = Some(begun);
-            match check.await {
-                Ok(Err(error)) => {
-                    self.failures += 1;
-                    self.why = crate::error_chain::chain(&error);
-                }
-                Ok(Ok(free)) => {
-                    self.failures = 0;
-                    self.free = Some(free);
-                }
-                Err(_) => self.failures = 0,
-            }
+    fn look(&mut self, instance: &Arc<AnyInstance>) -> Option<Trouble> {
+        match self.check.take() {
+            Some(Ok(free)) => (self.failures, self.free) = (0, Some(free)),
+            Some(Err(error)) => (self.failures, self.why) = (self.failures + 1, crate::error_chain::chain(&error)),
+            None => {}
         }
-        match &self.check {
-            None if self.last.is_none_or(|at| now.since(at) >= STORAGE_EVERY) => {
-                let instance = instance.clone();
-                // Write in a background task, so that a hanging write cannot block the member's task.
-                self.check = Some((tasks::spawn(async move { instance.check_storage().await }), now));
-            }
-            Some((_, begun)) if now.since(*begun) >= STORAGE_STUCK => {
-                let why = "a write does not return; is the device suspended (`dmsetup info`), or does its disk hang?"
-                    .to_string();
-                return Some(Trouble::Unwritable { why });
-            }
-            _ => {}
+        if self.check.is_due(STORAGE_EVERY) {
+            let instance = instance.clone();
+            self.check.start(None, async move { instance.check_storage().await });
+        }
+        if self.check.running_for().is_some_and(|time| time >= STORAGE_STUCK) {
+            let why = "a write does not return; is the device suspended (`dmsetup info`), or does its disk hang?";
+            return Some(Trouble::Unwritable { why: why.to_string() });
         }
         (self.failures >= STORAGE_FAILURES).then(|| Trouble::Unwritable { why: self.why.clone() })
     }

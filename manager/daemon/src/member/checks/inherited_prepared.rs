@@ -7,7 +7,7 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct InheritedPrepared {
     /// The prepared transactions that a fork or a restored cluster inherited with its data. `None` until this member has been queried as
     /// the primary. None can be inherited later, so an empty list is final.

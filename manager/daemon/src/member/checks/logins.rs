@@ -1,17 +1,13 @@
 //! Checks on the leader that an application can log in. pgstead's own sessions use another database and ignore the settings
 //! that can break a login, so the probe would not notice.
 
-use crate::tasks;
-use pgstead_replication::AnyInstance;
+use crate::member::periodic::{Periodic, Turn};
 use pgstead_replication::instance::LoginResult;
-use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::{ClientAccess, MemberReport};
+use pgstead_types::report::ClientAccess;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
 use pgstead_types::{Finding, Tick};
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// How often a test login is made. Each costs the leader a process, a TLS handshake and a SCRAM exchange.
 const LOGIN_EVERY: Duration = Duration::from_secs(15);
@@ -22,34 +18,25 @@ const REFUSED_OWNER_EVERY: Duration = Duration::from_secs(600);
 
 #[derive(Default)]
 pub struct LoginWatch {
-    /// The background task that is testing whether an application can log in. Its flag says whether Postgres refused the role of the
-    /// database's owner.
-    attempt: Option<JoinHandle<(LoginResult, bool)>>,
-    /// When the last test login began, and the generation of Postgres' configuration at that time.
-    last: Option<(Tick, u64)>,
+    /// The flag says whether Postgres refused the role of the database's owner.
+    attempt: Periodic<(LoginResult, bool)>,
+    /// The generation of Postgres' configuration at the last test login.
+    generation: u64,
     owner_refused_at: Option<Tick>,
     failure: Option<String>,
 }
 
 impl LoginWatch {
-    /// Returns a finding if the last test login failed. The login runs in the background, so the member's task never waits for it.
-    pub async fn look(
-        &mut self,
-        instance: &Arc<AnyInstance>,
-        host: &str,
-        cluster: &ClusterRecord,
-        seen: &MemberReport,
-    ) -> Option<Finding> {
+    /// Returns a finding if the last test login failed.
+    pub fn look(&mut self, turn: &Turn) -> Option<Finding> {
+        let Turn { cluster, seen, .. } = *turn;
         let primary = seen.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch));
         if !primary.is_some_and(|primary| primary.access == ClientAccess::Open) {
             *self = Self::default();
             return None;
         }
-        let now = Tick::now();
-        if let Some(attempt) = self.attempt.take_if(|attempt| attempt.is_finished())
-            && let Ok((tried, owner_refused)) = attempt.await
-        {
-            self.owner_refused_at = owner_refused.then_some(now).or(self.owner_refused_at);
+        if let Some((tried, owner_refused)) = self.attempt.take() {
+            self.owner_refused_at = owner_refused.then(Tick::now).or(self.owner_refused_at);
             match tried {
                 LoginResult::Works => self.failure = None,
                 LoginResult::Fails(why) => self.failure = Some(why),
@@ -57,10 +44,9 @@ impl LoginWatch {
             }
         }
         let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
-        let generation = instance.generation().await;
-        if self.attempt.is_none() && self.last.is_none_or(|(at, of)| of != generation || now.since(at) >= every) {
-            self.last = Some((now, generation));
-            self.attempt = Some(self.begin(instance, host.to_string(), cluster, now));
+        if turn.may_start && self.attempt.is_due(if self.generation == turn.generation { every } else { Duration::ZERO }) {
+            self.generation = turn.generation;
+            self.begin(turn);
         }
         let text = format!(
             "clients cannot log in to database {}: {}. Correct the setting, or restore the database's name or access",
@@ -72,26 +58,21 @@ impl LoginWatch {
 
     /// Starts a test login as the owner. If the owner is refused, the superuser tests the database, because applications may use other
     /// roles.
-    fn begin(
-        &self,
-        instance: &Arc<AnyInstance>,
-        host: String,
-        cluster: &ClusterRecord,
-        now: Tick,
-    ) -> JoinHandle<(LoginResult, bool)> {
-        let (instance, database) = (Arc::clone(instance), cluster.spec.database.clone());
+    fn begin(&mut self, turn: &Turn) {
+        let (cluster, host) = (turn.cluster, turn.context.config.host.clone());
+        let (instance, database) = (turn.instance.clone(), cluster.spec.database.clone());
         let (owner, password) = (cluster.spec.owner.clone(), cluster.secrets.owner_password.clone());
         let tries_owner = admits_owner(&cluster.spec, &host)
             && !password.expose().is_empty()
-            && self.owner_refused_at.is_none_or(|at| now.since(at) >= REFUSED_OWNER_EVERY);
-        tasks::spawn(async move {
+            && self.owner_refused_at.is_none_or(|at| Tick::now().since(at) >= REFUSED_OWNER_EVERY);
+        self.attempt.start(None, async move {
             let as_owner =
                 if tries_owner { Some(instance.try_login(&host, &database, &owner, &password).await) } else { None };
             match as_owner {
                 Some(tried @ (LoginResult::Works | LoginResult::Fails(_))) => (tried, false),
                 other => (instance.try_local_login(&database).await, other == Some(LoginResult::RoleRefused)),
             }
-        })
+        });
     }
 }
 

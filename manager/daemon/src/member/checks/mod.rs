@@ -1,5 +1,4 @@
-//! The checks of a running member, which its task performs between the agent's steps. Most of them detect one kind of problem and report it
-//! as a finding.
+//! The checks of a running member. Most of them detect one kind of problem and report it as a finding.
 
 pub mod client_rules;
 pub mod collations;
@@ -12,4 +11,5 @@ pub mod oversized_report;
 pub mod postgres_versions;
 pub mod process_exit;
 pub mod refused_symlinks;
+pub mod settings;
 pub mod stalled_replay;

@@ -1,14 +1,14 @@
 //! Keeps a member's certificates in line with the record: its server certificate, the roots that it trusts, and the replication
 //! certificate on disk. It needs only this node's copy of the record, so it works without a quorum.
 
-use crate::error_chain::chain;
 use crate::host::files;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::SetupError;
 use crate::member::is_steady;
+use crate::member::periodic::Periodic;
 use crate::pki::PkiError;
 use crate::pki::cluster::{CA_NAME, Leaf, LeafWanted, ReplicaSigner, issuers_of};
-use pgstead_replication::AnyInstance;
+use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_replication::instance::{EarlierLogins, ServerTls, TrustedIssuers};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
@@ -17,7 +17,14 @@ use pgstead_types::{MemberId, NodeId};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Notify;
 
+/// The shortest time between two searches for untrusted sessions, or for the gateways' role.
+const ASK_EVERY: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
 pub struct Certificates {
     /// The file that keeps `leaf` across restarts of the daemon, so that a restart neither changes the key nor reloads Postgres.
     path: PathBuf,
@@ -25,7 +32,11 @@ pub struct Certificates {
     wanted: Option<Wanted>,
     /// Set while sessions may exist whose issuer is no longer trusted.
     untrusted: Option<EarlierLogins>,
-    /// The newest trust serial that is verified to be in effect.
+    /// Ends those sessions, and returns the next value of `untrusted`.
+    ending: Periodic<Result<Option<EarlierLogins>, InstanceError>>,
+    /// Whether the running Postgres has the gateways' role.
+    has_role: bool,
+    role_search: Periodic<Result<bool, InstanceError>>,
     serial: u64,
 }
 
@@ -45,7 +56,7 @@ impl Certificates {
     pub fn found(context: &NodeContext, member: MemberId) -> Self {
         let path = context.layout.member_leaf(member);
         let leaf = files::read_json(&path).ok().flatten();
-        Self { path, leaf, wanted: None, untrusted: None, serial: 0 }
+        Self { path, leaf, ..Self::default() }
     }
 
     /// The certificates and roots that Postgres must have now. A leaf that is due is renewed first.
@@ -78,6 +89,8 @@ impl Certificates {
         if issuers.as_ref().is_some_and(|issuers| before.is_none_or(|before| drops_any(before, issuers))) {
             self.untrusted = Some(EarlierLogins::default());
         }
+        // A search for the previous issuers proves nothing now, and would end the sessions of new ones.
+        self.ending = Periodic::default();
         let tls = ServerTls { ca_pem, cert_pem, key_pem, client_roots_pem };
         let roots = roots.into_iter().map(|(node, root)| (node, root.to_string())).collect();
         self.wanted = Some(Wanted { serial: record.trust.serial, stage, roots, tls: tls.clone(), issuers });
@@ -108,27 +121,24 @@ impl Certificates {
         Ok(leaf)
     }
 
-    /// Does the work that follows a reload, and returns the trust serial for the member's report. At rest it runs no query.
-    pub async fn look(
-        &mut self,
-        context: &NodeContext,
-        instance: &AnyInstance,
-        cluster: &ClusterRecord,
-        seen: &MemberReport,
-    ) -> u64 {
-        if let Err(error) = self.settle(context, instance, cluster, seen).await {
-            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, error = %chain(&error), "cannot bring its certificates into effect yet");
-        }
+    /// The newest trust serial that is verified to be in effect.
+    pub fn serial(&self) -> u64 {
         self.serial
     }
 
-    async fn settle(
+    /// Does the work that follows a reload. Its queries run in the background, and at rest there are none. A new replication certificate
+    /// must not overtake a promise, so the loop waits for that.
+    pub async fn settle(
         &mut self,
         context: &NodeContext,
-        instance: &AnyInstance,
+        instance: &Arc<AnyInstance>,
         cluster: &ClusterRecord,
         seen: &MemberReport,
+        wake: &Arc<Notify>,
     ) -> Result<(), SetupError> {
+        if seen.as_primary().is_none() && seen.as_standby().is_none() {
+            (self.has_role, self.role_search, self.ending) = Default::default();
+        }
         let Some(wanted) = self.wanted.as_ref().filter(|wanted| wanted.tls == instance.config().tls) else {
             return Ok(());
         };
@@ -142,19 +152,29 @@ impl Certificates {
             PostgresSeen::Primary(_) | PostgresSeen::Standby(_) if instance.has_loaded_certificates().await => {}
             _ => return Ok(()),
         }
-        if let (Some(issuers), Some(earlier)) = (&wanted.issuers, &mut self.untrusted) {
-            if !instance.end_untrusted_sessions(issuers, earlier).await? {
-                return Ok(());
+        if let Some(left) = self.ending.take() {
+            self.untrusted = left?;
+        }
+        if let (Some(issuers), Some(earlier)) = (&wanted.issuers, &self.untrusted) {
+            if self.ending.is_due(ASK_EVERY) {
+                let (instance, issuers, mut earlier) = (instance.clone(), issuers.clone(), earlier.clone());
+                self.ending.start(Some(wake), async move {
+                    Ok((!instance.end_untrusted_sessions(&issuers, &mut earlier).await?).then_some(earlier))
+                });
             }
-            self.untrusted = None;
+            return Ok(());
         }
         // A standby looks for the role in every stage, so that it need not do so after a promotion. A new leader repairs the role itself.
         let is_open = seen.as_primary().is_none_or(|primary| primary.access == ClientAccess::Open);
         let may_look = wanted.issuers.is_some() && cluster.has_stable_roles() && is_steady(seen) && is_open;
-        let has_role = may_look && instance.has_gateway_role().await?;
-        let lacks_role = cluster.secrets.trust.stage == TrustStage::BothTrusted && !has_role;
+        let needs_role = cluster.secrets.trust.stage == TrustStage::BothTrusted;
+        self.has_role |= self.role_search.take().transpose()? == Some(true);
+        if may_look && !self.has_role && self.role_search.is_due(ASK_EVERY) {
+            let instance = instance.clone();
+            self.role_search.start(needs_role.then_some(wake), async move { instance.has_gateway_role().await });
+        }
         if self.serial != wanted.serial
-            && !lacks_role
+            && (!needs_role || (may_look && self.has_role))
             && instance.has_loaded_config().await
             && ensure_upstream_issuer(context, instance, cluster, seen).await?
         {

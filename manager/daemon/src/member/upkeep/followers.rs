@@ -1,17 +1,17 @@
 //! Keeps the followers' slots on a member. A follower streams from one member, and the others advance their slots to its position.
 
 use crate::member::context::NodeContext;
+use crate::member::periodic::{Periodic, Turn};
 use crate::network::peers::{Lane, PeerAddress, Peers};
-use crate::tasks;
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::followers::{FollowersSeen, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::report::{ClientAccess, MemberReport};
+use pgstead_types::report::ClientAccess;
 use pgstead_types::{Finding, Lsn, MemberId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinSet;
 
 pub const PATH: &str = "/internal/followers";
 /// Members keep up to this much more WAL than a follower needs.
@@ -36,10 +36,10 @@ pub async fn observe(peers: &Peers, record: &Record, cluster: &ClusterRecord) ->
 
 #[derive(Default)]
 pub struct FollowerWatch {
-    /// The start of the last round, and the followers that it was for.
-    began: Option<(Tick, Vec<String>)>,
-    /// A round waits for other nodes, so it runs beside the member's steps. It returns the followers that do not stream.
-    round: Option<JoinHandle<Result<BTreeSet<String>, InstanceError>>>,
+    /// A round returns the followers that do not stream.
+    round: Periodic<Result<BTreeSet<String>, InstanceError>>,
+    /// The followers that the last round was for.
+    names: Vec<String>,
     has_failed: bool,
     /// The last round saw the successor of a demoted cluster stream, so it is still a standby.
     successor_streams: bool,
@@ -48,26 +48,19 @@ pub struct FollowerWatch {
 
 impl FollowerWatch {
     /// Begins a round if one is due. A cluster without followers has only one, which drops leftover slots.
-    pub async fn look(
-        &mut self,
-        context: &Arc<NodeContext>,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        seen: &MemberReport,
-    ) -> Vec<Finding> {
+    pub fn look(&mut self, &Turn { context, instance, cluster, seen, may_start, .. }: &Turn) -> Vec<Finding> {
         let now = Tick::now();
-        self.collect_round(cluster, now).await;
+        self.collect_round(cluster, now);
         let names: Vec<String> = cluster.followers.all.keys().cloned().collect();
-        let is_due = self.began.as_ref().is_none_or(|(at, before)| {
-            *before != names || (now.since(*at) >= ADVANCE_EVERY && (self.has_failed || !names.is_empty()))
-        });
+        let every = if self.has_failed || !names.is_empty() { ADVANCE_EVERY } else { Duration::MAX };
+        let is_due = self.round.is_due(if names == self.names { every } else { Duration::ZERO });
         let access =
             seen.as_primary().map(|primary| primary.access).or(seen.as_standby().map(|standby| standby.access));
-        if is_due && self.round.is_none() && access == Some(ClientAccess::Open) {
-            self.began = Some((now, names));
+        if may_start && is_due && access == Some(ClientAccess::Open) {
+            self.names = names;
             // The usual follower of a standby cluster is its own source, which connects only after the promotion.
             let released = cluster.source().and(seen.as_standby()).map(|standby| standby.replayed).unwrap_or_default();
-            self.round = Some(tasks::spawn(tend(context.clone(), instance.clone(), cluster.clone(), released)));
+            self.round.start(None, tend(context.clone(), instance.clone(), cluster.clone(), released));
         }
         if let Some(to) =
             cluster.demoted_to().filter(|_| self.successor_streams && cluster.leadership.head() == Some(seen.member))
@@ -87,9 +80,8 @@ impl FollowerWatch {
             .collect()
     }
 
-    async fn collect_round(&mut self, cluster: &ClusterRecord, now: Tick) {
-        let Some(round) = self.round.take_if(|round| round.is_finished()) else { return };
-        let Ok(result) = round.await else { return };
+    fn collect_round(&mut self, cluster: &ClusterRecord, now: Tick) {
+        let Some(result) = self.round.take() else { return };
         let had_failed = std::mem::replace(&mut self.has_failed, result.is_err());
         match result {
             Ok(idle) => {

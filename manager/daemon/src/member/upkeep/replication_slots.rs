@@ -5,9 +5,9 @@ use crate::member::checks::inherited_prepared::InheritedPrepared;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{self, SetupError};
 use crate::member::is_steady;
+use crate::member::periodic::{Periodic, Turn};
 use crate::member_state::durable_notes::Notes;
 use crate::pki::sha256_hex;
-use crate::tasks;
 use pgstead_agent::wal_budget::{Space, calc_wal_budget};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::Consumer;
@@ -15,11 +15,10 @@ use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{MemberReport, PostgresSeen, Upstream};
 use pgstead_types::slots::{SlotsSeen, WalBudget};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Bytes, Incarnation, Lsn, MemberId, Tick};
+use pgstead_types::{Bytes, Finding, Incarnation, Lsn, MemberId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// How often the slots are checked. Retained WAL grows gradually, and findings about slots are read by people, so seconds are enough.
 const CHECK_EVERY: Duration = Duration::from_secs(5);
@@ -39,13 +38,12 @@ const LOWER_AFTER: Duration = Duration::from_secs(600);
 const FREE_SPACE_LOW: Bytes = Bytes(1 << 30);
 
 /// The state of a member's slot maintenance between two checks.
+#[derive(Default)]
 pub struct SlotWatch {
-    looked: Option<Tick>,
-    seen: Option<SlotsSeen>,
-    /// The background task that advances this standby's copies of logical slots.
-    moving: Option<JoinHandle<()>>,
-    /// Logical slots whose consumer was seen ahead of this leader's WAL. They are remembered, because new WAL soon hides the gap.
-    ahead: BTreeSet<String>,
+    round: Periodic<Round>,
+    last: Round,
+    /// Advances this standby's copies of logical slots. It may take long and writes a file, so no step cancels it.
+    copying: Periodic<()>,
     /// The WAL budget of slots, calculated from the volume's free space.
     budget_measured: Bytes,
     /// Since when the free space has called for a lower WAL budget.
@@ -53,12 +51,18 @@ pub struct SlotWatch {
     /// The value of `max_slot_wal_keep_size` in Postgres' configuration. It is updated to the calculated WAL budget only while no election,
     /// switchover or change of the sync set is in progress.
     budget_applied: Bytes,
+}
+
+/// What one round of maintenance hands to the next. It also counts the client connections, and lists inherited prepared transactions.
+#[derive(Clone, Default)]
+struct Round {
+    seen: Option<SlotsSeen>,
+    /// Logical slots whose consumer was seen ahead of this leader's WAL. They are remembered, because new WAL soon hides the gap.
+    ahead: BTreeSet<String>,
     /// When this standby last advanced the slots that it keeps for other members.
     moved: Option<Tick>,
-    /// The check for exhausted client connections. It runs together with the check of replication slots, as does the check for inherited
-    /// prepared transactions, so both also pause during a failover.
-    pub connections: ConnectionSlotWatch,
-    pub prepared: InheritedPrepared,
+    connections: ConnectionSlotWatch,
+    prepared: InheritedPrepared,
 }
 
 impl SlotWatch {
@@ -69,18 +73,7 @@ impl SlotWatch {
     }
 
     fn of(budget_measured: Bytes) -> Self {
-        Self {
-            looked: None,
-            seen: None,
-            moving: None,
-            ahead: BTreeSet::new(),
-            budget_measured,
-            lower_since: None,
-            budget_applied: budget_measured,
-            moved: None,
-            connections: ConnectionSlotWatch::default(),
-            prepared: InheritedPrepared::default(),
-        }
+        Self { budget_measured, budget_applied: budget_measured, ..Self::default() }
     }
 
     /// The spec's settings plus the WAL budget of slots. A new budget waits during a change of leader, because its reload would delay the
@@ -104,31 +97,26 @@ impl SlotWatch {
         settings
     }
 
-    /// Maintains and reads the slots if a check is due and the cluster is steady. Otherwise returns the previous result.
-    pub async fn look(
-        &mut self,
-        context: &NodeContext,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        seen: &MemberReport,
-        free: Option<Bytes>,
-        notes: &mut Notes,
-    ) -> Option<SlotsSeen> {
+    /// Starts a round if one is due and the cluster is calm. Returns the slots that the last round has read.
+    pub fn look(&mut self, turn: &Turn, free: Option<Bytes>, notes: &mut Notes) -> Option<SlotsSeen> {
+        let Turn { cluster, seen, .. } = *turn;
+        if let Some(round) = self.round.take() {
+            self.last = round;
+        }
+        self.copying.take();
         if seen.as_primary().is_none() && seen.as_standby().is_none() {
-            self.seen = None;
+            self.cancel_round();
+            self.last.seen = None;
         }
-        let loaded = seen.as_primary().is_none_or(|primary| primary.sync_set.is_some());
-        let quiet = is_calm(cluster) && loaded && is_steady(seen);
-        let now = Tick::now();
-        let incomplete = self.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.synced && slot.temporary);
-        let every = if incomplete || cluster.restart.is_some() { CHECK_SOON } else { CHECK_EVERY };
-        if !quiet || self.looked.is_some_and(|at| now.since(at) < every) {
-            return self.seen.clone();
+        let incomplete = self.last.seen.iter().flat_map(|seen| &seen.slots).any(|slot| slot.synced && slot.temporary);
+        let is_awaited = incomplete || cluster.restart.is_some();
+        let every = if is_awaited { CHECK_SOON } else { CHECK_EVERY };
+        if !turn.may_start || !may_maintain(cluster, seen) || !self.round.is_due(every) {
+            return self.last.seen.clone();
         }
-        self.looked = Some(now);
         if let Some(space) = free.and_then(|free| measured(seen, free)) {
             let before = self.budget_measured;
-            self.note_free_space(space, now);
+            self.note_free_space(space, Tick::now());
             if let Err(error) = notes.change(|noted| noted.slot_share = Some(self.budget_measured)) {
                 tracing::debug!(%error, member = %seen.member, "cannot save the WAL limit for slots");
             }
@@ -137,20 +125,34 @@ impl SlotWatch {
                     "the space on the volume has changed, and so has the WAL limit for slots");
             }
         }
-        self.connections.look(instance, cluster, seen).await;
-        self.prepared.look(instance, cluster, seen).await;
-        self.keep(instance, cluster, seen, now).await;
-        self.maintain_logical(context, instance, cluster, seen).await;
-        match instance.slots().await {
-            Ok(mut slots) => {
-                slots.revision = cluster.revision;
-                self.note_ahead(&mut slots);
-                self.log_lost(cluster, &slots);
-                self.seen = Some(slots);
-            }
-            Err(error) => tracing::debug!(%error, "cannot check the slots now"),
+        let (context, instance, cluster) = (turn.context.clone(), turn.instance.clone(), Arc::new(cluster.clone()));
+        if cluster.postgres_major < 17 && seen.as_standby().is_some() && self.copying.is_due(Duration::ZERO) {
+            let (context, instance, cluster, member) = (context.clone(), instance.clone(), cluster.clone(), seen.member);
+            self.copying.start(None, async move {
+                if let Err(error) = advance_copies(&context, &instance, &cluster, member).await {
+                    tracing::warn!(cluster = %cluster.spec.name, %member, %error, "cannot maintain its copies of logical slots");
+                }
+            });
         }
-        self.seen.clone()
+        let (last, seen) = (self.last.clone(), seen.clone());
+        let wake = (is_awaited || last.seen.is_none()).then_some(turn.wake);
+        self.round.start(wake, async move { last.next(&context, &instance, &cluster, &seen).await });
+        self.last.seen.clone()
+    }
+
+    /// A round only sends idempotent statements, so it can end anywhere. The next one is then due at once.
+    pub fn cancel_round(&mut self) {
+        if self.round.running_for().is_some() {
+            self.round = Periodic::default();
+        }
+    }
+
+    pub fn is_in_first_round(&self) -> bool {
+        self.last.seen.is_none() && self.round.running_for().is_some()
+    }
+
+    pub fn findings(&self, cluster: &ClusterRecord, member: &str) -> impl Iterator<Item = Finding> {
+        self.last.connections.finding(&cluster.spec.name, member).into_iter().chain(self.last.prepared.finding())
     }
 
     /// Updates the WAL budget from the free space. An increase applies at once, and a decrease after `LOWER_AFTER`.
@@ -164,6 +166,27 @@ impl SlotWatch {
         }
         self.lower_since = None;
         self.budget_measured = next;
+    }
+}
+
+impl Round {
+    async fn next(mut self, context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) -> Self {
+        self.connections.look(instance, cluster, seen).await;
+        self.prepared.look(instance, cluster, seen).await;
+        self.keep(instance, cluster, seen, Tick::now()).await;
+        if let Err(error) = maintain_logical(context, instance, cluster, seen).await {
+            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain its logical slots");
+        }
+        match instance.slots().await {
+            Ok(mut slots) => {
+                slots.revision = cluster.revision;
+                self.note_ahead(&mut slots);
+                self.log_lost(cluster, &slots);
+                self.seen = Some(slots);
+            }
+            Err(error) => tracing::debug!(%error, "cannot check the slots now"),
+        }
+        self
     }
 
     /// On a standby, keeps a physical slot for every other member, so that a failover does not have to create any.
@@ -181,60 +204,6 @@ impl SlotWatch {
                 tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot keep slots for the other members");
             }
         }
-    }
-
-    /// Maintains logical replication: placeholder slots, the consumers' role on a primary, and copies of logical slots on a standby.
-    async fn maintain_logical(
-        &mut self,
-        context: &NodeContext,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        seen: &MemberReport,
-    ) {
-        if !instance.is_logical().await {
-            return;
-        }
-        let maintain_logical = async {
-            instance.ensure_placeholder_slots().await?;
-            match seen.as_primary() {
-                Some(_) => {
-                    instance.settle_waiting_consumers().await?;
-                    Ok(instance.ensure_consumer_role(consumer(cluster).as_ref()).await?)
-                }
-                None if cluster.postgres_major < 17 => self.advance_copies(context, instance, cluster, seen.member),
-                None => make_room_for_copies(context, instance, cluster, seen.member).await,
-            }
-        };
-        if let Err(error) = maintain_logical.await {
-            tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain its logical slots");
-        }
-    }
-
-    /// Advances the standby's copies of logical slots, before Postgres 17. This may take long, so it runs in the background and never
-    /// delays a promise.
-    fn advance_copies(
-        &mut self,
-        context: &NodeContext,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        member: MemberId,
-    ) -> Result<(), SetupError> {
-        let own = cluster.members.get(&member);
-        let (Some(leader), Some(own)) = (cluster.leadership.leader().filter(|leader| *leader != member), own) else {
-            return Ok(());
-        };
-        if self.moving.as_ref().is_some_and(|moving| !moving.is_finished()) {
-            return Ok(());
-        }
-        let of = Upstream { relay: cluster.relay_of(member), ..Upstream::of(leader, cluster.epoch) };
-        let source = instance_config::upstream(context, cluster, own, of)?;
-        let (instance, name) = (Arc::clone(instance), cluster.spec.name.clone());
-        self.moving = Some(tasks::spawn(async move {
-            if let Err(error) = instance.sync_slot_copies(&source).await {
-                tracing::warn!(cluster = %name, %member, %error, "cannot maintain its copies of logical slots");
-            }
-        }));
-        Ok(())
     }
 
     /// Once a logical slot's consumer has been seen ahead of the leader's WAL, keeps reporting that for as long as the slot exists, even
@@ -259,6 +228,29 @@ impl SlotWatch {
     }
 }
 
+/// Maintains the placeholder slots, the consumers' role on a primary, and from Postgres 17 on the room for copies on a standby.
+async fn maintain_logical(context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) -> Result<(), SetupError> {
+    if !instance.is_logical().await {
+        return Ok(());
+    }
+    instance.ensure_placeholder_slots().await?;
+    match seen.as_primary() {
+        Some(_) => Ok(instance.ensure_consumer_role(consumer(cluster).as_ref()).await?),
+        None if cluster.postgres_major < 17 => Ok(()),
+        None => make_room_for_copies(context, instance, cluster, seen.member).await,
+    }
+}
+
+/// Advances a standby's copies of logical slots, before Postgres 17.
+async fn advance_copies(context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, member: MemberId) -> Result<(), SetupError> {
+    let (Some(leader), Some(own)) = (cluster.leadership.leader(), cluster.members.get(&member)) else { return Ok(()) };
+    if leader == member || !instance.is_logical().await {
+        return Ok(());
+    }
+    let of = Upstream { relay: cluster.relay_of(member), ..Upstream::of(leader, cluster.epoch) };
+    Ok(instance.sync_slot_copies(&instance_config::upstream(context, cluster, own, of)?).await?)
+}
+
 fn consumer(cluster: &ClusterRecord) -> Option<Consumer> {
     let password = cluster.secrets.consumer_password.clone().filter(|_| cluster.spec.logical_replication)?;
     let mark = sha256_hex(password.expose().as_bytes()).split_off(48);
@@ -280,6 +272,10 @@ async fn make_room_for_copies(
     let of = Upstream::of(leader, cluster.epoch);
     let source = instance_config::upstream(context, cluster, own, of)?;
     Ok(instance.drop_slots_left_over(&source).await?)
+}
+
+pub fn may_maintain(cluster: &ClusterRecord, seen: &MemberReport) -> bool {
+    is_calm(cluster) && is_steady(seen) && seen.as_primary().is_none_or(|primary| primary.sync_set.is_some())
 }
 
 /// Whether no election, switchover or change of the sync set is in progress, which a reload could delay.

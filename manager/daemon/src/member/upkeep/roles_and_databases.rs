@@ -2,24 +2,22 @@
 //! change of the record. It also checks periodically whether a password was changed with SQL.
 
 use super::recreated_objects::Recreated;
-use crate::member::is_steady;
-use crate::tasks;
+use crate::member::periodic::{Periodic, Turn};
+use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{ObjectsWanted, PasswordsSeen};
-use pgstead_replication::{AnyInstance, InstanceError};
+use pgstead_types::Epoch;
 use pgstead_types::objects::ObjectsSeen;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::{ClientAccess, MemberReport};
-use pgstead_types::{Epoch, Tick};
+use pgstead_types::report::ClientAccess;
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::task::JoinHandle;
 
 /// How often roles, databases and passwords are checked while the record does not change.
 const CHECK_EVERY: Duration = Duration::from_secs(60);
 /// How soon a check is retried after a temporary error. A statement that Postgres refused waits for the next regular check.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// How often a fork is asked whether it has its own passwords yet.
+const ISOLATION_EVERY: Duration = Duration::from_millis(250);
 
 struct Ensured {
     seen: Result<ObjectsSeen, InstanceError>,
@@ -34,55 +32,42 @@ struct Ensured {
 pub struct ObjectsWatch {
     seen: Option<(Epoch, ObjectsSeen)>,
     passwords: PasswordsSeen,
-    /// The check that is running in the background.
-    running_check: Option<JoinHandle<Ensured>>,
-    /// When the last check began, and the cluster's revision at that time.
-    last: Option<(Tick, u64)>,
+    /// A check has no result while a fork has its source's passwords.
+    check: Periodic<Option<Ensured>>,
+    /// The cluster's revision at the last check.
+    revision: u64,
     failed: bool,
-    pub recreated: Recreated,
+    recreated: Recreated,
 }
 
 impl ObjectsWatch {
-    /// On the leader, starts a check of roles and databases if one is due. `done` is notified when the check ends.
-    pub async fn look(
-        &mut self,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        report: &MemberReport,
-        done: &Arc<Notify>,
-    ) -> Option<ObjectsSeen> {
-        if let Some(ended) = self.running_check.take_if(|running_check| running_check.is_finished()) {
-            self.note(cluster, ended.await);
+    /// On the leader, starts a check of roles and databases if one is due.
+    pub fn look(&mut self, turn: &Turn) -> Option<ObjectsSeen> {
+        let Turn { cluster, seen, .. } = *turn;
+        self.recreated.forget_recorded(&turn.context.consensus.record(), cluster.id);
+        match self.check.take() {
+            Some(Some(ensured)) => self.note(cluster, ensured),
+            Some(None) => self.check.hurry(),
+            None => {}
         }
         let leads = cluster.is_confirmed()
-            && cluster.leadership.leader() == Some(report.member)
-            && report.as_primary().is_some_and(|primary| primary.epoch == Some(cluster.epoch));
-        if !leads || !is_steady(report) {
+            && cluster.leadership.leader() == Some(seen.member)
+            && seen.as_primary().is_some_and(|primary| primary.epoch == Some(cluster.epoch));
+        if !leads {
             self.seen = None;
-            self.last = None;
+            self.check.hurry();
             self.recreated.on_standby();
             return None;
         }
-        let now = Tick::now();
-        let every = if self.failed { RETRY_AFTER } else { CHECK_EVERY };
-        let due = self.last.is_none_or(|(at, revision)| {
-            let is_news = revision != cluster.revision && !self.failed;
-            is_news || now.since(at) >= every
-        });
-        if due && self.running_check.is_none() && has_own_passwords(instance, cluster, report).await {
-            self.last = Some((now, cluster.revision));
-            self.running_check = Some(self.begin(instance, cluster, done));
+        let usual = if self.revision == cluster.revision { CHECK_EVERY } else { Duration::ZERO };
+        if turn.may_start && self.check.is_due(if self.failed { RETRY_AFTER } else { usual }) {
+            self.begin(turn);
         }
         let (_, seen) = self.seen.as_ref().filter(|(epoch, _)| *epoch == cluster.epoch)?;
         Some(ObjectsSeen { recreated: self.recreated.unrecorded(), ..seen.clone() })
     }
 
-    fn begin(
-        &mut self,
-        instance: &Arc<AnyInstance>,
-        cluster: &ClusterRecord,
-        done: &Arc<Notify>,
-    ) -> JoinHandle<Ensured> {
+    fn begin(&mut self, &Turn { cluster, instance, seen, wake, .. }: &Turn) {
         let wanted = ObjectsWanted {
             roles: cluster.spec.roles.clone(),
             databases: cluster.spec.databases.clone(),
@@ -90,28 +75,29 @@ impl ObjectsWatch {
             owner: cluster.spec.owner.clone(),
             cluster: Some(cluster.id),
         };
-        let (instance, done, revision) = (Arc::clone(instance), Arc::clone(done), cluster.revision);
-        let mut passwords = std::mem::take(&mut self.passwords);
-        let named = wanted.names();
+        let (instance, id, revision) = (instance.clone(), cluster.id, cluster.revision);
+        let (mut passwords, named) = (std::mem::take(&mut self.passwords), wanted.names());
         let expected = self.recreated.expected(cluster, &named);
-        tasks::spawn(async move {
+        // Until just before a fork or a restored cluster first admits clients, it has its source's passwords. They must not be reported as
+        // changed with SQL.
+        let may_inherit = cluster.has_source() && seen.as_primary().is_none_or(|it| it.access != ClientAccess::Open);
+        self.revision = revision;
+        self.check.start(Some(wake), async move {
+            if may_inherit && !instance.is_isolated(id).await.unwrap_or(false) {
+                tokio::time::sleep(ISOLATION_EVERY).await;
+                return None;
+            }
             let mut recreated = Vec::new();
             let seen = instance.ensure_objects(&wanted, &mut passwords, &mut recreated, revision).await;
             recreated.retain(|object| expected.contains(object));
-            done.notify_one();
-            Ensured { seen, passwords, named, recreated }
-        })
+            Some(Ensured { seen, passwords, named, recreated })
+        });
     }
 
-    fn note(&mut self, cluster: &ClusterRecord, ended: Result<Ensured, tokio::task::JoinError>) {
-        let Ok(Ensured { seen: ensured, passwords, named, recreated }) = ended else {
-            self.failed = true;
-            return;
-        };
-        self.passwords = passwords;
-        self.failed = ensured.is_err();
-        self.recreated.note(recreated, ensured.is_ok().then_some(named));
-        match ensured {
+    fn note(&mut self, cluster: &ClusterRecord, Ensured { seen, passwords, named, recreated }: Ensured) {
+        (self.passwords, self.failed) = (passwords, seen.is_err());
+        self.recreated.note(recreated, seen.is_ok().then_some(named));
+        match seen {
             Ok(seen) => self.seen = Some((cluster.epoch, seen)),
             Err(error) => {
                 let error = crate::error_chain::chain(&error);
@@ -119,11 +105,4 @@ impl ObjectsWatch {
             }
         }
     }
-}
-
-/// Whether a fork or a restored cluster has its own passwords yet. Until just before it first admits clients, it has its source cluster's
-/// passwords, which must not be reported as changed with SQL.
-async fn has_own_passwords(instance: &AnyInstance, cluster: &ClusterRecord, report: &MemberReport) -> bool {
-    let is_open = report.as_primary().is_some_and(|primary| primary.access == ClientAccess::Open);
-    !cluster.has_source() || is_open || instance.is_isolated(cluster.id).await.unwrap_or(false)
 }

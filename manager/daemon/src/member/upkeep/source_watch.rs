@@ -4,6 +4,7 @@ use crate::backups::feed_head::HeadFeed;
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
 use crate::member::instance_config::{SetupError, source_login};
+use crate::member::periodic::Periodic;
 use pgstead_replication::instance::SourceAnswer;
 use pgstead_replication::{AnyInstance, Instance, InstanceError};
 use pgstead_types::record::{ClusterRecord, RepositorySource, Source};
@@ -11,7 +12,6 @@ use pgstead_types::report::following::{FollowingSeen, SourceProblem, WalHistory}
 use pgstead_types::report::{MemberReport, StandbySeen, Upstream};
 use pgstead_types::{Lsn, Tick};
 use std::time::Duration;
-use tokio::task::JoinSet;
 
 /// The pause between two questions to a source. The first one waits half as long, so that it does not compete with a cutover.
 const ASK_EVERY: Duration = Duration::from_secs(2);
@@ -31,9 +31,7 @@ pub struct SourceWatch {
 /// A time in which a head's WAL does not grow, and its stream has been seen broken.
 struct Outage {
     since: Tick,
-    next_question: Tick,
-    /// At most one question. Dropping the set cancels it.
-    question: JoinSet<Result<SourceAnswer, InstanceError>>,
+    question: Periodic<Result<SourceAnswer, InstanceError>>,
     problem: Option<SourceProblem>,
 }
 
@@ -98,10 +96,8 @@ impl SourceWatch {
                 return Ok(());
             }
         }
-        let begin =
-            || Outage { since: now, next_question: now + ASK_EVERY / 2, question: JoinSet::new(), problem: None };
-        let outage = self.outage.get_or_insert_with(begin);
-        if let Some(Ok(answer)) = outage.question.try_join_next() {
+        let outage = self.outage.get_or_insert(Outage { since: now, question: Periodic::default(), problem: None });
+        if let Some(answer) = outage.question.take() {
             self.source_end = answer.as_ref().ok().map(|answer| answer.wal.end.lsn).or(self.source_end);
             outage.problem = judge(cluster, &own.replayed_to(standby.replayed), answer);
             if outage.problem.is_none() && streams {
@@ -115,11 +111,12 @@ impl SourceWatch {
                 outage.problem = Some(SourceProblem::WalRemoved);
             }
         }
-        if let Some(head) = cluster.head().filter(|_| outage.question.is_empty() && now >= outage.next_question) {
-            outage.next_question = now + ASK_EVERY;
+        let is_due = now.since(outage.since) >= ASK_EVERY / 2 && outage.question.is_due(ASK_EVERY);
+        if let Some(head) = cluster.head().filter(|_| is_due) {
+            outage.question.postpone();
             if let Some(login) = source_login(context, cluster, head)? {
                 instance.follow_source(Upstream::of(head.id, cluster.epoch), Some(&login)).await?;
-                outage.question.spawn(instance.ask_source(&login, cluster.system_identifier.clone()));
+                outage.question.start(None, instance.ask_source(&login, cluster.system_identifier.clone()));
             }
         }
         Ok(())

@@ -2,29 +2,33 @@
 
 use crate::error_chain::chain;
 use crate::member::context::NodeContext;
+use crate::member::periodic::Periodic;
 use crate::member::surroundings;
 use crate::member_state::durable_notes::Notes;
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::UpgradeError;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{MemberReport, PostgresSeen};
-use pgstead_types::upgrades::{ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};
+use pgstead_types::upgrades::{CarriedSlot, ConversionSeen, Handover, Obstacle, Upgrade, UpgradeStage};
 use pgstead_types::{ClusterId, Tick};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::task::JoinSet;
+use tokio::sync::Notify;
 
 /// `ANALYZE` is repeated after a broken connection. After this many failures it is left to the operator.
 const ANALYZE_ATTEMPTS_MAX: u32 = 3;
 /// The leader disconnects the consumers of its slots when it admits the copy. A subscriber is back within 5 s.
 const RECONNECT_TIME: Duration = Duration::from_secs(15);
+/// The shortest time between two searches for obstacles on the leader.
+const ASK_EVERY: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub struct UpgradeWatch {
     handover: Option<Handover>,
+    search: Periodic<Handover>,
     /// When the leader first saw an obstacle for this copy.
     hindered: Option<(ClusterId, Tick)>,
-    analyzing: JoinSet<Result<Vec<Obstacle>, UpgradeError>>,
+    analyzing: Periodic<Result<Vec<Obstacle>, UpgradeError>>,
     attempts: u32,
     has_tidied: bool,
     /// The tables on which `ANALYZE` has failed, once it has ended.
@@ -39,6 +43,7 @@ impl UpgradeWatch {
         cluster: &ClusterRecord,
         notes: &Notes,
         seen: &MemberReport,
+        wake: &Arc<Notify>,
     ) -> Option<Box<ConversionSeen>> {
         let Some(conversion) = cluster.conversion.as_ref().filter(|it| it.stage != UpgradeStage::Ended) else {
             if cluster.conversion.is_some()
@@ -50,7 +55,7 @@ impl UpgradeWatch {
                 tracing::warn!(cluster = %cluster.spec.name, error = %chain(&error), "cannot remove the old version's files");
             }
             let record = context.consensus.record();
-            let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen).await;
+            let handover = self.hand_over(context, instance, record.running_upgrade_of(cluster.id)?, seen, wake).await;
             return Some(Box::new(ConversionSeen { handover, ..ConversionSeen::default() }));
         };
         let mut report = notes.get().conversion.clone().unwrap_or_default();
@@ -65,57 +70,69 @@ impl UpgradeWatch {
     async fn hand_over(
         &mut self,
         context: &NodeContext,
-        instance: &AnyInstance,
+        instance: &Arc<AnyInstance>,
         upgrade: &Upgrade,
         seen: &MemberReport,
+        wake: &Arc<Notify>,
     ) -> Option<Handover> {
-        let (instance, copy, stage) = (instance.on_host().ok()?, upgrade.copy?, upgrade.stage);
-        if self.handover.as_ref().is_none_or(|known| (known.copy, known.stage) != (copy, stage)) {
-            let read = match (stage, &seen.postgres) {
-                (_, PostgresSeen::Primary(_)) if upgrade.asked.online => {
-                    instance.online_obstacles().await.map(|obstacles| (Vec::new(), obstacles))
-                }
-                (UpgradeStage::Preparing, PostgresSeen::Primary(_)) => {
-                    let new = surroundings::version_of(context, upgrade.image.as_ref(), upgrade.asked.to_major).ok()?;
-                    instance.leader_obstacles(&new).await.map(|obstacles| (Vec::new(), obstacles))
-                }
-                (UpgradeStage::Sealing, PostgresSeen::Down { clean: Some(_) }) => {
-                    instance.sealed_slots().await.map(|slots| (slots, Vec::new()))
-                }
-                _ => return None,
-            };
-            let (slots, obstacles) = read.unwrap_or_else(|error| match error {
-                UpgradeError::Obstacles(obstacles) => (Vec::new(), obstacles),
-                error => {
-                    let problem = format!("the leader's logical slots cannot be read: {}", chain(&error));
-                    (Vec::new(), vec![Obstacle::new(problem, "repeat the command when the cluster is healthy")])
-                }
-            });
-            if stage == UpgradeStage::Preparing && !obstacles.is_empty() {
+        let (on_host, copy, stage) = (instance.on_host().ok()?, upgrade.copy?, upgrade.stage);
+        let is_current = |known: &Handover| (known.copy, known.stage) == (copy, stage);
+        if let Some(found) = self.search.take().filter(is_current) {
+            let mut may_pass = stage == UpgradeStage::Preparing && !found.obstacles.is_empty();
+            if may_pass {
                 self.hindered.take_if(|(earlier, _)| *earlier != copy);
-                let (_, since) = *self.hindered.get_or_insert((copy, Tick::now()));
-                if Tick::now().since(since) < RECONNECT_TIME {
-                    return None;
-                }
+                may_pass = Tick::now().since(self.hindered.get_or_insert((copy, Tick::now())).1) < RECONNECT_TIME;
             }
-            self.handover = Some(Handover { copy, stage, slots, obstacles });
+            self.handover = (!may_pass).then_some(found);
         }
-        self.handover.clone()
+        match (stage, &seen.postgres) {
+            _ if self.handover.as_ref().is_some_and(is_current) => {}
+            // No step may start Postgres while its slots are read from disk, so the loop waits for this.
+            (UpgradeStage::Sealing, PostgresSeen::Down { clean: Some(_) }) => {
+                self.handover = Some(handover(copy, stage, on_host.sealed_slots().await.map(|slots| (slots, Vec::new()))));
+            }
+            (_, PostgresSeen::Primary(_))
+                if (upgrade.asked.online || stage == UpgradeStage::Preparing) && self.search.is_due(ASK_EVERY) =>
+            {
+                let version = || surroundings::version_of(context, upgrade.image.as_ref(), upgrade.asked.to_major);
+                let (new, instance) = ((!upgrade.asked.online).then(version).transpose().ok()?, instance.clone());
+                let search = async move {
+                    match &new {
+                        Some(new) => instance.on_host()?.leader_obstacles(new).await,
+                        None => instance.on_host()?.online_obstacles().await,
+                    }
+                };
+                self.search.start(Some(wake), async move { handover(copy, stage, search.await.map(|found| (Vec::new(), found))) });
+            }
+            _ => {}
+        }
+        self.handover.clone().filter(is_current)
     }
 
     fn analyze(&mut self, instance: &Arc<AnyInstance>) {
-        match self.analyzing.try_join_next() {
-            Some(Ok(Ok(obstacles))) => self.analyzed = Some(obstacles),
-            Some(Ok(Err(error))) if self.attempts >= ANALYZE_ATTEMPTS_MAX => {
+        match self.analyzing.take() {
+            Some(Ok(obstacles)) => self.analyzed = Some(obstacles),
+            Some(Err(error)) if self.attempts >= ANALYZE_ATTEMPTS_MAX => {
                 let problem = format!("ANALYZE fails: {}", chain(&error));
                 self.analyzed = Some(vec![Obstacle::new(problem, "run ANALYZE in each database")]);
             }
             _ => {}
         }
-        if self.analyzed.is_none() && self.analyzing.is_empty() {
+        if self.analyzed.is_none() && self.analyzing.is_due(Duration::ZERO) {
             self.attempts += 1;
             let instance = instance.clone();
-            self.analyzing.spawn(async move { instance.on_host()?.analyze_upgraded().await });
+            self.analyzing.start(None, async move { instance.on_host()?.analyze_upgraded().await });
         }
     }
+}
+
+fn handover(copy: ClusterId, stage: UpgradeStage, read: Result<(Vec<CarriedSlot>, Vec<Obstacle>), UpgradeError>) -> Handover {
+    let (slots, obstacles) = read.unwrap_or_else(|error| match error {
+        UpgradeError::Obstacles(obstacles) => (Vec::new(), obstacles),
+        error => {
+            let problem = format!("the leader's logical slots cannot be read: {}", chain(&error));
+            (Vec::new(), vec![Obstacle::new(problem, "repeat the command when the cluster is healthy")])
+        }
+    });
+    Handover { copy, stage, slots, obstacles }
 }

@@ -1,0 +1,58 @@
+//! The second half of a member's loop: the checks and upkeep that the agent's decision does not read. Nothing here is `async`, so the loop
+//! cannot wait for it. A turn only takes the results of finished runs, and starts the runs that are due.
+
+use super::checks::{collations::CollationWatch, logins::LoginWatch, settings::SettingsWatch, stalled_replay::ReplayWatch};
+use super::periodic::Turn;
+use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
+use crate::member_state::durable_notes::Notes;
+use pgstead_types::{Bytes, Finding, Step, objects::ObjectsSeen, settings::SettingsSeen, slots::SlotsSeen};
+
+#[derive(Default)]
+pub struct Background {
+    pub slots: SlotWatch,
+    objects: ObjectsWatch,
+    followers: FollowerWatch,
+    settings: SettingsWatch,
+    collations: CollationWatch,
+    logins: LoginWatch,
+    replay: ReplayWatch,
+}
+
+/// The latest results.
+pub struct Found {
+    pub slots: Option<SlotsSeen>,
+    pub objects: Option<ObjectsSeen>,
+    pub settings: Option<SettingsSeen>,
+    pub findings: Vec<Finding>,
+    /// The standby has stopped replaying in a way that only a restart of Postgres repairs.
+    pub needs_restart: bool,
+}
+
+impl Background {
+    pub fn new(notes: &Notes) -> Self {
+        Self { slots: SlotWatch::found(notes), ..Self::default() }
+    }
+
+    pub fn look(&mut self, turn: &Turn, notes: &mut Notes, free: Option<Bytes>) -> Found {
+        let Turn { cluster, seen, .. } = *turn;
+        let (slots, needs_restart) = (self.slots.look(turn, free, notes), self.replay.needs_restart(turn));
+        self.collations.look(turn);
+        let mut findings = self.followers.look(turn);
+        findings.extend(self.logins.look(turn).into_iter().chain(self.replay.finding(turn)));
+        if let Some(member) = cluster.members.get(&seen.member) {
+            let own = self.collations.finding(&member.name).into_iter().chain(self.slots.findings(cluster, &member.name));
+            findings.extend(own.map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)));
+        }
+        // A creation ends with the report of the spec's roles. The first round of slots makes pgstead's own, so it goes first.
+        let objects = self.objects.look(&Turn { may_start: turn.may_start && !self.slots.is_in_first_round(), ..*turn });
+        Found { slots, objects, settings: self.settings.look(turn, notes), findings, needs_restart }
+    }
+
+    /// Cancels the upkeep of slots and roles, which the step may change too. Forgets the answers of a Postgres that has ended.
+    pub fn before_step(&mut self, step: Step) {
+        self.slots.cancel_round();
+        if step == Step::StartStandby {
+            self.settings.forget();
+        }
+    }
+}
