@@ -41,8 +41,7 @@ impl Observer {
         // then reports no sync set.
         let overrides = setting_overrides::observe(instance, cluster, self.member, &data, notes).await;
         let postgres = instance.probe().await;
-        let leads =
-            cluster.is_confirmed() && cluster.deleted().is_none() && cluster.leadership.leader() == Some(self.member);
+        let leads = cluster.deleted().is_none() && cluster.leadership.leader() == Some(self.member);
         let stopped = instance.last_stop(&postgres).filter(|_| leads);
         let receiving = matches!(&postgres, PostgresSeen::Standby(standby) if standby.receiver.is_some());
         self.receiver = match (receiving, self.receiver) {
