@@ -75,7 +75,8 @@ pub fn hash(seed: u64, page: &[u8]) -> [u8; 8] {
 }
 
 pub fn pack(plain: &[u8]) -> Result<Vec<u8>> {
-    zstd::bulk::compress(plain, 1).map_err(|error| Error::Refused(format!("cannot compress a part of the copy: {error}")))
+    zstd::bulk::compress(plain, 1)
+        .map_err(|error| Error::Refused(format!("cannot compress a part of the copy: {error}")))
 }
 
 pub fn unpack(packed: &[u8]) -> Result<Vec<u8>> {

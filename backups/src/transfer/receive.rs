@@ -63,8 +63,10 @@ fn receive(folder: &Folder<'_>, found: &Found, fetch: Fetch<'_>, progress: &Prog
         }
     }
     let seed = ring::rand::generate(&ring::rand::SystemRandom::new());
-    let seed = u64::from_le_bytes(seed.map_err(|_| Error::Refused("the system gives no random numbers".into()))?.expose());
-    work::each(&batches, |batch| receive_batch(folder, PagesAsked { seed, parts: batch.clone() }, fetch, progress)).map(drop)
+    let seed =
+        u64::from_le_bytes(seed.map_err(|_| Error::Refused("the system gives no random numbers".into()))?.expose());
+    work::each(&batches, |batch| receive_batch(folder, PagesAsked { seed, parts: batch.clone() }, fetch, progress))
+        .map(drop)
 }
 
 fn receive_batch(folder: &Folder<'_>, mut asked: PagesAsked, fetch: Fetch<'_>, progress: &Progress) -> Result<()> {

@@ -54,7 +54,8 @@ pub fn send_pages(root: Root<'_>, asked: &PagesAsked, progress: &Progress) -> Re
         let data = read_part(root, part, progress)?;
         let known = part.hashes.as_chunks::<8>().0;
         let pages = data.iter().flat_map(|data| data.chunks(PAGE)).enumerate();
-        let changed = Vec::from_iter(pages.filter(|(number, page)| known.get(*number) != Some(&hash(asked.seed, page))));
+        let changed =
+            Vec::from_iter(pages.filter(|(number, page)| known.get(*number) != Some(&hash(asked.seed, page))));
         let head = PartHead {
             length_bytes: data.as_ref().map(|data| data.len() as u32),
             changed: changed.iter().fold(0, |all, (number, _)| all | 1 << number),

@@ -117,8 +117,11 @@ pub fn check_faults(drill: &Drill, spread: &Spread) -> Result<(), Mistake> {
     let loses_nothing = matches!(drill.limits.get(&Measure::RowsLost), Some((Amount::Count(0), _)));
     for fault in &drill.faults {
         let hit = aim(fault, spread).map_err(|why| fault.origin.refuses(why))?;
-        if fault.adds_member && spread.hosts.iter().all(|host| host.part != Part::NoMember || hit.contains(&host.name)) {
-            return Err(fault.origin.refuses("add-member needs a free host that this fault does not hit; add one to `hosts`"));
+        if fault.adds_member && spread.hosts.iter().all(|host| host.part != Part::NoMember || hit.contains(&host.name))
+        {
+            return Err(fault
+                .origin
+                .refuses("add-member needs a free host that this fault does not hit; add one to `hosts`"));
         }
         if spread.asynchronous && fault.may_replace_leader() && loses_nothing {
             let why =

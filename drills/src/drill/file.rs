@@ -291,7 +291,9 @@ impl Source<'_> {
         if action == Action::Wait && table.lasts.is_none() {
             return Err(self.of(&table.action).refuses("wait needs a time; add a key such as for = \"30s\""));
         }
-        if let Some(other) = table.meanwhile.as_ref().filter(|other| bare(other.get_ref()) != Action::AddMember.to_string()) {
+        if let Some(other) =
+            table.meanwhile.as_ref().filter(|other| bare(other.get_ref()) != Action::AddMember.to_string())
+        {
             return Err(self.of(other).refuses("that cannot happen during another fault; expected \"add-member\""));
         }
         let delay = self.time(table.delay.clone())?.unwrap_or(Duration::from_millis(200));

@@ -132,10 +132,8 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     let target =
         names_cluster.then(|| Target { cluster: cluster.unwrap_or_default(), reach, may_be_new, may_be_removed });
     if caller.role < role {
-        let why = format!(
-            "needs the role {role}, and token {} has the role {}; use another token",
-            caller.name, caller.role
-        );
+        let why =
+            format!("needs the role {role}, and token {} has the role {}; use another token", caller.name, caller.role);
         // A cluster outside the scope gets the same answer with every role.
         let hidden = target.filter(|_| !caller.sees_all()).and_then(|target| outside_scope(record, &caller, &target));
         return Err(hidden.map_or_else(|| forbidden(why), Box::new));

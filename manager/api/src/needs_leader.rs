@@ -10,9 +10,10 @@ pub(crate) fn sleeper(record: &Record, asked: &str, method: &Method, route: &str
     let route = route.strip_prefix("/v1/clusters/{cluster}/")?;
     let needs_postgres = match route {
         "switchover/check" | "restart/check" => true,
-        "switchover" | "restart" | "move" | "rollback" | "forks" | "snapshots" | "backups"
-        | "backups/verify" | "restore-points" | "upgrade" | "minor-upgrade" | "followers" | "demote" | "follow"
-        | "verification" => method == Method::POST,
+        "switchover" | "restart" | "move" | "rollback" | "forks" | "snapshots" | "backups" | "backups/verify"
+        | "restore-points" | "upgrade" | "minor-upgrade" | "followers" | "demote" | "follow" | "verification" => {
+            method == Method::POST
+        }
         _ => matches!(route.split('/').next(), Some("roles" | "databases" | "extensions")),
     };
     find_cluster(record, asked).ok().filter(|cluster| needs_postgres && cluster.sleeps()).map(|cluster| cluster.id)

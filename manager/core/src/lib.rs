@@ -19,14 +19,17 @@ mod timeouts;
 
 pub use agenda::{Agenda, ProposalEnd, Turn};
 pub use assessments::addresses::address_findings;
-pub use assessments::evacuation::{Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, request_to_leave};
+pub use assessments::evacuation::{
+    Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, request_to_leave,
+};
 pub use assessments::evidence::evidence_for;
 pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
 pub use assessments::gateways::{
     may_begin_console, may_begin_fleet, may_begin_moving, may_begin_regions, may_begin_rights, may_begin_runtimes,
-    may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_rights, why_no_runtimes,
+    may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_rights,
+    why_no_runtimes,
 };
 pub use assessments::link_status::LinkStatus;
 pub use assessments::planned_stop::{obstacle_to_restart, outlasts_drains};

@@ -2,7 +2,7 @@
 
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
-use pgstead_types::record::{NodeService, ClusterRecord, Record};
+use pgstead_types::record::{ClusterRecord, NodeService, Record};
 use pgstead_types::report::update::{Applied, NeedsWholeReport, ReportUpdate};
 use pgstead_types::report::{ClientAccess, MemberReport, NodeReport, PostgresSeen, SenderSeen, StandbySeen, Upstream};
 use pgstead_types::survival::Place;

@@ -107,7 +107,10 @@ fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, w
 /// the node with the fewest leaders. The earlier choice wins a tie.
 fn lead_first(record: &Record, spec: &ClusterSpec, short: &BTreeSet<NodeId>, chosen: &mut [Judged]) {
     let home = |judged: &Judged| record.nodes.get(&judged.node).map(|node| spec.home_rank(&node.region));
-    let least = chosen.iter().enumerate().min_by_key(|(place, judged)| (home(judged), short.contains(&judged.node), judged.load.leaders, *place));
+    let least = chosen
+        .iter()
+        .enumerate()
+        .min_by_key(|(place, judged)| (home(judged), short.contains(&judged.node), judged.load.leaders, *place));
     if let Some((place, _)) = least {
         chosen[..=place].rotate_right(1);
     }

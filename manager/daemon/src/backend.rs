@@ -360,7 +360,9 @@ impl Backend for NodeBackend {
             let (operation, change) = held.restart_cancellation()?;
             will_accept(operation, cluster);
             match self.change(cluster, Some(held.revision), change).await {
-                Err(Rejected::Refused(pgstead_types::record::Refusal::StaleRevision { .. })) if tries < 10 => tries += 1,
+                Err(Rejected::Refused(pgstead_types::record::Refusal::StaleRevision { .. })) if tries < 10 => {
+                    tries += 1
+                }
                 other => return other.map(|()| Accepted { operation, cluster }),
             }
         }

@@ -243,7 +243,11 @@ async fn probes_and_checks_log_no_statements_and_only_ddl_without_passwords_is_l
     let (wanted, mut passwords) = (ObjectsWanted::default(), PasswordsSeen::default());
     leader.instance.ensure_objects(&wanted, &mut passwords, &mut Vec::new(), 1).await.unwrap();
     // This one logs in to the leader as a member.
-    standby.instance.stream_refusal(&cluster.source(&leader, &standby, 1), standby.until_position().await).await.unwrap();
+    standby
+        .instance
+        .stream_refusal(&cluster.source(&leader, &standby, 1), standby.until_position().await)
+        .await
+        .unwrap();
     for ((member, admin), from) in [&leader, &standby].into_iter().zip(&admins).zip([changes.len(), 0]) {
         member.instance.probe().await;
         member.instance.checksum_failures().await.unwrap();

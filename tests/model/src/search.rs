@@ -27,7 +27,8 @@ pub fn search(bounds: &Bounds, states_max: usize) -> Found {
     // For each state, the index of its predecessor and the event that led to it.
     let mut from: Vec<(usize, Transition)> = vec![(0, Transition::BeginEpoch { preferred: None })];
     let mut open = VecDeque::from([(0usize, start)]);
-    let mut found = Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, held: 0, complete: true, broken: None };
+    let mut found =
+        Found { states: 1, transitions: 0, confirmed_later: 0, settled: 0, held: 0, complete: true, broken: None };
     while let Some((number, state)) = open.pop_front() {
         for (transition, after) in state.next(bounds) {
             found.transitions += 1;

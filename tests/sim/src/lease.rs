@@ -215,7 +215,8 @@ impl World {
     pub(crate) fn stop_seen(&self, n: usize, cluster: &ClusterRecord) -> Option<StopSeen> {
         let machine = &self.machines[n];
         let has_stopped = machine.stopped_by_lease && !machine.run.as_ref().is_some_and(|run| run.is_primary());
-        (has_stopped && cluster.leadership.leader() == Some(member_id(n))).then_some(StopSeen { ago_ms: 0, by_lease: true })
+        (has_stopped && cluster.leadership.leader() == Some(member_id(n)))
+            .then_some(StopSeen { ago_ms: 0, by_lease: true })
     }
 
     /// Kills Postgres on a machine that was frozen past the end of its lease. The guard is assumed to wake first.

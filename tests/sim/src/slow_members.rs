@@ -41,7 +41,11 @@ fn course(world: &mut World) -> Result<(), String> {
     let start = if world.rng.chance(30) { Duration::ZERO } else { world.rng.ms(5000, 30_000) };
     let (boot, recovery) = if world.rng.chance(50) { (start, Duration::ZERO) } else { (Duration::ZERO, start) };
     set_start_times(world, boot, recovery);
-    if world.rng.chance(70) { break_lines(world, start)? } else { crash_leaders(world, start)? }
+    if world.rng.chance(70) {
+        break_lines(world, start)?
+    } else {
+        crash_leaders(world, start)?
+    }
     set_start_times(world, Duration::ZERO, Duration::ZERO);
     world.copy_time = Duration::ZERO;
     heal(world)

@@ -12,8 +12,8 @@ use axum::extract::State;
 use http::StatusCode;
 use pgstead_types::network::addresses::SharedAddress;
 use pgstead_types::network::settings::NetworkChange;
-use pgstead_types::spec::check_name;
 use pgstead_types::record::Record;
+use pgstead_types::spec::check_name;
 use std::collections::BTreeSet;
 
 pub(crate) fn routes() -> Vec<Route> {

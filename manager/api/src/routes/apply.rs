@@ -288,7 +288,8 @@ async fn plan_cluster(
 fn without_secret(problem: Problem, held: Option<&ClusterRecord>, caller: &Caller) -> Problem {
     let held = held.filter(|_| caller.role < Role::Owner);
     let Some(name) = held.and_then(|held| secrets::named_in(&problem.detail, &held.spec)) else { return problem };
-    let why = format!("the change is refused because of the secret setting {name}; plan with an owner's token to see why");
+    let why =
+        format!("the change is refused because of the secret setting {name}; plan with an owner's token to see why");
     Problem::new(problem.code, why)
 }
 

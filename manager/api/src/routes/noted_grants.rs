@@ -3,8 +3,8 @@
 use crate::app::App;
 use pgstead_types::ClusterId;
 use pgstead_types::access::audit::AuditChange;
-use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::access::changed_value::ChangedValue;
+use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use std::collections::BTreeMap;
 
 /// The rights of one role, or the owner of one database, before a command.

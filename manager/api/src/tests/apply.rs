@@ -87,9 +87,10 @@ async fn a_missing_key_means_its_default_and_a_loss_needs_consent() {
     let (plain, before) = (json!({ "name": "app" }), fake.record());
     assert_eq!(plan(&api, &plain).await.json()["losses"], json!(["sync_replicas: fewer standbys have each commit"]));
     assert!(put(&api, &plain, "").await.detail().contains("needs allow_loss"));
-    for (key, value, expected) in
-        [("owner", json!("clerk"), "owner = \"app\""), ("postgres", json!(17), "postgres = 15. `pgstead cluster upgrade app --to")]
-    {
+    for (key, value, expected) in [
+        ("owner", json!("clerk"), "owner = \"app\""),
+        ("postgres", json!(17), "postgres = 15. `pgstead cluster upgrade app --to"),
+    ] {
         let refused = put(&api, &json!({ "name": "app", key: value }), "allow_loss=true").await;
         assert!(refused.status == 409 && refused.detail().contains(expected), "{}", refused.text);
     }

@@ -109,7 +109,8 @@ async fn a_project_reads_the_events_of_its_own_tokens_and_quotas() {
     done(&api, TOKEN, "DELETE /v1/access-tokens/ops", Value::Null).await;
 
     let seen = events(&api, &shop, KINDS).await;
-    let subjects = seen.iter().map(|event| json!([event["kind"], event["data"]["token"], event["data"]["descendants"]]));
+    let subjects =
+        seen.iter().map(|event| json!([event["kind"], event["data"]["token"], event["data"]["descendants"]]));
     let expected = json!([
         ["project_created", null, null],
         ["quotas_changed", null, null],

@@ -580,7 +580,8 @@ fn judge_asleep(world: &World<'_>, members: &[MemberView]) -> (Health, String) {
 /// Judges a confirmed cluster without a fresh report of its primary. The leader may still commit behind a broken line to the controller, or
 /// without its daemon. The controller then hears that from the standbys.
 fn judge_unseen_leader(world: &World<'_>, cluster: &ClusterRecord, leader: &str) -> (Health, String) {
-    let Some(config) = cluster.config().filter(|_| finding::first_with(world, cluster, &["daemon_unreachable"]).is_some())
+    let Some(config) =
+        cluster.config().filter(|_| finding::first_with(world, cluster, &["daemon_unreachable"]).is_some())
     else {
         return (Health::NoLeader, format!("{leader} is the recorded leader, but is not seen running as the primary"));
     };

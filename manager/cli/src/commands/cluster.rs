@@ -80,8 +80,7 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
             }
             if *cancel {
                 let cancelled = client.cancel_restart(name).await?;
-                return screen
-                    .show(&cancelled, |_, _| format!("the restart of {name} is cancelled"));
+                return screen.show(&cancelled, |_, _| format!("the restart of {name} is cancelled"));
             }
             if *in_window {
                 let accepted = client.plan_restart(name).await?;

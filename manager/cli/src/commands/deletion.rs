@@ -73,7 +73,8 @@ fn stopped(name: &str, keep: Duration) -> String {
 /// Spells the unit out, because `3m` can be mistaken for months.
 fn in_words(time: Duration) -> String {
     let units = [("day", 86_400_000), ("hour", 3_600_000), ("minute", 60_000), ("second", 1000)];
-    let (unit, ms) = units.into_iter().find(|(_, ms)| time.as_millis().is_multiple_of(*ms)).unwrap_or(("millisecond", 1));
+    let (unit, ms) =
+        units.into_iter().find(|(_, ms)| time.as_millis().is_multiple_of(*ms)).unwrap_or(("millisecond", 1));
     let count = time.as_millis() / ms;
     format!("{count} {unit}{}", if count == 1 { "" } else { "s" })
 }

@@ -1,8 +1,9 @@
 //! Repositories, backups and the plans of restores, for people.
 
 use super::layout::{age, or_dash, pairs, table};
-use pgstead_api::view::{Mode, 
-    ArchiveView, BackupDetailView, BackupView, HeldClusterView, ProtectionView, ReachView, RepositoryView, RestoreView,
+use pgstead_api::view::{
+    ArchiveView, BackupDetailView, BackupView, HeldClusterView, Mode, ProtectionView, ReachView, RepositoryView,
+    RestoreView,
 };
 use pgstead_types::Bytes;
 use serde_json::Value;
@@ -89,7 +90,9 @@ fn spec(spec: &Value) -> String {
 pub fn reach_before_deletion(view: &ProtectionView, mode: Option<Mode>) -> String {
     let name = &view.repository;
     match (&view.restorable, view.wal_age_ms) {
-        _ if mode == Some(Mode::Asleep) => format!("Repository {name} got the last commit before the cluster fell asleep."),
+        _ if mode == Some(Mode::Asleep) => {
+            format!("Repository {name} got the last commit before the cluster fell asleep.")
+        }
         (Some(range), Some(..=BEHIND_AFTER_MS)) => format!("Repository {name} can restore it up to {}.", range.until),
         (Some(range), _) => {
             format!(

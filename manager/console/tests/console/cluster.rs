@@ -140,7 +140,8 @@ async fn a_cluster_that_is_stopped_on_purpose_is_not_red() {
         match state {
             "Asleep" => cluster.leadership = Leadership::Asleep { last: leader, checkpoint },
             "Creating" => {
-                (cluster.creating, cluster.leadership) = (Some(OperationId::from_u128(7)), Leadership::Chosen { leader });
+                (cluster.creating, cluster.leadership) =
+                    (Some(OperationId::from_u128(7)), Leadership::Chosen { leader });
             }
             _ => {}
         }

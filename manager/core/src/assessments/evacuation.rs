@@ -67,7 +67,12 @@ pub(crate) fn is_given_up(
 
 /// Whether the member's departure is a move or a repair. Replacing a lost or broken standby is a repair. It does not wait for restarts,
 /// other moves or leaving members, because these may be waiting for that standby.
-pub fn request_to_leave(cluster: &ClusterRecord, member: &MemberRecord, observed: &Observed, policy: &Policy) -> Request {
+pub fn request_to_leave(
+    cluster: &ClusterRecord,
+    member: &MemberRecord,
+    observed: &Observed,
+    policy: &Policy,
+) -> Request {
     let is_broken = cluster.leadership.leader() != Some(member.id) && unfit(cluster, observed).contains(&member.id);
     let is_repair = (is_lost(cluster, member, observed, policy) || is_broken) && cluster.is_surplus_marked();
     if is_repair { Request::Repair } else { Request::Move }

@@ -38,7 +38,9 @@ pub(crate) fn need_of(cluster: &ClusterRecord, observed: &Observed, policy: &Pol
     };
     let end = |member| end_of_usable_wal(cluster, observed, policy, member);
     let share_history = |one, other| {
-        end(one).zip(end(other)).is_some_and(|(one, other)| cluster.is_prefix(one, other) || cluster.is_prefix(other, one))
+        end(one)
+            .zip(end(other))
+            .is_some_and(|(one, other)| cluster.is_prefix(one, other) || cluster.is_prefix(other, one))
     };
     let is_reachable = |member| observed.fresh(cluster, member, policy).is_some();
     if are_enough(&share_history) {
@@ -52,7 +54,12 @@ pub(crate) fn need_of(cluster: &ClusterRecord, observed: &Observed, policy: &Pol
 
 /// Where the WAL of a reachable member ends, if it can keep its data. `None` too while a member that may have diverged does not report a
 /// position, as an earlier leader before its restart.
-fn end_of_usable_wal(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> Option<Position> {
+fn end_of_usable_wal(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: MemberId,
+) -> Option<Position> {
     let current = cluster.members.get(&member)?.current();
     let report = observed.fresh(cluster, member, policy)?;
     if report.incarnation() != Some(current) || health::wants_other_data(cluster, observed, member).is_some() {

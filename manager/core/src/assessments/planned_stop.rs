@@ -24,7 +24,8 @@ fn lacking_standby<'a>(
     let config = cluster.config()?;
     let (leader, needed) = (config.leader.member, usize::from(config.loaded().needed));
     let neighbours = observed.neighbours(cluster, leader);
-    let mut others = cluster.full_members().filter(|it| ![leader, stops].contains(&it.id) && !neighbours.contains(&it.id));
+    let mut others =
+        cluster.full_members().filter(|it| ![leader, stops].contains(&it.id) && !neighbours.contains(&it.id));
     if others.clone().filter(|member| works(member)).count() >= needed {
         return None;
     }
@@ -39,7 +40,9 @@ pub(crate) fn awaited_standby<'a>(
     stops: MemberId,
 ) -> Option<&'a MemberRecord> {
     let set = cluster.config()?.loaded();
-    lacking_standby(cluster, observed, stops, &|member| set.members.contains(&member.current()) && streams(primary, member))
+    lacking_standby(cluster, observed, stops, &|member| {
+        set.members.contains(&member.current()) && streams(primary, member)
+    })
 }
 
 /// Why a rolling restart should not begin. A standby that is only starting or catching up is no reason, because the restart waits for it.

@@ -56,7 +56,9 @@ impl<'a> PlacementRequest<'a> {
     pub(super) fn replaced(&self) -> Option<MemberId> {
         match self {
             Self::New | Self::Restore { .. } | Self::Fork { .. } | Self::More { .. } | Self::Extra { .. } => None,
-            Self::Replacement { member, .. } | Self::EarlyCopy { member, .. } | Self::Existing { member, .. } => Some(*member),
+            Self::Replacement { member, .. } | Self::EarlyCopy { member, .. } | Self::Existing { member, .. } => {
+                Some(*member)
+            }
         }
     }
     pub(super) fn is_for_extra(&self) -> bool {
@@ -68,7 +70,12 @@ impl<'a> PlacementRequest<'a> {
         match self {
             Self::Fork { first, .. } => Some(*first),
             Self::Replacement { to, .. } => *to,
-            Self::New | Self::Restore { .. } | Self::More { .. } | Self::Extra { .. } | Self::EarlyCopy { .. } | Self::Existing { .. } => None,
+            Self::New
+            | Self::Restore { .. }
+            | Self::More { .. }
+            | Self::Extra { .. }
+            | Self::EarlyCopy { .. }
+            | Self::Existing { .. } => None,
         }
     }
 }

@@ -99,15 +99,15 @@ fn relieve(
 ) -> Option<(Hosts, Vec<RebalanceStep>)> {
     let began = Some(share(hosts.get(&node)?)).filter(|share| *share > BUSY_PERCENT)?;
     let mut steps: Vec<RebalanceStep> = Vec::new();
-    while let Some(from) =
-        hosts.get(&node).copied().filter(|from| share(from) > BUSY_PERCENT.min(began - GAIN_PERCENT))
+    while let Some(from) = hosts.get(&node).copied().filter(|from| share(from) > BUSY_PERCENT.min(began - GAIN_PERCENT))
     {
         let free =
             choices.iter().filter(|choice| !earlier.iter().chain(&steps).any(|step| step.cluster == choice.cluster));
         let outcomes = free.filter_map(|choice| {
             let left = from.with(choice.load, u64::saturating_sub);
             let joined = hosts.get(&choice.to)?.with(choice.load, u64::saturating_add);
-            (share(&left) < share(&from) && choice.share_of_target(&joined) <= BUSY_PERCENT).then_some((choice, left, joined))
+            (share(&left) < share(&from) && choice.share_of_target(&joined) <= BUSY_PERCENT)
+                .then_some((choice, left, joined))
         });
         let best = outcomes.min_by_key(|(choice, left, joined)| {
             let joined = choice.share_of_target(joined);

@@ -161,7 +161,8 @@ impl Standbys<'_> {
         let cluster = self.cluster;
         let is_useless = |member: &&MemberRecord| {
             let silent = cluster.extras.early_copies.get(&member.id);
-            silent.is_some_and(|silent| !cluster.spec.early_copies || self.is_reachable(*silent) || self.is_lost(member))
+            silent
+                .is_some_and(|silent| !cluster.spec.early_copies || self.is_reachable(*silent) || self.is_lost(member))
                 || self.is_written_off(member)
                 || home_regions::is_outside(cluster, self.observed, member)
         };

@@ -75,8 +75,14 @@ pub(crate) fn await_promotion(
                 return Plan::wait(waiting(cluster, leader, "its node has not been heard for a moment")).until(until);
             }
             Presence::Gone | Presence::Silent { .. }
-                if let Some(plan) =
-                    change_leader::await_return(cluster, observed, policy, memory, (leader, need), EpochReason::NodeSilent) =>
+                if let Some(plan) = change_leader::await_return(
+                    cluster,
+                    observed,
+                    policy,
+                    memory,
+                    (leader, need),
+                    EpochReason::NodeSilent,
+                ) =>
             {
                 return plan;
             }

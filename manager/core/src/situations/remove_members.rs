@@ -16,7 +16,8 @@ use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, EpochConfig, ExtraStep, MemberRecord, NodeService, SAFEGUARDS, Standing,
+    ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, EpochConfig, ExtraStep, MemberRecord, NodeService, SAFEGUARDS,
+    Standing,
 };
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen};
 use pgstead_types::size::VolumeSize;
@@ -252,7 +253,9 @@ impl<'a> Members<'a> {
     fn may_stay_warm(&self, member: &MemberRecord) -> bool {
         let Self { cluster, observed, policy, .. } = *self;
         let is_expected_back = match observed.service_of(member.node) {
-            NodeService::Open => !self.is_reachable(member) && !evacuation::is_given_up(cluster, member, observed, policy),
+            NodeService::Open => {
+                !self.is_reachable(member) && !evacuation::is_given_up(cluster, member, observed, policy)
+            }
             NodeService::Cordoned => true,
             NodeService::Draining | NodeService::LockedOut => false,
         };

@@ -77,12 +77,12 @@ pub(crate) fn plan(
             None => Plan::change(ClusterChange::RestartLeader { to: leader }),
         };
     }
-    let if_commits_go_on = |stops: MemberId, change: ClusterChange| {
-        match planned_stop::awaited_standby(cluster, observed, primary, stops) {
+    let if_commits_go_on =
+        |stops: MemberId, change: ClusterChange| match planned_stop::awaited_standby(cluster, observed, primary, stops)
+        {
             Some(awaited) => wait_for(cluster, &awaited.name, late, deadline),
             None => Plan::change(change),
-        }
-    };
+        };
     let standby = restart.remaining.iter().find(|id| **id != leader);
     if let Some(next) = standby {
         let Some(member) = cluster.members.get(next) else { return Plan::default() };

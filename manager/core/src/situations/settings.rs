@@ -165,7 +165,12 @@ pub(crate) fn are_loaded(cluster: &ClusterRecord, observed: &Observed, policy: &
 }
 
 /// Starts a planned restart when the maintenance window opens. It is called when no other change is due.
-pub(crate) fn planned_restart(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, operation: OperationId) -> Plan {
+pub(crate) fn planned_restart(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    operation: OperationId,
+) -> Plan {
     let again: Tick = observed.now + RECHECK_INTERVAL;
     let Some(window) = cluster.spec.window().ok().flatten() else {
         let text = "a restart is waiting for a maintenance window, but the cluster does not have one any more; set one, or \

@@ -1,7 +1,9 @@
 //! The second half of a member's loop: the checks and upkeep that the agent's decision does not read. Nothing here is `async`, so the loop
 //! cannot wait for it. A turn only takes the results of finished runs, and starts the runs that are due.
 
-use super::checks::{collations::CollationWatch, logins::LoginWatch, settings::SettingsWatch, stalled_replay::ReplayWatch};
+use super::checks::{
+    collations::CollationWatch, logins::LoginWatch, settings::SettingsWatch, stalled_replay::ReplayWatch,
+};
 use super::periodic::Turn;
 use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
 use crate::member_state::durable_notes::Notes;
@@ -40,11 +42,13 @@ impl Background {
         let mut findings = self.followers.look(turn);
         findings.extend(self.logins.look(turn).into_iter().chain(self.replay.finding(turn)));
         if let Some(member) = cluster.members.get(&seen.member) {
-            let own = self.collations.finding(&member.name).into_iter().chain(self.slots.findings(cluster, &member.name));
+            let own =
+                self.collations.finding(&member.name).into_iter().chain(self.slots.findings(cluster, &member.name));
             findings.extend(own.map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)));
         }
         // A creation ends with the report of the spec's roles. The first round of slots makes pgstead's own, so it goes first.
-        let objects = self.objects.look(&Turn { may_start: turn.may_start && !self.slots.is_in_first_round(), ..*turn });
+        let objects =
+            self.objects.look(&Turn { may_start: turn.may_start && !self.slots.is_in_first_round(), ..*turn });
         Found { slots, objects, settings: self.settings.look(turn, notes), findings, needs_restart }
     }
 

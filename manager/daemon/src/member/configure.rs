@@ -36,7 +36,12 @@ impl MemberTask {
         match work.try_end(&self.instance).await {
             Ok(false) => return,
             Ok(true) => {}
-            Err(error) => self.note_failure(cluster, Step::Reload, &error, "cannot end the sessions that the rules for clients refuse"),
+            Err(error) => self.note_failure(
+                cluster,
+                Step::Reload,
+                &error,
+                "cannot end the sessions that the rules for clients refuse",
+            ),
         }
         self.refused_sessions = None;
     }
@@ -44,7 +49,8 @@ impl MemberTask {
     /// Points a standby at its upstream's new address, if the upstream's node has moved.
     pub(super) async fn ensure_upstream_address(&mut self, cluster: &ClusterRecord) {
         if !self.backs_off()
-            && let Err(error) = address_change::follow_to_new_address(&self.context, &self.instance, cluster, self.member).await
+            && let Err(error) =
+                address_change::follow_to_new_address(&self.context, &self.instance, cluster, self.member).await
         {
             self.note_failure(cluster, Step::Follow, &error, "cannot switch to its upstream's new address");
         }
@@ -81,7 +87,11 @@ impl MemberTask {
     }
 
     /// Opens the member's volume if necessary, and updates the instance's configuration from the record.
-    pub(super) async fn refresh(&mut self, record: &Record, cluster: &ClusterRecord) -> Result<(), instance_config::SetupError> {
+    pub(super) async fn refresh(
+        &mut self,
+        record: &Record,
+        cluster: &ClusterRecord,
+    ) -> Result<(), instance_config::SetupError> {
         let is_there =
             |volume: &Volume| volume.path.is_dir() && volume.wal.as_ref().is_none_or(|wal| wal.path.is_dir());
         if !self.volume.as_ref().is_some_and(is_there)

@@ -193,7 +193,8 @@ impl MemberTask {
         }
         if is_idle {
             self.backoff.reset();
-            let gone = self.leaves(cluster) && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
+            let gone =
+                self.leaves(cluster) && !seen.volume_present && matches!(seen.postgres, PostgresSeen::Down { .. });
             if gone {
                 self.context.history.retire(cluster, self.member).await;
             }
@@ -268,14 +269,23 @@ impl MemberTask {
     }
 
     /// Shows the observation to the second half, and adds that half's latest results. Returns whether replay needs a restart.
-    async fn exchange(&mut self, cluster: &ClusterRecord, seen: &mut MemberReport, step: Option<Step>, wake: &Arc<Notify>) -> bool {
+    async fn exchange(
+        &mut self,
+        cluster: &ClusterRecord,
+        seen: &mut MemberReport,
+        step: Option<Step>,
+        wake: &Arc<Notify>,
+    ) -> bool {
         let (context, instance) = (&self.context, &self.instance);
         // A step that repeats itself, such as the wait for a checkpoint, must not starve the upkeep.
         let is_new_step = std::mem::replace(&mut self.last_step, step) != step && step.is_some();
         let phase = cluster.planned_change().and_then(|change| change.leader);
         let may_start = !is_new_step && !matches!(phase, Some(LeaderPhase::Parking | LeaderPhase::Draining));
-        let (generation, is_loaded) =
-            if is_steady(seen) { (instance.generation().await, instance.has_loaded_config().await) } else { (0, false) };
+        let (generation, is_loaded) = if is_steady(seen) {
+            (instance.generation().await, instance.has_loaded_config().await)
+        } else {
+            (0, false)
+        };
         // Limit the member's free space to its pool's, because a thin volume may report free space that its pool does not have.
         let in_pool = cluster.held(self.member).and_then(|member| context.storage.free(member.volume));
         let free = self.watch.free().map(|free| in_pool.map_or(free, |in_pool| free.min(in_pool)));
@@ -296,7 +306,8 @@ impl MemberTask {
                 .chain(refused_symlinks::finding(&self.instance, &member.name))
                 .chain(self.limiter.findings(&cluster.spec, &member.name))
                 .chain(self.memory.findings(&member.name, Tick::now()));
-            seen.findings.extend(found.map(|it| it.on_cluster(self.cluster).on_member(self.member).on_node(member.node)));
+            seen.findings
+                .extend(found.map(|it| it.on_cluster(self.cluster).on_member(self.member).on_node(member.node)));
         }
         if let Some(member) = cluster.held(self.member) {
             let own = self.leaves(cluster) && seen.incarnation().is_some_and(|it| cluster.is_abandoned(it));

@@ -55,7 +55,8 @@ impl Kernel {
             (is_within && route.header.table == RouteHeader::RT_TABLE_MAIN).then(|| format!("{to}/{length}"))
         };
         let routes = self.handle.route().get(RouteMessageBuilder::<Ipv4Addr>::new().build()).execute();
-        let first = |found: Option<String>, route: RouteMessage| std::future::ready(Ok(found.or_else(|| within(&route))));
+        let first =
+            |found: Option<String>, route: RouteMessage| std::future::ready(Ok(found.or_else(|| within(&route))));
         answer(routes.try_fold(None, first)).await
     }
 

@@ -39,7 +39,11 @@ pub enum Object {
     Address(Ipv4Addr),
     Rule(Rule),
     /// Leads one host into the device.
-    Route { to: Ipv4Addr, source: Ipv4Addr, table: u32 },
+    Route {
+        to: Ipv4Addr,
+        source: Ipv4Addr,
+        table: u32,
+    },
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -54,7 +58,11 @@ pub enum Packets {
     All,
     ArrivingOn(String),
     /// The TCP packets that this host sends, with one of these ports at that end.
-    OwnTcp { source: Option<Ipv4Addr>, end: End, ports: PortRange },
+    OwnTcp {
+        source: Option<Ipv4Addr>,
+        end: End,
+        ports: PortRange,
+    },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -125,7 +133,11 @@ pub fn calc_setup(plan: &Plan, me: NodeId, local: Ipv4Addr, steering: &BTreeMap<
 
 /// Only pgstead's own TCP ports go through the mesh. SSH between the hosts does not depend on it.
 fn calc_rules(plan: &Plan, device: &str, local: Ipv4Addr) -> Vec<Rule> {
-    let own_tcp = |priority, source, end, ports, action| Rule { priority, packets: Packets::OwnTcp { source, end, ports }, action };
+    let own_tcp = |priority, source, end, ports, action| Rule {
+        priority,
+        packets: Packets::OwnTcp { source, end, ports },
+        action,
+    };
     let one = |port| PortRange { first: port, last: port };
     let mut rules = vec![
         Rule { priority: OUTSIDE, packets: Packets::All, action: Action::Nothing },
@@ -137,10 +149,13 @@ fn calc_rules(plan: &Plan, device: &str, local: Ipv4Addr) -> Vec<Rule> {
     }
     let (first, last) = plan.cluster_ports;
     let daemons = plan.nodes.values().map(|node| one(node.daemon_port));
-    let all: BTreeSet<PortRange> = daemons.chain(plan.more_ports.iter().copied()).chain([PortRange { first, last }]).collect();
+    let all: BTreeSet<PortRange> =
+        daemons.chain(plan.more_ports.iter().copied()).chain([PortRange { first, last }]).collect();
     for ports in all {
         // Peers accept no other source than `local`. A socket that connects has no source yet, and gets `local` from the route.
-        for (source, end) in [(local, End::Source), (local, End::Destination), (Ipv4Addr::UNSPECIFIED, End::Destination)] {
+        for (source, end) in
+            [(local, End::Source), (local, End::Destination), (Ipv4Addr::UNSPECIFIED, End::Destination)]
+        {
             rules.push(own_tcp(7484, Some(source), end, ports, Action::LookUp(TRAFFIC_TABLE)));
         }
     }

@@ -360,8 +360,11 @@ impl Peers {
 
     /// The key that a node presents at exactly this address, on a new connection.
     pub async fn key_at(&self, to: &PeerAddress) -> Result<PublicKey, PeerError> {
-        let link =
-            self.connect(to, Lane::Api).await.map_err(|why| PeerError::Connect { host: to.host.clone(), port: to.port, why })?;
+        let link = self.connect(to, Lane::Api).await.map_err(|why| PeerError::Connect {
+            host: to.host.clone(),
+            port: to.port,
+            why,
+        })?;
         Ok(link.presented.key.clone())
     }
 
@@ -427,7 +430,10 @@ impl Peers {
             let presented = Arc::new(presented);
             let mut handshake = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
             if lane == Lane::Forward {
-                handshake.timer(TokioTimer::new()).keep_alive_interval(FORWARD_PING_AFTER).keep_alive_timeout(FORWARD_PING_TIMEOUT);
+                handshake
+                    .timer(TokioTimer::new())
+                    .keep_alive_interval(FORWARD_PING_AFTER)
+                    .keep_alive_timeout(FORWARD_PING_TIMEOUT);
             }
             let (sender, connection) = handshake.handshake(TokioIo::new(tls)).await.map_err(|e| e.to_string())?;
             tasks::spawn(keep_while_accepted(connection, socket, self.keys.clone(), presented.clone(), proof));

@@ -197,7 +197,8 @@ mod tests {
     #[test]
     fn resolvers_get_the_host_of_a_node_behind_nat_or_with_a_wildcard() {
         let network = RouteNetwork { listen_host: "192.168.0.5".into(), ..network() };
-        let asked = |listen: &str| calc_public_address(listen.parse().unwrap(), &network, &Hosts::default()).to_string();
+        let asked =
+            |listen: &str| calc_public_address(listen.parse().unwrap(), &network, &Hosts::default()).to_string();
         assert_eq!(["192.168.0.5", "0.0.0.0", "127.0.0.1"].map(asked), ["10.0.0.1", "10.0.0.1", "127.0.0.1"]);
     }
 }

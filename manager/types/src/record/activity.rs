@@ -178,7 +178,10 @@ impl Activity {
             }
             _ => None,
         };
-        format!("wait for it to end{}", cancel.map_or_else(String::new, |command| format!(", or cancel it with {command}")))
+        format!(
+            "wait for it to end{}",
+            cancel.map_or_else(String::new, |command| format!(", or cancel it with {command}"))
+        )
     }
 }
 
@@ -204,7 +207,9 @@ mod tests {
 
     #[test]
     fn the_table_is_the_one_that_older_voters_follow() {
-        let mut table = "# Each request, and the activities that block it. `make bless` rewrites this file from activity.rs.\n".to_string();
+        let mut table =
+            "# Each request, and the activities that block it. `make bless` rewrites this file from activity.rs.\n"
+                .to_string();
         for request in Request::ALL {
             let blocking = Activity::ALL.iter().filter(|activity| activity.blocks(*request));
             table += &format!("{request:?}: {}\n", Vec::from_iter(blocking.map(|one| format!("{one:?}"))).join(" "));

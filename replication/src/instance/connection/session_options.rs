@@ -74,7 +74,9 @@ const QUIET: [(&str, &str); 4] = [
 /// The log settings of a superuser's session. It logs only its DDL, and that only if the cluster's `settings` ask for statements. Postgres
 /// logs a connection before it reads these settings.
 pub fn quiet<'a>(settings: &Settings) -> impl Iterator<Item = (&'a str, &'a str)> + use<'a> {
-    let logs = |(name, value): (&String, &String)| name.eq_ignore_ascii_case("log_statement") && !value.eq_ignore_ascii_case("none");
+    let logs = |(name, value): (&String, &String)| {
+        name.eq_ignore_ascii_case("log_statement") && !value.eq_ignore_ascii_case("none")
+    };
     let statements = if settings.iter().any(logs) { "ddl" } else { "none" };
     QUIET.into_iter().chain([("log_statement", statements), ("log_disconnections", "off")])
 }

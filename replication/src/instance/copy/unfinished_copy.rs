@@ -14,7 +14,8 @@ impl Instance {
     /// Call it before [`Instance::discard_partial`]. It does nothing unless the data directory holds a part of a copy.
     pub async fn keep_unfinished_copy(&self) -> Result<(), InstanceError> {
         let config = self.config();
-        let is_copy = atomic_files::read_json::<String>(&config.marker()).is_ok_and(|what| what.as_deref() == Some(COPY));
+        let is_copy =
+            atomic_files::read_json::<String>(&config.marker()).is_ok_and(|what| what.as_deref() == Some(COPY));
         if !is_copy || !fs::exists(config.data_dir.join("base")) {
             return Ok(());
         }

@@ -79,7 +79,10 @@ impl State {
             (change, _) => matches!(change, ClusterChange::BeginEpoch { .. }),
         };
         if replaces && bounds.members == usize::from(bounds.needed) + 1 && !self.is_heard(last, hears) {
-            return Err(format!("epoch {} gives up a leader without which nothing can be committed", self.record.epoch));
+            return Err(format!(
+                "epoch {} gives up a leader without which nothing can be committed",
+                self.record.epoch
+            ));
         }
         Ok(())
     }
@@ -111,7 +114,8 @@ impl State {
         }
         for (reason, preferred) in ways {
             let epoch = self.record.epoch.next();
-            let after = self.changed(&ClusterChange::BeginEpoch { epoch, reason, preferred, shutdown_checkpoint: None });
+            let after =
+                self.changed(&ClusterChange::BeginEpoch { epoch, reason, preferred, shutdown_checkpoint: None });
             let preferred = preferred.and_then(|member| self.index(member));
             next.extend(after.map(|after| (Transition::BeginEpoch { preferred }, Ok(after))));
         }

@@ -147,7 +147,8 @@ fn no_outage_waits_for_a_copy_and_slow_members_take_no_turns() {
 fn a_controller_that_waits_for_no_start_breaks_both_invariants_of_slow_members() {
     let mut unbroken = vec!["outage_ignores_copy_time", "slow_members_take_no_turns"];
     for seed in 1..=60 {
-        let run = pgstead_sim::slow_members::run_slow_seed_with(seed, |policy| policy.recovery_patience = Default::default());
+        let run =
+            pgstead_sim::slow_members::run_slow_seed_with(seed, |policy| policy.recovery_patience = Default::default());
         unbroken.retain(|invariant| !run.failure.as_ref().is_some_and(|why| why.starts_with(invariant)));
         if unbroken.is_empty() {
             return;

@@ -152,7 +152,10 @@ mod tests {
         assert_eq!(command("crash_loop", ALL).unwrap(), "pgstead logs app --member app-2");
         assert_eq!(command("crash_loop", of_cluster).unwrap(), "pgstead logs app");
         assert_eq!(command("member_damaged", of_cluster), None);
-        assert_eq!((title("of_a_newer_node", None, ALL).as_str(), remedy("of_a_newer_node", None, ALL)), ("of a newer node", None));
+        assert_eq!(
+            (title("of_a_newer_node", None, ALL).as_str(), remedy("of_a_newer_node", None, ALL)),
+            ("of a newer node", None)
+        );
     }
 
     #[test]

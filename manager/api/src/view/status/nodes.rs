@@ -39,8 +39,12 @@ pub(super) fn survey(world: &World<'_>) -> Vec<Surveyed> {
         Surveyed {
             view: view(world, node, &lost),
             members: members.remove(&node.id).unwrap_or_default(),
-            without_host: with(Prospect::NoHost).map(|(cluster, member, _)| (cluster.id, member.name.clone())).collect(),
-            without_copy: with(Prospect::OnlyCopy).map(|(cluster, ..)| (cluster.id, cluster.spec.name.clone())).collect(),
+            without_host: with(Prospect::NoHost)
+                .map(|(cluster, member, _)| (cluster.id, member.name.clone()))
+                .collect(),
+            without_copy: with(Prospect::OnlyCopy)
+                .map(|(cluster, ..)| (cluster.id, cluster.spec.name.clone()))
+                .collect(),
         }
     };
     nodes.into_iter().map(surveyed).collect()
@@ -58,9 +62,8 @@ impl Surveyed {
     }
 
     fn stranded(&self, sees: &impl Fn(ClusterId) -> bool) -> Option<String> {
-        let [members, clusters] = [&self.without_host, &self.without_copy].map(|all| {
-            Vec::from_iter(all.iter().filter(|(cluster, _)| sees(*cluster)).map(|(_, name)| name.as_str()))
-        });
+        let [members, clusters] = [&self.without_host, &self.without_copy]
+            .map(|all| Vec::from_iter(all.iter().filter(|(cluster, _)| sees(*cluster)).map(|(_, name)| name.as_str())));
         let verb = if clusters.len() == 1 { "has" } else { "have" };
         let no_copy = format!("{} {verb} no other copy.", listed(&clusters));
         let no_host = format!("No host can take {}. Bring {} back, or add a host.", listed(&members), self.view.name);

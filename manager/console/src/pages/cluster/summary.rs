@@ -69,7 +69,12 @@ async fn recent_changes(visit: &Visit, shell: &Shell, events: Part<EventsView>, 
     changes
 }
 
-async fn details(visit: &Visit, shell: &Shell, cluster: &ClusterView, change: Option<&LeaderChange>) -> (Markup, Option<LockWaits>) {
+async fn details(
+    visit: &Visit,
+    shell: &Shell,
+    cluster: &ClusterView,
+    change: Option<&LeaderChange>,
+) -> (Markup, Option<LockWaits>) {
     let (name, failover) = (&shell.name, change.filter(|change| !change.is_planned()));
     let former = failover.and_then(LeaderChange::old_leader);
     let status_path = paths::with_query("/v1/status", &[("name", name), ("limit", "1")]);

@@ -14,7 +14,13 @@ use pgstead_types::{Severity, WallTime};
 const PATIENCE_MS: u64 = 15_000;
 
 /// `changes` are those of the last hour, oldest first.
-pub(super) fn card(name: &str, cluster: &Part<ClusterView>, changes: &[LeaderChange], waits: Option<&LockWaits>, now: WallTime) -> Markup {
+pub(super) fn card(
+    name: &str,
+    cluster: &Part<ClusterView>,
+    changes: &[LeaderChange],
+    waits: Option<&LockWaits>,
+    now: WallTime,
+) -> Markup {
     let (view, change) = (cluster.as_ref().ok(), changes.last());
     let (tone, advice) = advice(view, changes, waits, now);
     let is_open = change.is_some_and(|change| change.confirmed.is_none());
@@ -83,7 +89,12 @@ fn headline(name: &str, cluster: Option<&ClusterView>, change: Option<&LeaderCha
 }
 
 /// Whether to act.
-fn advice(cluster: Option<&ClusterView>, changes: &[LeaderChange], waits: Option<&LockWaits>, now: WallTime) -> (Tone, String) {
+fn advice(
+    cluster: Option<&ClusterView>,
+    changes: &[LeaderChange],
+    waits: Option<&LockWaits>,
+    now: WallTime,
+) -> (Tone, String) {
     let say = |tone, text: &str| (tone, text.to_string());
     let Some(cluster) = cluster else { return say(Tone::Unknown, "Its state is unknown.") };
     let count = |severity| cluster.findings.iter().filter(|finding| finding.severity == severity).count() as u64;

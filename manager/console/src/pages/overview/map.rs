@@ -4,8 +4,8 @@ use super::columns::{Column, Grouping, wires};
 use crate::pages::shared::cluster_table::cluster_heading;
 use crate::pages::shared::commits::Commits;
 use crate::widgets::{
-    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, is_stopped_on_purpose, member_legend, member_pill, more, paths,
-    region_lines, replacement, units,
+    Card, Forecast, Label, Tone, empty, fullest_pool, host_state, is_stopped_on_purpose, member_legend, member_pill,
+    more, paths, region_lines, replacement, units,
 };
 use maud::{Markup, html};
 use pgstead_api::view::{ForecastView, StatusClusterView, StatusView};

@@ -86,7 +86,9 @@ fn a_full_node_takes_repairs_and_restores_but_no_move_or_fork() {
     assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
     (all.fact(2).unfit, all.fact(2).reachable) = (Vec::new(), false);
     assert!(fits(&all, replacement) && all.admits(app, moved).is_ok());
-    assert!(!fits(&all, PlacementRequest::EarlyCopy { cluster, member: old.id }) && all.admits(app, copied_early).is_err());
+    assert!(
+        !fits(&all, PlacementRequest::EarlyCopy { cluster, member: old.id }) && all.admits(app, copied_early).is_err()
+    );
 }
 
 #[test]

@@ -151,7 +151,10 @@ fn an_early_copy_stays_until_the_silent_member_reports() {
     };
     assert_eq!(lose(early(), "b").decide().change, None);
     let mut switched_off = lose(early(), "b").recorded(|record| record.spec.early_copies = false);
-    assert_eq!(switched_off.decide().change, Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None }));
+    assert_eq!(
+        switched_off.decide().change,
+        Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None })
+    );
     let mut back = early();
     back.memory.healthy.clear();
     assert_eq!(back.decide_and_apply(), Ok(Some(ClusterChange::MarkLeaving { member: member("w"), instead_of: None })));

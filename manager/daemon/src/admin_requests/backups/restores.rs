@@ -59,7 +59,8 @@ impl NodeBackend {
             }
             planned => planned?,
         };
-        let Planned { repository, cluster, plan, old_major, spec: (source_spec, outdated), lineage, unreadable } = planned;
+        let Planned { repository, cluster, plan, old_major, spec: (source_spec, outdated), lineage, unreadable } =
+            planned;
         let record = self.consensus.record();
         let mut warnings = Vec::from_iter(outdated);
         warnings.extend(unreadable.first().map(|first| {
@@ -68,7 +69,8 @@ impl NodeBackend {
         if source.parse::<ClusterId>().is_err() {
             let others = Others { record: &record, own: Some(cluster), caller };
             warnings.extend(
-                list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &lineage, &others).await,
+                list_clusters::warn_of_namesakes(record.repository(&repository)?, source, cluster, &lineage, &others)
+                    .await,
             );
         }
         let live = record.clusters.get(&cluster);
@@ -264,7 +266,15 @@ impl NodeBackend {
                     let stored = if live.is_some() { None } else { archive.newest_spec()? };
                     let spec = restored_spec::newest_spec(live, stored, &catalog);
                     let old_major = catalog.upgrade_after(plan.backup.id).map(|origin| origin.from_major);
-                    Ok(Planned { repository: name, cluster: archive.cluster, plan, old_major, spec, lineage, unreadable: catalog.unreadable })
+                    Ok(Planned {
+                        repository: name,
+                        cluster: archive.cluster,
+                        plan,
+                        old_major,
+                        spec,
+                        lineage,
+                        unreadable: catalog.unreadable,
+                    })
                 })
                 .await
             };

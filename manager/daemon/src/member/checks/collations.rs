@@ -2,8 +2,8 @@
 
 use crate::member::is_steady;
 use crate::member::periodic::{Periodic, Turn};
-use pgstead_replication::instance::CollationScan;
 use pgstead_replication::InstanceError;
+use pgstead_replication::instance::CollationScan;
 use pgstead_types::{Finding, Tick};
 use std::time::Duration;
 

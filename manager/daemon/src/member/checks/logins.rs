@@ -44,7 +44,9 @@ impl LoginWatch {
             }
         }
         let every = if self.failure.is_some() { FAILED_LOGIN_EVERY } else { LOGIN_EVERY };
-        if turn.may_start && self.attempt.is_due(if self.generation == turn.generation { every } else { Duration::ZERO }) {
+        if turn.may_start
+            && self.attempt.is_due(if self.generation == turn.generation { every } else { Duration::ZERO })
+        {
             self.generation = turn.generation;
             self.begin(turn);
         }

@@ -76,7 +76,11 @@ impl SettingsWatch {
     }
 }
 
-async fn ask(instance: &AnyInstance, generation: u64, loaded: Option<Arc<InstanceConfig>>) -> Result<Pending, InstanceError> {
+async fn ask(
+    instance: &AnyInstance,
+    generation: u64,
+    loaded: Option<Arc<InstanceConfig>>,
+) -> Result<Pending, InstanceError> {
     let (waiting, higher) = (instance.waiting_for_restart().await?, instance.settings_above_spec().await?);
     Ok(Pending { generation, loaded, waiting, higher })
 }

@@ -82,7 +82,8 @@ impl Executor<'_> {
         self.instance.check_admission(source).await?;
         let record = self.context.consensus.record();
         let member = self.cluster.held(source.of.source());
-        let found = member.and_then(|member| Some((member.current(), PeerAddress::from(record.nodes.get(&member.node)?))));
+        let found =
+            member.and_then(|member| Some((member.current(), PeerAddress::from(record.nodes.get(&member.node)?))));
         let (incarnation, from) = found.ok_or_else(|| SetupError::Unknown("source of the copy".to_string()))?;
         let attempt = Attempt {
             id: BackupId::from_uuid(uuid::Uuid::now_v7()),

@@ -5,7 +5,6 @@ use crate::member_state::durable_notes::{Keeping, NotedSnapshot};
 use pgstead_replication::instance::{CloneProgress, Divergence, SafetyCopy, UpstreamSource};
 use pgstead_types::report::Upstream;
 use pgstead_types::{Bytes, Epoch, Lsn, MemberId, Position, SnapshotId};
-use pgstead_volumes::VolumeDriver;
 use uuid::Uuid;
 
 impl Executor<'_> {

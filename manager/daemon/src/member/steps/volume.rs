@@ -4,7 +4,7 @@ use super::execute::{ExecuteError, Executor};
 use super::keep_abandoned_data;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::DataSeen;
-use pgstead_types::{SnapshotId, VolumeId};
+use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pgstead_volumes::{
     Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeTags,
 };

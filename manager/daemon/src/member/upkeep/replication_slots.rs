@@ -127,7 +127,8 @@ impl SlotWatch {
         }
         let (context, instance, cluster) = (turn.context.clone(), turn.instance.clone(), Arc::new(cluster.clone()));
         if cluster.postgres_major < 17 && seen.as_standby().is_some() && self.copying.is_due(Duration::ZERO) {
-            let (context, instance, cluster, member) = (context.clone(), instance.clone(), cluster.clone(), seen.member);
+            let (context, instance, cluster, member) =
+                (context.clone(), instance.clone(), cluster.clone(), seen.member);
             self.copying.start(None, async move {
                 if let Err(error) = advance_copies(&context, &instance, &cluster, member).await {
                     tracing::warn!(cluster = %cluster.spec.name, %member, %error, "cannot maintain its copies of logical slots");
@@ -170,7 +171,13 @@ impl SlotWatch {
 }
 
 impl Round {
-    async fn next(mut self, context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) -> Self {
+    async fn next(
+        mut self,
+        context: &NodeContext,
+        instance: &AnyInstance,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+    ) -> Self {
         self.connections.look(instance, cluster, seen).await;
         self.prepared.look(instance, cluster, seen).await;
         self.keep(instance, cluster, seen, Tick::now()).await;
@@ -229,7 +236,12 @@ impl Round {
 }
 
 /// Maintains the placeholder slots, the consumers' role on a primary, and from Postgres 17 on the room for copies on a standby.
-async fn maintain_logical(context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport) -> Result<(), SetupError> {
+async fn maintain_logical(
+    context: &NodeContext,
+    instance: &AnyInstance,
+    cluster: &ClusterRecord,
+    seen: &MemberReport,
+) -> Result<(), SetupError> {
     if !instance.is_logical().await {
         return Ok(());
     }
@@ -242,7 +254,12 @@ async fn maintain_logical(context: &NodeContext, instance: &AnyInstance, cluster
 }
 
 /// Advances a standby's copies of logical slots, before Postgres 17.
-async fn advance_copies(context: &NodeContext, instance: &AnyInstance, cluster: &ClusterRecord, member: MemberId) -> Result<(), SetupError> {
+async fn advance_copies(
+    context: &NodeContext,
+    instance: &AnyInstance,
+    cluster: &ClusterRecord,
+    member: MemberId,
+) -> Result<(), SetupError> {
     let (Some(leader), Some(own)) = (cluster.leadership.leader(), cluster.members.get(&member)) else { return Ok(()) };
     if leader == member || !instance.is_logical().await {
         return Ok(());

@@ -89,7 +89,8 @@ impl UpgradeWatch {
             _ if self.handover.as_ref().is_some_and(is_current) => {}
             // No step may start Postgres while its slots are read from disk, so the loop waits for this.
             (UpgradeStage::Sealing, PostgresSeen::Down { clean: Some(_) }) => {
-                self.handover = Some(handover(copy, stage, on_host.sealed_slots().await.map(|slots| (slots, Vec::new()))));
+                self.handover =
+                    Some(handover(copy, stage, on_host.sealed_slots().await.map(|slots| (slots, Vec::new()))));
             }
             (_, PostgresSeen::Primary(_))
                 if (upgrade.asked.online || stage == UpgradeStage::Preparing) && self.search.is_due(ASK_EVERY) =>
@@ -102,7 +103,9 @@ impl UpgradeWatch {
                         None => instance.on_host()?.online_obstacles().await,
                     }
                 };
-                self.search.start(Some(wake), async move { handover(copy, stage, search.await.map(|found| (Vec::new(), found))) });
+                self.search.start(Some(wake), async move {
+                    handover(copy, stage, search.await.map(|found| (Vec::new(), found)))
+                });
             }
             _ => {}
         }
@@ -126,7 +129,11 @@ impl UpgradeWatch {
     }
 }
 
-fn handover(copy: ClusterId, stage: UpgradeStage, read: Result<(Vec<CarriedSlot>, Vec<Obstacle>), UpgradeError>) -> Handover {
+fn handover(
+    copy: ClusterId,
+    stage: UpgradeStage,
+    read: Result<(Vec<CarriedSlot>, Vec<Obstacle>), UpgradeError>,
+) -> Handover {
     let (slots, obstacles) = read.unwrap_or_else(|error| match error {
         UpgradeError::Obstacles(obstacles) => (Vec::new(), obstacles),
         error => {

@@ -28,7 +28,9 @@ impl ClusterRecord {
     /// very standbys that it gives up. This needs the format version [`crate::record::RIGHTS`].
     pub(super) fn make_way_for_repair(&mut self, change: &ClusterChange, outcome: &mut Outcome) {
         use ClusterChange::{ChangeMembers, ChangeSettings, UpdateSpec};
-        let (UpdateSpec { spec, .. } | ChangeMembers { spec, .. } | ChangeSettings { spec, .. }) = change else { return };
+        let (UpdateSpec { spec, .. } | ChangeMembers { spec, .. } | ChangeSettings { spec, .. }) = change else {
+            return;
+        };
         if spec.needed() >= self.spec.needed() || self.switchover.is_some() {
             return;
         }
@@ -90,7 +92,8 @@ mod tests {
                 .map_err(|refusal| refusal.to_string())
         };
         assert_eq!(ask(RIGHTS, 1), Ok(true));
-        let refusal = "a restart is under way; wait for it to end, or cancel it with `pgstead cluster restart app --cancel`";
+        let refusal =
+            "a restart is under way; wait for it to end, or cancel it with `pgstead cluster restart app --cancel`";
         assert_eq!([ask(RIGHTS - 1, 1), ask(RIGHTS, 2)], [Err(refusal.to_string()), Err(refusal.to_string())]);
     }
 }

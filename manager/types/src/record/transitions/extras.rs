@@ -4,9 +4,9 @@
 //! to a member that could be removed.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
 use crate::record::OperationKind;
+use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::extras::{Duty, ExtraStep};

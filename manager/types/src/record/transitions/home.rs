@@ -1,8 +1,8 @@
 //! Records a leader's returns to its home regions and an operator's choice of another leader. Also keeps new members within `members_in`.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
+use crate::record::activity::Request;
 use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::ClusterRecord;

@@ -3,8 +3,8 @@
 //! The record remembers it until its node reports that the volume is deleted.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::{MemberId, NodeId, SnapshotId};
+use crate::record::activity::Request;
 use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};

@@ -1,8 +1,8 @@
 //! Records the phases of a minor upgrade. Members get the new version only after the rehearsal, and lose it again at any failure.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::OperationId;
+use crate::record::activity::Request;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::minor_version::{MinorChange, MinorPhase, MinorUpgrade, version_numbers};

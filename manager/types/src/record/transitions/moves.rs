@@ -4,8 +4,8 @@
 
 use super::members::DEPARTED_MAX;
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::{MemberId, OperationId};
+use crate::record::activity::Request;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::member::{MemberRecord, Moving, Standing};

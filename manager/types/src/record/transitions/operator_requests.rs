@@ -1,9 +1,9 @@
 //! Records operators' requests to change the leader: scheduled switchovers, the last completed switchover, and forced failovers.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::{Incarnation, MemberId, OperationId};
 use crate::position::Epoch;
+use crate::record::activity::Request;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::leadership::{EpochReason, ForcedEpoch, ForcedLoss, Leadership};

@@ -1,10 +1,10 @@
 //! Creates and deletes projects, and keeps the scopes of tokens in step with the clusters of each project.
 
+use crate::access::changed_value::ChangedValue;
 use crate::access::project_clusters::ProjectClusters;
 use crate::access::tokens::{AccessChange, Scope};
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::projects::{PROJECTS_MAX, ProjectChange, Quotas};
-use crate::access::changed_value::ChangedValue;
 use crate::record::event_data::EventData;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::{ClusterRecord, Record, Refusal};
@@ -35,8 +35,9 @@ impl Record {
 
     pub(super) fn change_project(&mut self, at: WallTime, change: &ProjectChange) -> Result<(), Refusal> {
         self.check_knows_projects()?;
-        let (ProjectChange::Create { name, .. } | ProjectChange::SetQuotas { name, .. } | ProjectChange::Delete { name }) =
-            change;
+        let (ProjectChange::Create { name, .. }
+        | ProjectChange::SetQuotas { name, .. }
+        | ProjectChange::Delete { name }) = change;
         let quotas_before = quota_values(self.quotas_of(name));
         let (kind, message) = match change {
             ProjectChange::Create { name, quotas } => {
@@ -51,7 +52,9 @@ impl Record {
                 }
                 self.projects.insert(name.clone(), *quotas);
                 let first_event = self.knows_rights().then_some(self.next_event);
-                self.tokens.projects.insert(name.clone(), ProjectClusters { first_event, ..ProjectClusters::default() });
+                self.tokens
+                    .projects
+                    .insert(name.clone(), ProjectClusters { first_event, ..ProjectClusters::default() });
                 ("project_created", format!("project {name} was created; quotas: {quotas}"))
             }
             ProjectChange::SetQuotas { name, quotas } => {

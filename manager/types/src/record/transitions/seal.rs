@@ -1,9 +1,9 @@
 //! Records a seal: the leader stops cleanly, and no election follows. The stop is that of a switchover from the leader to itself.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::OperationId;
 use crate::position::Position;
+use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::following::{Seal, Successor};

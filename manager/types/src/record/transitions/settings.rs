@@ -3,9 +3,9 @@
 
 use super::outcome::Outcome;
 use super::update_spec::note_keys;
-use crate::record::activity::Request;
 use crate::ids::{MemberId, NodeId, OperationId};
 use crate::position::Bytes;
+use crate::record::activity::Request;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::pending_requests::{Restart, Unproven};

@@ -1,8 +1,8 @@
 //! Records a reversible deletion: the cluster's members stop, and their volumes are kept so that it can be undeleted.
 
 use super::outcome::Outcome;
-use crate::record::activity::Request;
 use crate::ids::OperationId;
+use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::EpochReason;

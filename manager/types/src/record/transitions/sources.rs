@@ -1,8 +1,8 @@
 //! Records imports, and the promotion of any standby cluster.
 
-use crate::record::activity::Request;
 use crate::ids::{ClusterId, OperationId};
 use crate::position::Position;
+use crate::record::activity::Request;
 use crate::record::command::{ClusterChange, NewCluster, SourceChange};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};

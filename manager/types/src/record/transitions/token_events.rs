@@ -1,8 +1,8 @@
 //! Describes a change of an access token for the audit: its role, scope and expiry, and the project that may read the event.
 
+use crate::access::changed_value::ChangedValue;
 use crate::access::tokens::{AccessChange, AccessToken, Scope, Tokens};
 use crate::record::Record;
-use crate::access::changed_value::ChangedValue;
 use crate::record::event_data::EventData;
 use crate::text::shortened;
 use std::collections::BTreeMap;

@@ -85,7 +85,8 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     bed.run_command("cluster update app --members 2").await?;
     let mut emptied = bed.client()?.nodes().await?;
     emptied.retain(|node| node.members.iter().all(|held| held.cluster.name == "app-15"));
-    let drain = format!("node drain {} --timeout 60s", emptied.first().context("no node is left to the kept cluster")?.name);
+    let drain =
+        format!("node drain {} --timeout 60s", emptied.first().context("no node is left to the kept cluster")?.name);
     bed.expect_output(&drain, &["no running members"]).await
 }
 

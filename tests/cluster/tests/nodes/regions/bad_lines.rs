@@ -121,7 +121,8 @@ fn a_member_that_cannot_reach_the_leader_keeps_its_data_and_then_rejoins_the_che
 fn a_line_that_drops_large_packets_holds_no_request_and_is_named_like_a_lossy_one() -> anyhow::Result<()> {
     in_regions("abc", async |bed, wan| {
         let nodes = bed.client()?.nodes().await?;
-        let is_controller = |number: &usize| nodes.iter().any(|node| node.controller && node.name == bed.node(*number).name);
+        let is_controller =
+            |number: &usize| nodes.iter().any(|node| node.controller && node.name == bed.node(*number).name);
         let controller = (1..=3).find(is_controller).context("there is no controller")?;
         let (near, far) = (controller % 3 + 1, (controller + 1) % 3 + 1);
         // The first request opens the connection to the controller. The answer to the second one does not fit the line.

@@ -12,7 +12,8 @@ const TABLE_BYTES: u64 = 40 * MB;
 const BULK: &str = "create extension amcheck; create table bulk (n int primary key, noise bytea); \
     insert into bulk select n, (select string_agg(uuid_send(gen_random_uuid()), '') from generate_series(n, n + 63)) \
     from generate_series(1, 40000) n; create table doomed as select n from generate_series(1, 50000) n; checkpoint";
-const CHANGES: &str = "update bulk set noise = 'x' where n % 1000 = 0; drop table doomed; create table late as select 1 n";
+const CHANGES: &str =
+    "update bulk set noise = 'x' where n % 1000 = 0; drop table doomed; create table late as select 1 n";
 
 async fn await_bytes(bed: &Bed, sent: impl Fn() -> u64, bytes: u64) -> anyhow::Result<()> {
     let has_sent = async || (sent() > bytes).then_some(()).ok_or(format!("{} bytes", sent()));
@@ -23,7 +24,8 @@ async fn await_bytes(bed: &Bed, sent: impl Fn() -> u64, bytes: u64) -> anyhow::R
 async fn add_member_with_interruptions(bed: &mut Bed, wan: &Wan, node: usize, source: usize) -> anyhow::Result<()> {
     let (region, members) = if node == 2 { ('b', "a=1,b=1") } else { ('c', "a=1,b=1,c=1") };
     let others = || ['a', 'b', 'c'].into_iter().filter(|other| *other != region);
-    others().for_each(|other| wan.set_line(other, region, Line { bits_per_second: Some(60_000_000), ..Line::of_ms(5) }));
+    others()
+        .for_each(|other| wan.set_line(other, region, Line { bits_per_second: Some(60_000_000), ..Line::of_ms(5) }));
     let received = || others().map(|other| wan.bytes(other, region)).sum::<u64>();
     let (before, on_source) = (received(), bed.superuser_on("app", source, "app").await?);
     let sent = || received() - before;
@@ -49,7 +51,9 @@ async fn add_member_with_interruptions(bed: &mut Bed, wan: &Wan, node: usize, so
 
     let (leader, standby) = (bed.superuser("app", "app").await?, bed.superuser_on("app", node, "app").await?);
     let expected = Contents::read(&leader).await?;
-    let is_equal = async || async { expected.ensure_same(&Contents::read(&standby).await?) }.await.map_err(|why| format!("{why:#}"));
+    let is_equal = async || {
+        async { expected.ensure_same(&Contents::read(&standby).await?) }.await.map_err(|why| format!("{why:#}"))
+    };
     bed.wait_for("the standby has the leader's contents", SOON, is_equal).await?;
     Ok(standby.batch_execute("select bt_index_check('bulk_pkey', true)").await?)
 }

@@ -1,8 +1,8 @@
 //! Finds a cluster's upgrades, and refuses the requests that conflict with one.
 
-use crate::record::activity::Request;
 use crate::ids::ClusterId;
 use crate::maintenance_window::Window;
+use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::{ClusterChange, ClusterRecord, Record, StandbyStep, Successor};
 use crate::time::WallTime;
