@@ -5,7 +5,7 @@ use super::detached_threads::{blocking, stoppable};
 use super::peer_requests::Nodes;
 use crate::network::peers::{Lane, PeerAddress};
 use anyhow::{Context, anyhow, ensure};
-use futures::StreamExt;
+use futures::{FutureExt, StreamExt};
 use pgstead_backups::transfer::{self, Fetch, Listing, PagesAsked};
 use pgstead_backups::{Error, Progress, Root};
 use pgstead_replication::AnyInstance;
@@ -14,6 +14,7 @@ use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -27,6 +28,9 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const ANSWER_TIME_MAX: Duration = Duration::from_mins(11);
 /// The source aborts a backup that has had no request for so long. Millions of files take minutes before the first one.
 const IDLE_MAX: Duration = Duration::from_mins(30);
+/// After so many attempts that a reachable source has failed, `pg_basebackup` begins again. It needs no daemon there, moves the member's
+/// slot on while it copies, and makes Postgres count a damaged page.
+const FAILURES_MAX: u32 = 3;
 const REPORT_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -135,23 +139,62 @@ async fn hold_backup(
 #[error("the source's node answers {0}")]
 struct Refused(String);
 
+/// Each member's failed attempts, apart from those that a broken line has ended.
+#[derive(Clone, Default)]
+pub struct Failures(Arc<Mutex<BTreeMap<MemberId, u32>>>);
+
+impl Failures {
+    fn note(&self, member: MemberId) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner).entry(member).or_default() += 1;
+    }
+
+    fn are_too_many(&self, member: MemberId) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&member).is_some_and(|count| *count >= FAILURES_MAX)
+    }
+
+    fn forget(&self, member: MemberId) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).remove(&member);
+    }
+}
+
 /// The copying node's side.
 pub struct Resumption<'a> {
     pub nodes: &'a Nodes,
+    pub failures: &'a Failures,
     pub from: PeerAddress,
     pub attempt: Attempt,
+    /// Starts as false. A request sets it when it has waited in vain.
+    pub is_line_broken: AtomicBool,
 }
 
 impl Resumption<'_> {
-    /// Returns false, with nothing changed, if the source cannot begin, for example because its daemon is older.
+    /// Returns false, with nothing changed, if the copy must begin again: the source refuses, for example because its daemon is older,
+    /// or attempts have failed too often. The source's Postgres must have just admitted the member.
     pub async fn run(&self, instance: &AnyInstance, tell: CloneProgress<'_>) -> anyhow::Result<bool> {
-        let data = match self.ask(Asked::Begin).await {
-            Err(why) if why.is::<Refused>() => {
-                tracing::info!(member = %self.attempt.copier, "the copy cannot resume, and begins again: {why:#}");
-                return Ok(false);
+        let (member, mut is_complete) = (self.attempt.copier, false);
+        if self.failures.are_too_many(member) {
+            tracing::info!(%member, "the copy has failed too often, and begins again");
+        } else {
+            match self.ask(Asked::Begin).await {
+                Ok(data) => {
+                    let copied = self.copy(instance, serde_json::from_slice(&data)?, tell).await;
+                    if copied.is_err() && !self.is_line_broken.load(Ordering::Relaxed) {
+                        self.failures.note(member);
+                    }
+                    is_complete = copied.map(|()| true)?;
+                }
+                Err(why) if why.is::<Refused>() => tracing::info!(%member, "the copy begins again: {why:#}"),
+                Err(why) => {
+                    self.failures.note(member);
+                    return Err(why);
+                }
             }
-            answer => serde_json::from_slice(&answer?)?,
-        };
+        }
+        self.failures.forget(member);
+        Ok(is_complete)
+    }
+
+    async fn copy(&self, instance: &AnyInstance, data: Listing, tell: CloneProgress<'_>) -> anyhow::Result<()> {
         tracing::info!(member = %self.attempt.copier, "the copy resumes");
         instance.resume_copy().await?;
         let into = instance.config().data_dir.clone();
@@ -159,8 +202,7 @@ impl Resumption<'_> {
         let (end, wal): (BackupEnd, Listing) = serde_json::from_slice(&self.ask(Asked::End).await?)?;
         self.receive(transfer::receive_wal, &into, wal, &|_| {}).await?;
         stoppable(&Arc::default(), move |progress| transfer::finish(&into, &end.label, &end.control, progress)).await?;
-        instance.complete_restore().await?;
-        Ok(true)
+        Ok(instance.complete_restore().await?)
     }
 
     /// Runs `work` on threads, and carries their requests. Dropping the future ends them at once.
@@ -190,7 +232,7 @@ impl Resumption<'_> {
             }
         };
         tokio::select! {
-            (done, ()) = futures::future::join(working, carrying) => done,
+            (done, ()) = futures::future::join(working.boxed(), carrying.boxed()) => done,
             never = telling => never,
         }
     }
@@ -205,6 +247,7 @@ impl Resumption<'_> {
                     return Err(Refused(format!("{}: {why}", answer.status())).into());
                 }
                 Err(why) if Tick::now().since(*broken_since.get_or_insert_with(Tick::now)) > LINE_PATIENCE => {
+                    self.is_line_broken.store(true, Ordering::Relaxed);
                     return Err(anyhow!("the source's node cannot be reached: {why}"));
                 }
                 Err(_) => tokio::time::sleep(RETRY_PAUSE).await,

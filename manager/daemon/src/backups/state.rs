@@ -4,7 +4,7 @@ use super::build_standby::Builds;
 use super::jobs::{Jobs, SourceAndId};
 use super::peer_requests::{Copied, Nodes};
 use super::restoring::Restores;
-use super::resumed_copy::OpenBackups;
+use super::resumed_copy::{Failures, OpenBackups};
 use super::shared_task_state::Keeper;
 use crate::member_state::instances::Instances;
 use anyhow::Context;
@@ -29,6 +29,7 @@ pub struct Backups {
     pub restores: Restores,
     pub builds: Builds,
     pub open_for_copies: OpenBackups,
+    pub copy_failures: Failures,
     /// On the controller: the verification jobs for archives that no leader writes to.
     pub verifications: Arc<Jobs<Option<ArchiveView>, SourceAndId>>,
     /// On the controller: the jobs of `backup remove`, and the lock that lets one run at a time.
@@ -52,6 +53,7 @@ impl Backups {
             restores: Restores::default(),
             builds: Builds::default(),
             open_for_copies: OpenBackups::default(),
+            copy_failures: Failures::default(),
             verifications: Arc::new(Jobs::new()),
             removals: Arc::new(Jobs::new()),
             removal_turn: Arc::default(),

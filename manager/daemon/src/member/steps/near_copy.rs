@@ -9,6 +9,7 @@ use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::member_state::served_copies::RENEW_EVERY;
 use crate::network::peers::{Lane, PeerAddress};
+use futures::FutureExt;
 use pgstead_agent::copy_source::{Distance, may_serve, rank_sources};
 use pgstead_replication::instance::{CloneProgress, UpstreamSource};
 use pgstead_types::record::ClusterRecord;
@@ -92,8 +93,9 @@ impl Executor<'_> {
             source: incarnation,
             copier: self.member,
         };
-        let resumption = Resumption { nodes: &self.context.backups.nodes, from, attempt };
-        resumption.run(self.instance, progress).await.map_err(ExecuteError::Copy)
+        let (nodes, failures) = (&self.context.backups.nodes, &self.context.backups.copy_failures);
+        let resumption = Resumption { nodes, failures, from, attempt, is_line_broken: false.into() };
+        resumption.run(self.instance, progress).boxed().await.map_err(ExecuteError::Copy)
     }
 
     fn nearer_standbys(&self, leader: MemberId) -> Option<Vec<MemberId>> {

@@ -180,7 +180,7 @@ impl Round {
     ) -> Self {
         self.connections.look(instance, cluster, seen).await;
         self.prepared.look(instance, cluster, seen).await;
-        self.keep(instance, cluster, seen, Tick::now()).await;
+        self.keep(context, instance, cluster, seen).await;
         if let Err(error) = maintain_logical(context, instance, cluster, seen).await {
             tracing::warn!(cluster = %cluster.spec.name, member = %seen.member, %error, "cannot maintain its logical slots");
         }
@@ -197,11 +197,19 @@ impl Round {
     }
 
     /// On a standby, keeps a physical slot for every other member, so that a failover does not have to create any.
-    async fn keep(&mut self, instance: &AnyInstance, cluster: &ClusterRecord, seen: &MemberReport, now: Tick) {
+    async fn keep(
+        &mut self,
+        context: &NodeContext,
+        instance: &AnyInstance,
+        cluster: &ClusterRecord,
+        seen: &MemberReport,
+    ) {
         let Some(standby) = seen.as_standby().filter(|standby| standby.upstream.is_some()) else { return };
         let others = cluster.members.values().filter(|other| other.id != seen.member);
         let others: BTreeSet<Incarnation> = others.map(MemberRecord::current).collect();
-        let relayed = cluster.relayed_by(seen.member);
+        let (mut relayed, now) = (cluster.relayed_by(seen.member), Tick::now());
+        // A copy that resumes does not stream. Its slot is idle, and must keep the WAL of the copy all the same.
+        relayed.extend(context.instances.served_copies().copiers(seen.member, cluster.epoch, now));
         if standby.slots == others && self.moved.is_some_and(|at| now.since(at) < ADVANCE_EVERY) {
             return;
         }
