@@ -11,9 +11,9 @@ const MB: u64 = 1_000_000;
 const TABLE_BYTES: u64 = 40 * MB;
 const BULK: &str = "create extension amcheck; create table bulk (n int primary key, noise bytea); \
     insert into bulk select n, (select string_agg(uuid_send(gen_random_uuid()), '') from generate_series(n, n + 63)) \
-    from generate_series(1, 40000) n; create table doomed as select n from generate_series(1, 50000) n; checkpoint";
+    from generate_series(1, 40000) n; create table doomed as select n from generate_series(1, 50000) n";
 const CHANGES: &str =
-    "update bulk set noise = 'x' where n % 1000 = 0; drop table doomed; create table late as select 1 n";
+    "update bulk set noise = 'x' where n in (7, 9000, 39000); drop table doomed; create table late as select 1 n";
 
 async fn await_bytes(bed: &Bed, sent: impl Fn() -> u64, bytes: u64) -> anyhow::Result<()> {
     let has_sent = async || (sent() > bytes).then_some(()).ok_or(format!("{} bytes", sent()));
@@ -62,7 +62,11 @@ async fn add_member_with_interruptions(bed: &mut Bed, wan: &Wan, node: usize, so
 fn a_copy_resumes_from_the_leader_and_from_a_standby() -> anyhow::Result<()> {
     in_regions("abc", async |mut bed, wan| {
         bed.pgstead(&["cluster", "create", "app", "--members-in", "a=1"]).await?.output()?;
-        bed.superuser("app", "app").await?.batch_execute(BULK).await?;
+        let leader = bed.superuser("app", "app").await?;
+        // Otherwise the first reader would change every page during the copy.
+        for statements in [BULK, "vacuum (freeze, analyze)", "checkpoint"] {
+            leader.batch_execute(statements).await?;
+        }
         add_member_with_interruptions(&mut bed, &wan, 2, 1).await?;
         add_member_with_interruptions(&mut bed, &wan, 3, 2).await
     })
