@@ -1,20 +1,13 @@
 //! The fields of a spec that cannot change, such as `name` and `owner`. A change may repeat their present values, so that the spec of
 //! a `GET` can be edited and sent back.
 
+use crate::apply::wanted::how_to_change;
 use crate::inputs::INPUTS;
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
 use pgstead_types::json;
 use pgstead_types::spec::ClusterSpec;
 use serde_json::{Map, Value};
-
-/// A sentence to append to the refusal of a fixed field, if a command of its own changes that field.
-pub fn how_to_change(field: &str, cluster: &str) -> String {
-    match field {
-        "postgres" => format!(". `pgstead cluster upgrade {cluster} --to VERSION` changes the major version"),
-        _ => String::new(),
-    }
-}
 
 /// Reads the body of a request that changes the spec `held`.
 pub(crate) fn read_change(mut body: Map<String, Value>, held: &ClusterSpec) -> Result<SpecChange, Problem> {

@@ -70,11 +70,11 @@ pub mod webhooks;
 mod whole_body;
 
 pub use apply::secrets::{HIDDEN, is_secret};
+pub use apply::wanted::how_to_change;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };
 pub use extract::{parse_duration, parse_since};
-pub use fixed_fields::how_to_change;
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;

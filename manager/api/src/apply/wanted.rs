@@ -1,7 +1,6 @@
 //! Works out the spec that a request to replace a spec means, and names the spec that a plan was made for.
 
 use super::secrets::{HIDDEN, hidden};
-use crate::fixed_fields::how_to_change;
 use crate::problem::{Code, Problem};
 use pgstead_types::access::retries::request_sha256;
 use pgstead_types::access::tokens::Role;
@@ -14,6 +13,14 @@ const NO_SPEC: &str = "none";
 
 /// The keys that are fixed when a cluster is created, besides its name and the values that pgstead chooses.
 const FIXED: [&str; 5] = ["database", "owner", "locale", "encoding", "on_leader_crash"];
+
+/// A sentence to append to the refusal of a fixed field, if a command of its own changes that field.
+pub fn how_to_change(field: &str, cluster: &str) -> String {
+    match field {
+        "postgres" => format!(". `pgstead cluster upgrade {cluster} --to VERSION` changes the major version"),
+        _ => String::new(),
+    }
+}
 
 /// The revision cannot guard a plan, because the controller's own steps change it. The id tells a cluster from a later one of its name.
 pub(crate) fn spec_sha256(held: Option<&ClusterRecord>, role: Role) -> String {
