@@ -257,6 +257,6 @@ async fn probes_and_checks_log_no_statements_and_only_ddl_without_passwords_is_l
         let log = log_until(member, admin, "checked").await;
         assert!(!log[from..].contains("statement: ") && !log[from..].contains("duration: "), "{}", &log[from..]);
     }
-    leader.app().await.unwrap().batch_execute("SELECT 'wanted'").await.unwrap();
+    leader.admin().await.batch_execute("SELECT 'wanted'").await.unwrap();
     assert!(log_until(&leader, &admins[0], "used").await.contains("statement: SELECT 'wanted'"));
 }

@@ -18,7 +18,6 @@ impl MemberTask {
     pub(super) async fn act(&mut self, cluster: &ClusterRecord, mut seen: MemberReport, action: Action) {
         let step = action.step();
         let attempt = self.backoff.attempt(step);
-        self.background.before_step(step);
         match step {
             Step::StartStandby => {
                 self.watch.note_start();
