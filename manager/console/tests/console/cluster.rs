@@ -147,7 +147,7 @@ async fn a_cluster_that_is_stopped_on_purpose_is_not_red() {
         }
         fake.reset_to(&Arc::new(record));
         if state == "Deleted" {
-            browser.api("DELETE", "/v1/clusters/orders?keep=24h", None).await;
+            browser.api("POST", "/v1/clusters/orders/trash", Some(serde_json::json!({ "keep": "24h" }))).await;
         }
         let (map, list, page) = (browser.get("/ui").await, browser.get("/ui/clusters").await, read(&browser, "").await);
         assert_says(between(&page, "of-cluster", "</div>"), &[state]);

@@ -207,7 +207,7 @@ pub(super) fn forecast_card(cluster: &ClusterView) -> Markup {
     };
     let mut losses = Vec::from_iter(cluster.host_losses.iter().filter(is_listed).chain(regions));
     // The forecast assumes a leader that takes writes.
-    if losses.is_empty() || cluster.phase != Phase::Confirmed {
+    if losses.is_empty() || cluster.phase != Phase::Confirmed || is_stopped_on_purpose(cluster.health) {
         return html! {};
     }
     let tone = |effect| match effect {
