@@ -142,7 +142,7 @@ fn a_lost_node_wakes_the_cluster_only_if_its_member_would_be_replaced() {
     };
     let never_replaced = |service| lost(service).recorded(|cluster| cluster.spec.replace_after.0 = None);
     let single = lost(NodeService::Open).recorded(|cluster| cluster.members.retain(|id, _| *id == member("a")));
-    let single = single.recorded(|cluster| cluster.spec.members = 1);
+    let single = single.recorded(|cluster| (cluster.spec.members, cluster.spec.sync_replicas) = (1, None));
     for mut world in [lost(NodeService::Cordoned), never_replaced(NodeService::Open), single] {
         assert_eq!(world.decide(), crate::plan::Plan::default());
     }
