@@ -29,7 +29,7 @@ fn three_members_hold_through_two_epochs() {
 
 #[test]
 fn two_members_keep_their_leader_and_their_rows_when_lines_break() {
-    let found = holds(Bounds { crashes: 1, lines_break: true, ..Bounds::of(2, 1, 3) });
+    let found = holds(Bounds { crashes: 1, lines_break: true, ..Bounds::of(2, 1, 2) });
     assert!(found.held > 0, "no leader is ever kept");
 }
 

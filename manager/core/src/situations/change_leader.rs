@@ -93,8 +93,10 @@ pub(super) fn await_return(
         EpochReason::CutFromStandbys => memory.cut?,
         _ => return None,
     };
-    // If too few members could promise, the finding about their promises says more.
-    lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
+    // If too few members could promise, the finding about their promises says more. An open election asks only when it has enough.
+    if cluster.leadership.leader().is_some() {
+        lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
+    }
     let name = &member.name;
     let wait = |why: String| {
         let text = format!(

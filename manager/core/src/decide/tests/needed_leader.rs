@@ -88,6 +88,12 @@ fn the_election_of_a_needed_leader_outlasts_another_break() {
 }
 
 #[test]
+fn a_standby_that_lost_its_data_after_its_promise_does_not_replace_a_needed_leader() {
+    let world = two().electing(EpochReason::PostgresEnded, Some("a")).promised("b", 2, at(2, END));
+    assert_eq!(chosen(&mut world.lost_data("b").gone("a")), None);
+}
+
+#[test]
 fn a_needed_leader_is_kept_before_its_confirmation() {
     let elected = || two().chosen("a", set(&["b"], 1)).promised("a", 2, at(2, END)).promised("b", 2, at(2, END));
     let mut world = elected().gone("a");
