@@ -294,7 +294,8 @@ impl MemberTask {
         (seen.slots, seen.objects, seen.settings) = (found.slots, found.objects, found.settings);
         seen.findings.extend(found.findings);
         // These steps repeat themselves while they wait. The upkeep cannot undo their work, and would never end if each repeat cancelled it.
-        let only_waits = !is_new_step && matches!(step, Some(Step::Checkpoint | Step::UpdateSyncSet | Step::OpenClients));
+        let only_waits =
+            !is_new_step && matches!(step, Some(Step::Checkpoint | Step::UpdateSyncSet | Step::OpenClients));
         if let Some(step) = step.filter(|_| !only_waits) {
             self.background.before_step(step);
         }

@@ -13,9 +13,12 @@ use std::time::Duration;
 /// How long to wait after the query for settings that are pending a restart has failed.
 const ASK_AGAIN: Duration = Duration::from_secs(2);
 
+/// A check asks for the pending settings only at a new generation.
+type Checked = (VersionWatch, Option<PostgresVersions>, Result<Option<Pending>, InstanceError>);
+
 #[derive(Default)]
 pub struct SettingsWatch {
-    check: Periodic<(VersionWatch, Option<PostgresVersions>, Result<Option<Pending>, InstanceError>)>,
+    check: Periodic<Checked>,
     version_watch: VersionWatch,
     versions: Option<PostgresVersions>,
     pending: Option<Pending>,
