@@ -11,7 +11,6 @@ mod killpoint;
 mod observe;
 mod periodic;
 pub mod settings_check;
-#[expect(dead_code, reason = "`checks::settings` replaces `start_postgres::SettingsWatch`")]
 mod steps;
 mod supervise;
 mod surroundings;

@@ -1,21 +1,11 @@
-//! Starts a member's Postgres, and reports which settings it has loaded. If new settings keep Postgres from starting, it starts with the
+//! Starts a member's Postgres. If new settings keep Postgres from starting, it starts with the
 //! previous ones. The controller is told, so that it restarts no other member with the new settings.
 
 use super::execute::{ExecuteError, Executor};
-use crate::member::checks::postgres_versions::VersionWatch;
-use crate::member::is_steady;
-use crate::member_state::durable_notes::{Notes, RefusedSettings};
+use crate::member_state::durable_notes::RefusedSettings;
+use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{InstanceConfig, StartAs, extract_error_text};
-use pgstead_replication::{AnyInstance, InstanceError};
-use pgstead_types::Tick;
-use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::MemberReport;
-use pgstead_types::settings::{ENVIRONMENT, Settings, SettingsSeen};
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// How long to wait after the query for settings that are pending a restart has failed.
-const ASK_AGAIN: Duration = Duration::from_secs(2);
+use pgstead_types::settings::Settings;
 
 impl Executor<'_> {
     pub(super) async fn start(&mut self, start: StartAs, restarts: u32) -> Result<(), ExecuteError> {
@@ -66,64 +56,6 @@ impl Executor<'_> {
 fn with_others(held: &Settings, asked: &Settings, before: Settings) -> Settings {
     let own = held.iter().filter(|(name, _)| !asked.contains_key(*name));
     own.map(|(name, value)| (name.clone(), value.clone())).chain(before).collect()
-}
-
-/// Tracks which of the spec's settings a running Postgres has loaded, and which need a restart.
-#[derive(Default)]
-pub struct SettingsWatch {
-    /// The generation of Postgres' configuration files that was last checked, the settings in them that take effect only after a restart,
-    /// and those of these settings whose running value is higher than the spec's.
-    waiting: Option<(u64, BTreeSet<String>, BTreeSet<String>)>,
-    asked: Option<Tick>,
-    versions: VersionWatch,
-}
-
-impl SettingsWatch {
-    /// Asks Postgres which settings still need a restart, if its configuration files have been rewritten since the last query. Does nothing
-    /// unless the member is a primary or a streaming standby, and the epoch is confirmed.
-    pub async fn look(
-        &mut self,
-        instance: &AnyInstance,
-        cluster: &ClusterRecord,
-        notes: &Notes,
-        seen: &MemberReport,
-    ) -> Option<SettingsSeen> {
-        if !is_steady(seen) || !cluster.has_stable_roles() {
-            return None;
-        }
-        let asked = cluster.spec.effective_settings();
-        let refused = notes.get().refused.as_ref().filter(|refused| refused.settings == asked);
-        let refused = notes.get().environment_refusal(cluster).or(refused.map(|refused| &refused.why)).cloned();
-        let is_behind = notes.get().environment.as_ref().is_some_and(|held| held.named() != cluster.spec.environment());
-        let environment = BTreeSet::from_iter(is_behind.then(|| ENVIRONMENT.to_string()));
-        let versions = self.versions.look(instance).await;
-        if refused.is_some() {
-            return Some(SettingsSeen { refused, versions, waiting: environment, ..SettingsSeen::default() });
-        }
-        let loaded = instance.has_loaded_config().await;
-        let generation = instance.generation().await;
-        let is_known = self.waiting.as_ref().is_some_and(|(known, ..)| *known == generation);
-        let now = Tick::now();
-        if !is_known && self.asked.is_none_or(|asked| now.since(asked) >= ASK_AGAIN) {
-            self.asked = Some(now);
-            let ask = async {
-                Ok::<_, InstanceError>((instance.waiting_for_restart().await?, instance.settings_above_spec().await?))
-            };
-            match ask.await {
-                Ok((mut waiting, higher)) => {
-                    waiting.extend(higher.iter().cloned());
-                    (self.waiting, self.asked) = (Some((generation, waiting, higher)), None);
-                }
-                Err(error) => {
-                    tracing::debug!(%error, member = %seen.member, "cannot check which settings are pending a restart")
-                }
-            }
-        }
-        // Report the settings that need a restart only if Postgres was asked about the current generation of its configuration files.
-        let (known, mut waiting, higher) = self.waiting.clone()?;
-        waiting.extend(environment);
-        (known == generation).then_some(SettingsSeen { loaded, waiting, higher, refused: None, versions })
-    }
 }
 
 #[cfg(test)]
