@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Runs `pgstead drill run ARGS` in a pipeline, with its output and exit status. Installs and builds only what is missing.
 #
-# Usage: ci/drill.sh ARGS     (from your own project's directory; docs/operating/drills-in-ci.md)
+# Usage: ci/drill.sh ARGS     (from your own project's directory; docs/operate/drills-in-ci.md)
 #   PGSTEAD_BIN        a built binary; without it, this checkout is built
 #   PGSTEAD_CACHE      a directory that keeps that build for later runs
 #   PGSTEAD_REPORT     the directory for the reports; default: drill-report

@@ -1,5 +1,5 @@
 # A job template for GitLab: include this file, extend .pgstead-drill, and set PGSTEAD_SOURCE to the git URL of pgstead.
-# docs/operating/drills-in-ci.md lists the variables. before_script is left for your own steps.
+# docs/operate/drills-in-ci.md lists the variables. before_script is left for your own steps.
 .pgstead-drill:
   image: rust:1.95-bookworm
   variables:

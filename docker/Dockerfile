@@ -1,4 +1,4 @@
-# One pgstead node with Postgres. docs/setup/containers.md describes the arguments and the environment.
+# One pgstead node with Postgres. docs/start/docker.md describes the arguments and the environment.
 #   docker build -f docker/Dockerfile -t pgstead .
 ARG BASE=debian:bookworm-slim
 

@@ -1,4 +1,4 @@
-# Three nodes in three regions, a resolver for their names, an S3 store, and the cluster `app` with backups. See docs/setup/containers.md.
+# Three nodes in three regions, a resolver for their names, an S3 store, and the cluster `app` with backups. See docs/start/docker.md.
 
 x-unprivileged: &unprivileged
   restart: unless-stopped

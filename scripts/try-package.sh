@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/setup/install.md with the package on three clean Debian 12 hosts, then drills, upgrades, reboots and removes it.
+# Follows docs/start/install.md with the package on three clean Debian 12 hosts, then drills, upgrades, reboots and removes it.
 # The hosts are containers with systemd and no checkout. A fourth one is the operator's machine.
 set -euo pipefail
 package=$("$(dirname "$0")/package.sh")

@@ -2,7 +2,7 @@
 //! ends TLS, applies the cluster's rules, finds the right member, relays the session and cuts it when the leader changes.
 //! It knows only what the daemon pushes to it (`pgstead_types::routes`) and serves on without the daemon.
 //!
-//! Start reading at `session`. What it promises to clients: `docs/setup/gateway.md`.
+//! Start reading at `session`. What it promises to clients: `docs/connect/connections.md`.
 
 mod addresses;
 mod backend;

@@ -1,6 +1,6 @@
 #!/bin/bash
-# Inside the machine: a node with a pool of LVM and a cluster of one member on it. The pool is damaged in the ways of docs/operating/repair.md,
-# and mended by the commands there. Every row that was acknowledged is there afterwards.
+# Inside the machine: a node with a pool of LVM and a cluster of one member on it. The pool is damaged in the ways of
+# docs/operate/lvm-repair.md, and mended by the commands there. Every row that was acknowledged is there afterwards.
 set -euo pipefail
 . /payload/common.sh
 export PGSTEAD_PROFILE=/var/lib/pgstead/secrets/admin.json

@@ -1,4 +1,4 @@
-//! Backs up an LVM pool's metadata for manual repairs (docs/operating/repair.md): the volume group's metadata, and the thin pool's
+//! Backs up an LVM pool's metadata for manual repairs (docs/operate/lvm-repair.md): the volume group's metadata, and the thin pool's
 //! metadata, which records the blocks of each volume.
 
 mod directory;

@@ -301,7 +301,7 @@ impl Pool {
             }
             Health::NeedsCheck => {
                 let why = format!(
-                    "{}, and it cannot be changed until it is repaired (docs/operating/repair.md)",
+                    "{}, and it cannot be changed until it is repaired (docs/operate/lvm-repair.md)",
                     self.health
                 );
                 return PoolState::Brimming { why };

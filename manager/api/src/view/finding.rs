@@ -104,7 +104,7 @@ pub(super) fn no_quorum(world: &World<'_>) -> Option<Finding> {
         "the Raft group has no quorum: {why}. Until a majority of the voters is reachable again, no change is \
          recorded, no failover happens, and nothing lost is replaced. Leaders keep serving while enough standbys \
          agree not to elect another one. Start the voters' daemons, or repair the network between them. If they are \
-         permanently lost, see docs/operating/recovery.md"
+         permanently lost, see docs/operate/recovery.md"
     );
     Some(Finding::error("no_quorum", message))
 }

@@ -1,4 +1,5 @@
-//! One function per form of a connection string. `docs/setup/gateway.md` says which driver takes which; `tests/drivers` tries each on its driver.
+//! One function per form of a connection string. `docs/connect/connections.md` says which driver takes which.
+//! `tests/drivers` tries each on its driver.
 
 use super::Login;
 use clap::ValueEnum;

@@ -1,6 +1,6 @@
 //! Transaction pooling: backends that clients share between transactions, and the limits of roles.
 //! `queue` decides who is next, `reset` keeps one client's state from the next, and `statements` carries prepared statements.
-//! `session::pooled` drives all this for one client. What clients may rely on: `docs/setup/pooling.md`.
+//! `session::pooled` drives all this for one client. What clients may rely on: `docs/connect/pooling.md`.
 
 mod caretaker;
 mod forwarding;

@@ -1,5 +1,5 @@
 //! Passes HTTP requests to the nearest server of an application. If that server answers with the header `fly-replay`, the request goes
-//! once more, to the region that the header names. `docs/setup/replay.md` says what applications may rely on.
+//! once more, to the region that the header names. `docs/regions/http-replay.md` says what applications may rely on.
 
 mod exchange;
 mod headers;

@@ -1,5 +1,5 @@
 //! Chooses the member for a session. It knows how fresh each standby is, which standbys fail to answer, and how many sessions each has.
-//! Nothing runs here until a session needs to know the age of standbys, or a standby fails. `docs/setup/replicas.md` has the rules.
+//! Nothing runs here until a session needs to know the age of standbys, or a standby fails. `docs/connect/standby-reads.md` has the rules.
 
 mod breaker;
 mod choice;

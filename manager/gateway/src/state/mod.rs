@@ -1,5 +1,5 @@
 //! Knows the state of a session, and gives it to another backend. A scanner of words decides what to ask, and Postgres' answer decides
-//! what is true. In doubt, the state is unknown. What users are promised: `docs/setup/sessions.md`.
+//! what is true. In doubt, the state is unknown. What users are promised: `docs/connect/session-moves.md`.
 //!
 //! On the wire: `lexer`, `scanner` and `tracker`. At a safe point: `probe`, `restore` and `listeners`. Per database: `catalogs`.
 

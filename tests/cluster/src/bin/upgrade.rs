@@ -1,4 +1,4 @@
-//! `upgrade EARLIER` tests a rolling upgrade from the earlier `pgstead` binary while clients write, following docs/operating/upgrading.md.
+//! `upgrade EARLIER` tests a rolling upgrade from the earlier `pgstead` binary while clients write, following docs/operate/upgrading.md.
 //! It then replaces the gateways and restarts the members. If the earlier build supports backups, this build continues its backup and
 //! restores it. The earlier build's connection strings and profile must work throughout.
 //! It prints each step's longest time without an acknowledged write. The last line is the verdict.

@@ -179,7 +179,7 @@ async fn every_command_in_the_documents_parses() -> anyhow::Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let binary = pgstead_cluster_tests::pgstead_binary()?;
     let mut seen = 0;
-    for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/setup/gateway.md"] {
+    for document in ["README.md", "ARCHITECTURE.md", "CHANGELOG.md", "docs/connect/connections.md"] {
         for command in commands(&fs::read_to_string(root.join(document))?) {
             let mut words: Vec<&str> = command.split_whitespace().skip(1).collect();
             // Arguments after `--` belong to another program, such as psql.

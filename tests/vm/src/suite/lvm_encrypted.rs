@@ -334,7 +334,7 @@ pub async fn a_volume_without_its_key_is_not_touched_and_is_back_with_it() {
     assert_eq!(row(&open(&bench, volume.id).await), "mine");
 }
 
-/// Restores the LUKS header with the commands of `docs/operating/repair.md`.
+/// Restores the LUKS header with the commands of `docs/operate/lvm-repair.md`.
 pub async fn a_header_that_was_written_over_comes_back_from_its_copy() {
     let mut bench = bench().await;
     let volume = made(bench.driver(), &new_volume(1)).await;

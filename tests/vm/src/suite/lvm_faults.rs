@@ -123,7 +123,7 @@ async fn fill_metadata() {
     assert!(filled, "{SNAPSHOTS} snapshots do not fill the pool's metadata");
 }
 
-/// Repairs full thin pool metadata into a larger volume, with the commands of docs/operating/repair.md.
+/// Repairs full thin pool metadata into a larger volume, with the commands of docs/operate/lvm-repair.md.
 async fn repair_into_more() {
     run("lvm", &["lvcreate", "-y", "-an", "-L", "64M", "-n", "repaired", "pgs-test"]).await;
     run("lvm", &["lvchange", "-y", "-ay", "pgs-test/repaired"]).await;

@@ -141,7 +141,7 @@ fn effect(directory: &Directory, matrix: &LineMatrix, cluster: &DirectoryCluster
     (!standbys.is_empty()).then(|| {
         format!(
             ". Standbys on {standbys} cannot stream from the leader on {leader} until the line heals. The mesh would \
-             carry their WAL through a third node; see docs/setup/mesh.md"
+             carry their WAL through a third node; see docs/regions/mesh.md"
         )
     })
 }
