@@ -1,4 +1,4 @@
-# Alerts for pgstead. docs/watch/monitoring.md describes the metrics.
+# Alerts for pgstead. docs/reference/metrics.md describes the metrics.
 # Every node reports clusters from its own copy of the record, and a node that is cut off has an old copy. So rules about clusters take
 # only what the controller reports: the instance on which pgstead_raft_leader is 1.
 groups:

@@ -73,7 +73,7 @@ mod tests {
         assert_eq!(ends.len(), 2, "{text}");
         assert!(ends[1].ends_with(r#"cluster="app",process="1",reason="advisory_locks"} 2"#), "{text}");
         assert!(text.contains("# TYPE pgstead_gateway_ends_total counter") && !text.contains("pins_total"), "{text}");
-        let manual = include_str!("../../../../docs/watch/monitoring.md");
+        let manual = include_str!("../../../../docs/reference/metrics.md");
         for (name, ..) in FAMILIES {
             assert!(manual.contains(&format!("| `{name}` |")), "{name}");
         }

@@ -49,8 +49,7 @@ impl CollationWatch {
         let message = format!(
             "the host of {member} has another version of glibc or ICU than the one that sorted the indexes of these databases: \
              {named}{more}. Queries there may miss rows. Give all hosts the same version. If the leader has this finding then, \
-             run REINDEX DATABASE, and ALTER DATABASE or ALTER COLLATION with REFRESH, \
-             as docs/configure/roles-and-databases.md describes"
+             run REINDEX DATABASE, and ALTER DATABASE or ALTER COLLATION with REFRESH, as docs/operate/collations.md describes"
         );
         Some(Finding::warning("collation_changed", message))
     }
