@@ -133,7 +133,7 @@ BODIES ?=
 vm: ## Run the volume suite and nodes on real LVM in a virtual machine (BODIES=name for some, BODIES=all for more)
 	@scripts/setup.sh build vm $(if $(filter all major% upgrade,$(BODIES)),pinned)
 	@$(BUILD_DEBUG) --quiet --bin vm --bin vm-guest
-	@$(if $(filter all mesh%,$(BODIES)),scripts/build-release.sh $(LOCKED) -p pgstead --bin pgstead)
+	@$(if $(filter all mesh%,$(BODIES)),cargo build $(LOCKED) --release -p pgstead --bin pgstead)
 	@target/debug/vm $(BODIES)
 
 .PHONY: verify
@@ -165,7 +165,7 @@ bless: ## Rewrite the golden files from what the code does now; commit only a di
 
 # With BUILD=debug, the benchmarks use the build of `make test`.
 BUILD ?= release
-BUILD_BENCH = $(if $(filter debug,$(BUILD)),$(BUILD_DEBUG) --bin bench,scripts/build-release.sh $(LOCKED) -p pgstead -p pgstead-bench)
+BUILD_BENCH = $(if $(filter debug,$(BUILD)),$(BUILD_DEBUG) --bin bench,cargo build $(LOCKED) --release -p pgstead -p pgstead-bench)
 BENCH = target/$(BUILD)/bench
 # Another pgstead binary that `bench-failover`, `bench-gateway`, `bench-logins` and `bench-scale PARTS=idle` measure in turn with this build.
 BESIDE ?=
@@ -185,7 +185,7 @@ bench-console: ## Measure failovers with and without streams, open pages, a dead
 	@scripts/setup.sh build postgres
 	$(BUILD_BENCH)
 	ROUNDS=$(if $(filter file,$(origin ROUNDS)),10,$(ROUNDS)) $(BENCH) console
-	scripts/build-release.sh $(LOCKED) -p pgstead -p pgstead-console --example sample-console
+	cargo build --release $(LOCKED) -p pgstead -p pgstead-console --example sample-console
 	scripts/time-pages.sh target/release/examples/sample-console 1000 30
 
 .PHONY: bench-logins
@@ -251,5 +251,5 @@ GIGABYTES ?= 2
 .PHONY: bench-backup
 bench-backup: ## Measure backups and restores beside pgBackRest and pg_basebackup, as root
 	@scripts/setup.sh build postgres pgbackrest
-	scripts/build-release.sh $(LOCKED) -p pgstead
+	cargo build --release $(LOCKED) -p pgstead
 	scripts/bench-backup.py target/release/pgstead $(GIGABYTES) $(if $(filter file,$(origin ROUNDS)),3,$(ROUNDS))

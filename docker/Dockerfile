@@ -10,7 +10,7 @@ RUN [ -n "$BINARY" ] || { apt-get update && apt-get install -y --no-install-reco
 WORKDIR /src
 COPY . .
 RUN if [ -n "$BINARY" ]; then install "$BINARY" /pgstead; else \
-        scripts/build-release.sh --locked -p pgstead && \
+        cargo build --release --locked -p pgstead && \
         install --strip target/release/pgstead /pgstead && rm -r target; \
     fi
 

@@ -12,5 +12,5 @@ fi
 
 cd "$(dirname "$0")/.."
 scripts/setup.sh build >&2
-PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" scripts/build-release.sh ${CI:+--locked} -p pgstead >&2
+PATH="$PATH:${CARGO_HOME:-$HOME/.cargo}/bin" cargo build --release ${CI:+--locked} -p pgstead >&2
 realpath -- "${CARGO_TARGET_DIR:-target}/release/pgstead"
