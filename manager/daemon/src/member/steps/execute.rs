@@ -51,7 +51,7 @@ pub enum ExecuteError {
     VolumeRefused(pgstead_volumes::Refusal),
     #[error("the restore was interrupted and will resume: {0:#}")]
     Restore(anyhow::Error),
-    #[error("the copy was interrupted and will resume: {0:#}")]
+    #[error("the copy was interrupted, and is tried again: {0:#}")]
     Copy(anyhow::Error),
     #[error("cannot fetch from the repository: {0:#}")]
     Repository(anyhow::Error),

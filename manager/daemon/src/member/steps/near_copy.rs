@@ -12,6 +12,7 @@ use crate::network::peers::{Lane, PeerAddress};
 use futures::FutureExt;
 use pgstead_agent::copy_source::{Distance, may_serve, rank_sources};
 use pgstead_replication::instance::{CloneProgress, UpstreamSource};
+use pgstead_replication::{InstanceError, RunError};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, Upstream};
 use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick};
@@ -71,11 +72,11 @@ impl Executor<'_> {
         if self.instance.has_unfinished_copy() && self.resume_from(source, progress).await? {
             return Ok(());
         }
-        match self.far_node_of(source.of.source()) {
-            Some(_) => self.instance.copy_compressed_from(source, progress).await?,
-            None => self.instance.copy_from(source, progress).await?,
+        let copied = match self.far_node_of(source.of.source()) {
+            Some(_) => self.instance.copy_compressed_from(source, progress).await,
+            None => self.instance.copy_from(source, progress).await,
         };
-        Ok(())
+        copied.map(drop).map_err(shorten)
     }
 
     async fn resume_from(&self, source: &UpstreamSource, progress: CloneProgress<'_>) -> Result<bool, ExecuteError> {
@@ -139,6 +140,13 @@ impl Executor<'_> {
     }
 }
 
+/// The error is shown in the member's progress. There, the arguments and the progress of `pg_basebackup` would hide the cause.
+fn shorten(error: InstanceError) -> ExecuteError {
+    let InstanceError::Program(RunError::Failed { stderr, .. }) = &error else { return error.into() };
+    let causes = Vec::from_iter(stderr.lines().filter(|line| line.contains("error:") || line.contains("WARNING:")));
+    if causes.is_empty() { error.into() } else { ExecuteError::Copy(anyhow::Error::msg(causes.join("; "))) }
+}
+
 /// Answers a request on the source's node, and returns once the standby admits the copier. `cluster` reads the current record.
 pub async fn serve(
     request: &CopyRequest,
@@ -169,5 +177,23 @@ pub async fn serve(
         }
         reports.look_again(source);
         tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failed_copy_shows_only_its_cause() {
+        let shown = |stderr: &str| {
+            let (program, args, stderr) = ("pg_basebackup".into(), vec!["--pgdata".to_string()], stderr.to_string());
+            let failed =
+                RunError::Failed { program, args, status: Default::default(), stderr, elapsed: Duration::ZERO };
+            crate::error_chain::chain(&shorten(InstanceError::Program(failed)))
+        };
+        let said = shown("9/99 kB (9%)\npg_basebackup: error: EOF detected\npg_basebackup: data directory not removed");
+        assert_eq!(said, "the copy was interrupted, and is tried again: pg_basebackup: error: EOF detected");
+        assert!(shown("Killed").contains("--pgdata"));
     }
 }
