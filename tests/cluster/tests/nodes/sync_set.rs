@@ -4,7 +4,7 @@
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_api::SpecChange;
-use pgstead_api::view::{ClusterView, Phase, RpoState, SyncSetView};
+use pgstead_api::view::{ClusterView, RpoState, SyncSetView};
 use pgstead_cluster_tests::Setup;
 use pgstead_types::spec::{ClusterSpec, Durability};
 use pgstead_types::{Step, Tick};
@@ -117,22 +117,17 @@ async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_retur
     changes_though_the_daemon_dies(&mut bed, "before", (1, 2), returns).await?;
     writers.all_write_again(Tick::now(), SOON).await?;
 
-    // Kill one standby, and kill the leader once that standby has left the sync set. The remaining standby is elected alone, because an
-    // election needs only members of the sync set. It admits clients as soon as another member returns.
+    // Kill one standby, and kill the leader once that standby has left the sync set. The remaining standby could not commit alone, so
+    // nobody is elected. The first standby's return is enough for a failover, although it is no longer in the sync set.
     bed.kill_node(away)?;
     set_is(&bed, 1, 1).await?;
     let leader = bed.leader_node("app").await?;
-    let before = bed.client()?.cluster("app").await?;
     bed.kill_node(leader)?;
-    let client = bed.client()?;
-    let elected = async || {
-        let view = client.cluster("app").await.map_err(|error| error.to_string())?;
-        let elected = view.epoch > before.epoch && view.phase == Phase::Promoted;
-        if elected { Ok(()) } else { Err(view.why) }
-    };
-    bed.wait_for("the one that is left is elected", SOON, elected).await?;
-    bed.start_daemon(leader)?;
+    bed.finding("app", "leader_needed").await?;
     bed.start_daemon(away)?;
+    bed.leader_leaves("app", leader).await?;
+    writers.all_write_again(Tick::now(), SOON).await?;
+    bed.start_daemon(leader)?;
     bed.nothing_is_lost(writers).await?;
     Ok(())
 }
