@@ -211,7 +211,7 @@ async fn a_query_that_hangs_on_the_kept_connection_blocks_neither_a_probe_nor_a_
     standby.primary().await;
 }
 
-/// Writes a mark into the server log, and returns the log up to that mark.
+/// Makes the backend log `mark` with `RAISE LOG`, and returns the server log before that line.
 async fn log_until(member: &Member, admin: &tokio_postgres::Client, mark: &str) -> String {
     admin.batch_execute(&format!("DO $$ BEGIN RAISE LOG 'mark %', '{mark}'; END $$")).await.unwrap();
     until("the mark is logged", async || Some(member.log().split_once(&format!("mark {mark}"))?.0.to_string())).await

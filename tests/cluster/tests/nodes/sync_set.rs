@@ -118,7 +118,7 @@ async fn an_unreachable_standby_leaves_the_sync_set_and_rejoins_it_when_it_retur
     writers.all_write_again(Tick::now(), SOON).await?;
 
     // Kill one standby, and kill the leader once that standby has left the sync set. The remaining standby could not commit alone, so
-    // nobody is elected. The first standby's return is enough for a failover, although it is no longer in the sync set.
+    // the controller begins no failover. It does when the killed standby runs again, although that one has left the sync set.
     bed.kill_node(away)?;
     set_is(&bed, 1, 1).await?;
     let leader = bed.leader_node("app").await?;

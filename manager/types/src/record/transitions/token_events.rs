@@ -51,7 +51,7 @@ impl Record {
         std::iter::once((text, data)).chain(of_others).collect()
     }
 
-    /// A rotation hands the token's rights to whoever asked, so the values that stay are listed too.
+    /// Lists unchanged values too: after a rotation, the caller holds a new secret with all of the token's rights.
     fn token_values(&self, before: Option<&AccessToken>, after: Option<&AccessToken>) -> Vec<ChangedValue> {
         let value = |name: &str, of: &dyn Fn(&AccessToken) -> String| ChangedValue {
             name: name.to_string(),
