@@ -18,10 +18,12 @@ mod event_data;
 mod events;
 mod finding;
 mod followers;
+mod health;
 mod history;
 mod images;
 mod keepers;
 mod leaders;
+mod leadership;
 mod lines;
 mod lock_out;
 mod log;
@@ -47,6 +49,7 @@ mod snapshot;
 mod standby;
 mod status;
 mod stores;
+mod sync_set;
 mod top;
 mod upgrades;
 mod volume;
@@ -64,9 +67,7 @@ pub use backups::{
 };
 pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
 pub use clients::{AdmissionView, ClientsView, SessionView};
-pub use cluster::{
-    ClusterSummary, ClusterView, Health, HistoryView, Mode, Phase, PortsView, RpoState, RpoView, SyncSetView,
-};
+pub use cluster::{ClusterSummary, ClusterView, PortsView};
 pub use connection::{
     CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView, SYSTEM_CAS,
 };
@@ -80,6 +81,7 @@ pub use finding::FindingView;
 pub use followers::{
     AddFollower, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials, FollowerView,
 };
+pub use health::Health;
 pub use history::{
     ClusterSeriesView, FigureSeriesView, OldestSessionsView, PastMemberView, SampledSessionView, SeriesOverviewView,
     SeriesView, ServerLogLineView, ServerLogView,
@@ -87,6 +89,7 @@ pub use history::{
 pub use images::{ImageNodeView, ImageState, ImageView};
 pub use keepers::KeepersView;
 pub use leaders::{FailoverCheckView, FailoverMemberView, ForcedView, ScheduledView, SwitchoverCheckView};
+pub use leadership::{HistoryView, Mode, Phase};
 pub use lines::{LineStateView, LineView, NetworkView, RegionLineView};
 pub use lock_out::{ExposedView, ExposureView, LockOutCheckView, LockOutView, OutlookView};
 pub use log::{OperationStateView, OperationView};
@@ -117,6 +120,7 @@ pub use status::{
 };
 pub(crate) use status::{ClusterFilter, FindingFilter, Survey};
 pub use stores::{PreviewView, RemovalView, RemovedBackupView, RepairView};
+pub use sync_set::{RpoState, RpoView, SyncSetView};
 pub use top::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 pub(crate) use upgrades::cut_replicas;
 pub use upgrades::{UpgradeObstacleView, UpgradeView, UpgradedStandbyView};

@@ -4,10 +4,10 @@ use super::answer::{Condition, Impact, Level, StatusClusterView, StatusMemberVie
 use super::forecasts::Forecasts;
 use super::leader_changes::LeaderChange;
 use super::words::{count, counted};
-use crate::view::cluster::judge;
+use crate::view::health::judge;
 use crate::view::{FindingView, Health, MemberView, Role, RpoState, RpoView, World};
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::{Finding, Severity};
+use pgstead_types::{Finding, FindingCode, Severity};
 
 /// A standby that lags by more is no target for a switchover.
 const BEHIND_BYTES: u64 = 16 << 20;
@@ -71,7 +71,7 @@ pub(super) fn row(
     (row.level, row.reason) = (level(&row), reason(&row, u32::from(needed), failed_over_ms, title));
     let is_unexplained = health != Health::Healthy && row.errors + row.warnings == 0;
     row.warnings += u32::from(is_unexplained);
-    let explanation = is_unexplained.then(|| Finding::warning("not_healthy", &row.why).on_cluster(cluster.id));
+    let explanation = is_unexplained.then(|| Finding::warning(FindingCode::NotHealthy, &row.why).on_cluster(cluster.id));
     (row, explanation)
 }
 
