@@ -3,10 +3,8 @@
 use crate::machine::{Mode, StandbyConfig};
 use crate::rng::Rng;
 use crate::world::{World, member_id};
-use pgstead_types::record::Record;
 use pgstead_types::spec::Cascade;
-use pgstead_types::survival::Place;
-use pgstead_types::{Epoch, Incarnation, NodeId};
+use pgstead_types::{Epoch, Incarnation};
 use std::collections::BTreeSet;
 
 /// The zone of node `n`. Nodes alternate between two zones.
@@ -17,11 +15,6 @@ pub fn zone(n: usize) -> String {
 /// Half of the seeds use `cascade: zone`. It takes effect only if a zone has two standbys and the sync set can spare one.
 pub fn of_seed(seed: u64) -> Cascade {
     if Rng::new(seed ^ 0xCA5C).chance(50) { Cascade::Zone } else { Cascade::None }
-}
-
-/// The region and zone of each node, as the controller needs them.
-pub fn places(record: &Record) -> pgstead_types::SharedMap<NodeId, Place> {
-    record.nodes.values().map(|node| (node.id, node.place())).collect()
 }
 
 impl World {

@@ -5,7 +5,6 @@ use crate::machine::{Mode, SyncNames, Wait};
 use crate::wal::WalContent;
 use crate::world::{Event, World};
 use pgstead_types::Lsn;
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub struct Client {
@@ -13,7 +12,7 @@ pub struct Client {
     pub home: Option<usize>,
     pub target: usize,
     pub waiting: Option<u64>,
-    pub acknowledged: BTreeSet<u64>,
+    pub acknowledged: Vec<u64>,
     /// The number of rows that the client still has to get acknowledged.
     pub to_write: u64,
 }
@@ -38,7 +37,7 @@ impl World {
     pub fn add_client(&mut self, home: Option<usize>, to_write: u64) {
         let client = self.clients.len();
         let target = home.unwrap_or(0).min(self.members - 1);
-        self.clients.push(Client { home, target, waiting: None, acknowledged: BTreeSet::new(), to_write });
+        self.clients.push(Client { home, target, waiting: None, acknowledged: Vec::new(), to_write });
         self.after(Duration::from_millis(1), Event::Client { client, what: Turn::Write });
     }
     /// Makes a client that had stopped write again, without a limit.
@@ -90,7 +89,7 @@ impl World {
         let held = &mut self.clients[client];
         held.waiting = None;
         held.target = (held.target + 1) % members;
-        let pause = self.rng.ms(10, 60);
+        let pause = self.rng.ms(10, 60) * self.client_pause;
         self.after(pause, Event::Client { client, what: Turn::Write });
     }
 
@@ -103,9 +102,9 @@ impl World {
         }
         let held = &mut self.clients[client];
         held.waiting = None;
-        held.acknowledged.insert(row);
+        held.acknowledged.push(row);
         held.to_write = held.to_write.saturating_sub(1);
-        let pause = self.rng.ms(5, 80);
+        let pause = self.rng.ms(5, 80) * self.client_pause;
         self.after(pause, Event::Client { client, what: Turn::Write });
     }
 
@@ -160,16 +159,16 @@ impl World {
             }
         };
         let names = run.weakest_sync_set();
-        let is_done = |wait: &Wait| wait.end <= flushed && enough(&names, wait.end);
-        let (done, left) = std::mem::take(&mut run.waits).into_iter().partition(is_done);
-        run.waits = left;
-        let _: &std::collections::VecDeque<Wait> = &done;
+        // The commits wait in the order of their WAL.
+        let count = run.waits.iter().take_while(|wait| wait.end <= flushed && enough(&names, wait.end)).count();
+        let done: Vec<Wait> = run.waits.drain(..count).collect();
         let serving = run.serving;
         for wait in done {
             let newest = self.leader().filter(|leader| *leader != n).and_then(|leader| self.machines[leader].data());
             let held = newest.is_some_and(|data| data.wal.rows(data.flushed).any(|row| row == wait.row));
             if !crate::invariants::acknowledging_unnoticed(self, serving, wait.row) {
                 crate::invariants::acknowledging_outside(self, n, wait.row);
+                crate::invariants::acknowledging_alone(self, wait.row);
                 self.checks.acknowledging(n, serving, wait.row, held, &self.record);
                 let serving = serving.filter(|_| !self.gateways.is_empty());
                 self.checks.rows.acknowledged.extend(serving.map(|epoch| (epoch, wait.row)));

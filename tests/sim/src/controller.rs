@@ -1,69 +1,121 @@
-//! The simulated controller loop around `pgstead-core`. On the Raft leader it stores reports, decides once per change, and proposes
-//! the result. It has one proposal in flight at most, and decides again when that has an outcome.
+//! The simulated controller loop around the real `Agenda`. Like the daemon's loop, it passes reports on, takes a turn when the agenda asks
+//! for one or a tick has passed, and proposes the results.
 
+use crate::chores::{Chore, Chores};
+use crate::invariants::agenda_misses_nothing::{self, Pace};
 use crate::invariants::{evidence_decides_nothing, hooks_delay_no_failover};
 use crate::lease::Granting;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, Event, World, node_id};
-use pgstead_core::{Memory, Observed, RegionMemory};
-use pgstead_types::record::{ClusterChange, Command};
+use pgstead_consensus::ProposeError;
+use pgstead_core::{Agenda, Observed, ProposalEnd};
+use pgstead_types::record::{ClusterChange, Command, Record};
 use pgstead_types::report::update::ReportUpdate;
-use pgstead_types::{Tick, WallTime};
-use std::collections::BTreeSet;
+use pgstead_types::{ClusterId, Finding, Tick, WallTime};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The longest time between two turns.
+const TICK: Duration = Duration::from_millis(250);
+/// If a turn comes this late, the controller's process was not running.
+const STALL: Duration = Duration::from_millis(400);
 
 pub struct Controller {
     pub term: u64,
-    pub observed: Observed,
-    memory: Memory,
-    regions: RegionMemory,
-    in_flight: Option<u64>,
-    woken_at: Option<Tick>,
-    findings: BTreeSet<String>,
+    pub agenda: Agenda,
+    /// The record of the last turn.
+    record: Arc<Record>,
+    /// The time of the next turn, and the serial number of its event.
+    planned: (Tick, u64),
+    /// The proposals without an outcome, by their tickets.
+    proposals: BTreeMap<u64, Proposer>,
+    pace: Pace,
+    /// It is taken out while the chores run.
+    pub(crate) chores: Option<Box<Chores>>,
+    findings: Vec<Finding>,
     pub granting: Granting,
 }
 
+#[derive(Clone, Copy)]
+pub(crate) enum Proposer {
+    Agenda(ClusterId),
+    Chore(Chore),
+}
+
+/// The controller's findings about the simulated cluster. Failure messages show their texts.
+#[derive(Default)]
+pub struct Findings(pub Vec<Finding>);
+
+impl std::fmt::Debug for Findings {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_list().entries(self.0.iter().map(Finding::to_string)).finish()
+    }
+}
+
 impl World {
-    /// Starts or stops the controller on node `n`, depending on whether it leads Raft.
+    pub(crate) fn controller_on(&self, n: usize) -> Option<&Controller> {
+        self.machines[n].daemon.as_ref()?.controller.as_ref()
+    }
+    pub(crate) fn controller_mut(&mut self, n: usize) -> Option<&mut Controller> {
+        self.machines[n].daemon.as_mut()?.controller.as_mut()
+    }
+
+    /// The time of day on node `n`. The nodes' clocks are hours apart, except in runs with maintenance windows and upgrades.
+    pub(crate) fn wall(&self, n: usize) -> WallTime {
+        WallTime(if self.is_combined { self.now } else { self.own(n) }.as_millis() as i64)
+    }
+
+    /// The observations of the controller on node `n`, with its clocks set to now.
+    pub fn view(&self, n: usize) -> Option<Observed> {
+        Some(Observed { now: self.own(n), wall: self.wall(n), ..self.controller_on(n)?.agenda.observed().clone() })
+    }
+
+    /// Starts or stops the controller on node `n`, depending on whether it leads Raft. A new record gets a turn.
     pub fn update_controller(&mut self, n: usize) {
-        let term = self.raft.leads(n);
-        let now = self.own(n);
+        let (term, now, policy) = (self.raft.leads(n), self.own(n), self.policy);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
-        let held = daemon.controller.as_ref().map(|controller| controller.term);
-        if held == term {
+        if daemon.controller.as_ref().map(|controller| controller.term) != term {
+            daemon.controller = term.map(|term| Controller {
+                term,
+                agenda: Agenda::new(now, policy, BTreeSet::new()),
+                record: Arc::default(),
+                planned: (now, 0),
+                proposals: BTreeMap::new(),
+                pace: Pace::since(now),
+                chores: Some(Box::default()),
+                findings: Vec::new(),
+                granting: Granting::default(),
+            });
             if term.is_some() {
-                self.decide(n);
+                self.count("controllers");
+                self.say(format!("{:<9} is the controller", self.machines[n].name));
             }
-            return;
         }
-        daemon.controller = term.map(|term| Controller {
-            term,
-            observed: Observed { now, since: now, elected: now, ..Observed::default() },
-            memory: Memory::default(),
-            regions: RegionMemory::default(),
-            in_flight: None,
-            woken_at: None,
-            findings: BTreeSet::new(),
-            granting: Granting::default(),
-        });
-        if term.is_some() {
-            self.count("controllers");
-            self.say(format!("{:<9} is the controller", self.machines[n].name));
-            self.decide(n);
+        if self.controller_on(n).is_some_and(|controller| !Arc::ptr_eq(&controller.record, &self.raft.record(n))) {
+            self.take_turn(n);
+        }
+    }
+
+    /// Tells the agenda of a thawed node that its process did not run.
+    pub(crate) fn note_stall(&mut self, n: usize) {
+        let now = self.own(n);
+        if let Some(controller) = self.controller_mut(n) {
+            controller.pace = Pace::since(now);
+            if now.since(controller.planned.0) > STALL {
+                controller.agenda.on_stall(now);
+            }
         }
     }
 
     pub fn on_report(&mut self, n: usize, from: usize, report: ReportUpdate) {
-        let sender = self.machines[from].id;
-        let now = self.own(n);
+        let (now, is_answered) = (self.own(n), self.reaches(n, from));
         if !self.machines[n].powered || !self.reaches(from, n) {
             return;
         }
-        let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
-            return;
-        };
+        let Some(controller) = self.controller_mut(n) else { return };
         let (session, sequence) = (report.session(), report.sequence());
-        let received = controller.observed.receive_update(sender, report, now);
-        let is_answered = self.reaches(n, from);
+        let received = controller.agenda.on_update(node_id(from), report, now);
         if let Some(daemon) = self.machines[from].daemon.as_mut().filter(|daemon| daemon.session == session) {
             match received {
                 Ok(_) if is_answered => daemon.encoder.on_accepted(sequence),
@@ -74,119 +126,149 @@ impl World {
                 }
             }
         }
-        if matches!(received, Ok(Some(_))) {
-            self.decide(n);
-        }
+        self.wake_if_wanted(n);
     }
 
     pub fn on_connection_closed(&mut self, n: usize, from: usize, session: u64) {
-        let now = self.own(n);
+        let (now, node) = (self.own(n), node_id(from));
         if !self.reaches(from, n) {
             return; // Across a network cut, the controller does not notice the closed connection.
         }
-        let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
-            return;
-        };
-        if controller.observed.closed(node_id(from), session, now) {
-            self.decide(n);
+        let Some(Controller { agenda, .. }) = self.controller_mut(n) else { return };
+        if agenda.observed().nodes.get(&node).is_some_and(|seen| seen.report.session == session) {
+            agenda.on_closed(node, now);
+            self.wake_if_wanted(n);
         }
     }
 
-    pub fn decide(&mut self, n: usize) {
-        let record = self.raft.record(n);
-        let (now, policy) = (self.own(n), self.policy);
-        let Some(cluster) = record.clusters.get(&CLUSTER) else { return };
-        let machines = self.machines.len();
-        let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
-        let session = daemon.session;
-        let Some(controller) = daemon.controller.as_mut() else { return };
-        if controller.in_flight.is_some() {
-            return;
-        }
-        controller.observed.now = now;
-        controller.observed.wall = WallTime(now.as_millis() as i64);
-        controller.observed.revision = record.revision;
-        controller.observed.forget_locked_out(&record);
-        controller.observed.places = crate::cascade::places(&record);
-        controller.observed.out_of_service = crate::extras::out_of_service(&record);
-        let with_hooks = (!self.hooks.takes.is_empty())
-            .then(|| hooks_delay_no_failover::check(cluster, &controller.observed, &policy, &controller.memory));
-        let mut plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
-        let evidence = plan
-            .change
-            .as_ref()
-            .and_then(|change| pgstead_core::evidence_for(change, cluster, &controller.observed, &policy));
-        let rolls_back = crate::rollback::next(&record, &controller.observed, &policy, now);
-        let moves = crate::lost_hosts::next_move(&record, &controller.observed, &policy, machines);
-        let moves = moves.or_else(|| crate::extras::next(&record, &controller.observed, &policy, machines));
-        let is_idle = plan.change.is_none() && plan.ended.is_none() && rolls_back.is_none() && moves.is_none();
-        let (found, homeward) =
-            crate::home::next(&record, &controller.observed, &policy, &mut controller.regions, is_idle);
-        plan.findings.extend(found);
-        let codes: BTreeSet<String> = plan.findings.iter().map(|finding| finding.code.clone()).collect();
-        let before = std::mem::replace(&mut controller.findings, codes.clone());
-        let wake = plan.wake_at.filter(|at| controller.woken_at != Some(*at));
-        if wake.is_some() {
-            controller.woken_at = wake;
-        }
-        match with_hooks {
-            Some(Err(why)) => self.checks.break_rule(why),
-            Some(Ok(true)) => self.count("failovers during a hook"),
+    /// Takes a turn, or plans an earlier one, if the agenda asks for that.
+    fn wake_if_wanted(&mut self, n: usize) {
+        let Some(controller) = self.controller_on(n) else { return };
+        match controller.agenda.next_turn() {
+            Some(at) if at <= self.own(n) => self.take_turn(n),
+            Some(at) if at < controller.planned.0 => self.plan_turn(n, at),
             _ => {}
         }
-        for finding in plan.findings.iter().filter(|finding| !before.contains(&finding.code)) {
-            self.say(format!("finding   {finding}"));
+    }
+
+    fn plan_turn(&mut self, n: usize, at: Tick) {
+        self.serial += 1;
+        let (serial, now) = (self.serial, self.own(n));
+        let Some(controller) = self.controller_mut(n) else { return };
+        controller.planned = (at, serial);
+        // A drifting clock rounds the delay down, and the turn must not come before its time.
+        let rounding = if self.machines[n].clock.is_true() { Duration::ZERO } else { Duration::from_micros(1) };
+        self.after_own(n, at.since(now) + rounding, Event::Turn { node: n, serial });
+    }
+
+    pub(crate) fn on_turn(&mut self, n: usize, serial: u64) {
+        if let Some(controller) = self.controller_mut(n).filter(|controller| controller.planned.1 == serial) {
+            controller.planned.1 = 0;
+            self.take_turn(n);
         }
-        self.findings = plan.findings.iter().map(|finding| finding.to_string()).collect();
-        let at = WallTime(now.as_millis() as i64);
-        let command = match (plan.change, plan.ended) {
-            (Some(change), _) => {
-                let revision = cluster.revision;
-                Some(match evidence {
-                    Some(evidence) => Command::ChangeLeader { at, cluster: CLUSTER, revision, change, evidence },
-                    None => Command::ChangeCluster { at, cluster: CLUSTER, revision, change },
-                })
+    }
+
+    fn take_turn(&mut self, n: usize) {
+        let (record, term) = (self.raft.record(n), self.raft.leads(n));
+        let (now, wall, policy) = (self.own(n), self.wall(n), self.policy);
+        let Some(controller) = self.controller_mut(n).filter(|controller| Some(controller.term) == term) else { return };
+        let is_same_record = Arc::ptr_eq(&std::mem::replace(&mut controller.record, record.clone()), &record);
+        let is_review = is_same_record && controller.agenda.next_turn().is_none_or(|at| at > now);
+        let turn = controller.agenda.turn(&record, policy, now, wall);
+        let is_waiting = controller.proposals.values().any(|proposer| matches!(proposer, Proposer::Agenda(_)));
+        let paced = controller.pace.note(now, turn.decisions, record.clusters.len(), is_waiting);
+        let next = controller.agenda.next_turn().unwrap_or(now + TICK).clamp(now, now + TICK);
+        if controller.planned.1 == 0 || next < controller.planned.0 {
+            self.plan_turn(n, next);
+        }
+        self.checks.note(paced);
+        if turn.decisions > 0 {
+            self.check_hooks(n, &record);
+        }
+        for (cluster, command) in turn.proposals {
+            if is_review {
+                agenda_misses_nothing::check_review(self, &command);
             }
-            (None, Some((operation, failure))) => Some(Command::EndOperation { at, operation, failure }),
-            (None, None) if rolls_back.is_some() => rolls_back,
-            (None, None) if homeward.is_some() => homeward,
-            (None, None) => moves.map(|(command, to)| {
-                self.members = self.members.max(to + 1);
-                command
-            }),
+            let Some(controller) = self.controller_on(n) else { return };
+            let checked = evidence_decides_nothing::check(&record, &command, controller.agenda.observed(), &policy);
+            self.checks.note(checked);
+            self.propose_as(n, Proposer::Agenda(cluster), command);
+        }
+        self.run_chores(n, &record);
+        self.note_findings(n);
+    }
+
+    fn check_hooks(&mut self, n: usize, record: &Record) {
+        let Some(Controller { agenda, .. }) = self.controller_on(n).filter(|_| !self.hooks.takes.is_empty()) else {
+            return;
         };
-        if let Some(at) = wake {
-            self.after_own(n, at.since(now), Event::Decide { node: n, session });
+        let Some((cluster, memory)) = record.clusters.get(&CLUSTER).zip(agenda.memory_of(CLUSTER)) else { return };
+        match hooks_delay_no_failover::check(cluster, agenda.observed(), &self.policy, memory) {
+            Err(why) => self.checks.break_rule(why),
+            Ok(true) => self.count("failovers during a hook"),
+            Ok(false) => {}
         }
-        if let Some(command) = command {
-            if let Err(why) = evidence_decides_nothing::check(&record, &command) {
-                self.checks.break_rule(why);
+    }
+
+    /// Writes the new findings about the simulated cluster to the transcript.
+    fn note_findings(&mut self, n: usize) {
+        let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
+            return;
+        };
+        let of_chores = || controller.chores.iter().flat_map(|chores| chores.findings());
+        let found = || controller.agenda.findings().get(&CLUSTER).into_iter().flatten().chain(of_chores());
+        if !found().eq(&self.findings.0) {
+            self.findings.0 = found().cloned().collect();
+        }
+        if controller.findings != self.findings.0 {
+            let before = std::mem::replace(&mut controller.findings, self.findings.0.clone());
+            let is_new = |finding: &&Finding| before.iter().all(|held| held.code != finding.code);
+            for line in Vec::from_iter(self.findings.0.iter().filter(is_new).map(|new| format!("finding   {new}"))) {
+                self.say(line);
             }
-            self.serial += 1;
-            let ticket = self.serial;
-            if let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) {
-                controller.in_flight = Some(ticket);
-            }
-            self.tickets.insert(ticket, (n, session));
+        }
+    }
+
+    pub(crate) fn propose_as(&mut self, n: usize, proposer: Proposer, command: Command) {
+        self.serial += 1;
+        let ticket = self.serial;
+        if let Some(controller) = self.controller_mut(n) {
+            controller.proposals.insert(ticket, proposer);
             self.raft.propose(n, ticket, command);
         }
     }
 
-    pub fn on_outcome(&mut self, ticket: u64, _: Outcome) {
-        let Some((n, session)) = self.tickets.remove(&ticket) else { return };
-        if n == usize::MAX || self.session(n) != Some(session) {
-            return;
-        }
-        let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) else {
+    /// Takes Raft's answer to a proposal. After a failure of Raft, the proposer pauses for a tick.
+    pub(crate) fn on_outcome(&mut self, ticket: u64, outcome: Outcome) {
+        let awaits = |n: &usize| self.controller_on(*n).is_some_and(|held| held.proposals.contains_key(&ticket));
+        let Some(node) = (0..self.machines.len()).find(awaits) else {
+            if let (Ok(Err(refusal)), true) = (&outcome, self.is_combined) {
+                self.say(format!("refused   {refusal}"));
+            }
             return;
         };
-        if controller.in_flight == Some(ticket) {
-            controller.in_flight = None;
-            if self.machines[n].frozen {
-                self.after(std::time::Duration::from_millis(1), Event::Decide { node: n, session });
-            } else {
-                self.decide(n);
+        let pause = if matches!(outcome, Ok(_) | Err(ProposeError::NotLeader { .. })) { Duration::ZERO } else { TICK };
+        match pause.is_zero() && !self.machines[node].frozen {
+            true => self.end_proposal(node, ticket, outcome),
+            false => self.after(pause, Event::Outcome { node, ticket, outcome: Box::new(outcome) }),
+        }
+    }
+
+    pub(crate) fn end_proposal(&mut self, n: usize, ticket: u64, outcome: Outcome) {
+        let now = self.own(n);
+        let Some(controller) = self.controller_mut(n) else { return };
+        match controller.proposals.remove(&ticket) {
+            Some(Proposer::Agenda(cluster)) => {
+                let end = match outcome {
+                    Ok(Ok(_)) => ProposalEnd::Recorded,
+                    Ok(Err(_)) => ProposalEnd::Refused,
+                    Err(_) => ProposalEnd::Unknown,
+                };
+                controller.agenda.on_proposal_ended(cluster, end, now);
+                self.wake_if_wanted(n);
             }
+            Some(Proposer::Chore(chore)) => self.end_chore(n, chore, outcome),
+            None => {}
         }
     }
 
@@ -199,10 +281,8 @@ impl World {
         let Some(revision) = self.raft.record(n).clusters.get(&CLUSTER).map(|cluster| cluster.revision) else {
             return false;
         };
-        self.serial += 1;
-        self.tickets.insert(self.serial, (usize::MAX, 0));
         let at = WallTime(self.now.as_millis() as i64);
-        self.raft.propose(n, self.serial, Command::ChangeCluster { at, cluster: CLUSTER, revision, change });
+        self.propose_as_operator(n, Command::ChangeCluster { at, cluster: CLUSTER, revision, change });
         true
     }
 
@@ -212,23 +292,15 @@ impl World {
     }
     /// The first node that believes that it is the controller.
     pub fn controller(&self) -> Option<usize> {
-        (0..self.machines.len())
-            .find(|n| self.machines[*n].daemon.as_ref().is_some_and(|daemon| daemon.controller.is_some()))
+        (0..self.machines.len()).find(|n| self.controller_on(*n).is_some())
     }
     /// Whether another decision on the current state would change nothing. `None` without a controller.
-    pub fn plan_is_empty(&mut self) -> Option<bool> {
+    pub fn plan_is_empty(&self) -> Option<bool> {
         let n = self.controller()?;
-        let record = self.raft.record(n);
-        let cluster = record.clusters.get(&CLUSTER)?;
-        let (now, policy) = (self.own(n), self.policy);
-        let controller = self.machines[n].daemon.as_mut()?.controller.as_mut()?;
-        controller.observed.now = now;
-        controller.observed.wall = WallTime(now.as_millis() as i64);
-        controller.observed.revision = record.revision;
-        controller.observed.forget_locked_out(&record);
-        controller.observed.places = crate::cascade::places(&record);
-        controller.observed.out_of_service = crate::extras::out_of_service(&record);
-        let plan = pgstead_core::decide(cluster, &controller.observed, &policy, &mut controller.memory);
-        Some(plan.change.is_none() && plan.ended.is_none() && controller.in_flight.is_none())
+        let (controller, record) = (self.controller_on(n)?, self.raft.record(n));
+        let mut memory = controller.agenda.memory_of(CLUSTER)?.clone();
+        let plan = pgstead_core::decide(record.clusters.get(&CLUSTER)?, &self.view(n)?, &self.policy, &mut memory);
+        let is_waiting = controller.proposals.values().any(|proposer| matches!(proposer, Proposer::Agenda(CLUSTER)));
+        Some(plan.change.is_none() && plan.ended.is_none() && !is_waiting)
     }
 }

@@ -1,9 +1,11 @@
-//! Counts how often each fault, step and reason for an epoch occurred, and requires each of them in a long series of seeds.
+//! Counts how often each fault, step, reason for an epoch, activity and chore occurred, and requires each of them in a long series of seeds.
 //! The lists come from the enums, so a new variant that never occurs is noticed.
 
+use crate::chores::Chore;
 use crate::faults::FaultKind;
+use crate::world::World;
 use pgstead_types::Step;
-use pgstead_types::record::EpochReason;
+use pgstead_types::record::{Activity, EpochReason};
 use std::collections::BTreeMap;
 
 /// In a series of at least this many seeds, every fault, step and reason for an epoch must occur.
@@ -37,9 +39,8 @@ fn never_recorded(reason: EpochReason) -> Option<&'static str> {
 /// The steps that no simulated agent takes, each with an explanation.
 fn never_simulated(step: Step) -> Option<&'static str> {
     match step {
-        _ if step.is_of_upgrade() => Some("upgrades have their own simulation"),
+        _ if step.is_of_upgrade() => Some("only the runs of `--combined` upgrade a cluster"),
         Step::Reload => Some("certificates are not modelled, and settings are read at once"),
-        Step::AdoptData => Some("there is one cluster, and no snapshots"),
         _ => None,
     }
 }
@@ -62,6 +63,41 @@ pub fn required() -> Vec<String> {
     let steps = Step::ALL.iter().filter(|step| never_simulated(**step).is_none()).map(|step| of_step(*step));
     let changes = REASONS.iter().filter(|reason| never_recorded(**reason).is_none()).map(|reason| of_change(*reason));
     faults.chain(steps).chain(changes).collect()
+}
+
+pub fn of_chore(chore: Chore) -> String {
+    format!("chore: {chore:?}")
+}
+/// The counters of an activity's beginnings and ends.
+pub fn of_activity(activity: Activity) -> [String; 2] {
+    ["began", "ended"].map(|what| format!("activity {what}: {activity:?}"))
+}
+
+/// Counts the activities that the newest record has begun or ended, in any cluster.
+pub(crate) fn count_activities(world: &mut World) {
+    let bits = |cluster: &pgstead_types::record::ClusterRecord| cluster.activities().map(|one| 1 << one as u64).sum();
+    let now: BTreeMap<_, u64> = world.record.clusters.values().map(|cluster| (cluster.id, bits(cluster))).collect();
+    let before = std::mem::replace(&mut world.checks.activities, now.clone());
+    for (place, (has, lacks)) in [(&now, &before), (&before, &now)].into_iter().enumerate() {
+        for (id, bits) in has {
+            let only = bits & !lacks.get(id).unwrap_or(&0);
+            for activity in Activity::ALL.iter().filter(|one| only & (1 << **one as u64) != 0) {
+                world.count(std::mem::take(&mut of_activity(*activity)[place]));
+            }
+        }
+    }
+}
+
+/// The events that show an operation's success. An activity also ends if its operation fails.
+const SUCCESSES: &[&str] =
+    &["upgrade_done", "place_taken", "cluster_promoted", "cluster_woken", "cluster_undeleted", "ca_retired", "drill_ended"];
+
+/// The counters that must be above zero after a long series of `--combined`.
+pub fn required_of_combined() -> Vec<String> {
+    let activities = Activity::ALL.iter().flat_map(|activity| of_activity(*activity));
+    let chores = Chore::ALL.iter().map(|chore| of_chore(*chore));
+    let steps = Step::ALL.iter().filter(|step| step.is_of_upgrade()).map(|step| of_step(*step));
+    activities.chain(chores).chain(steps).chain(SUCCESSES.iter().map(|kind| format!("event: {kind}"))).collect()
 }
 
 /// The totals of a series of simulation runs.
@@ -87,12 +123,12 @@ impl Tally {
     }
 
     /// The gaps in the coverage of a series of seeds: events that never occurred, or too few changes of leader.
-    pub fn complaints(&self) -> Vec<String> {
+    pub fn complaints(&self, required: &[String]) -> Vec<String> {
         let mut complaints = Vec::new();
         if self.seeds < SEEDS_THAT_SHOW_ALL {
             return complaints;
         }
-        for what in required().iter().filter(|what| !self.counts.contains_key(*what)) {
+        for what in required.iter().filter(|what| !self.counts.contains_key(*what)) {
             complaints.push(format!("never happened: {what}"));
         }
         if self.changed_leader * 2 < self.seeds {
@@ -111,13 +147,13 @@ mod tests {
         let mut tally = Tally { seeds: 300, changed_leader: 149, ..Tally::default() };
         tally.counts = required().into_iter().map(|what| (what, 1)).collect();
         tally.counts.remove("step: fence");
-        let complaints = tally.complaints();
+        let complaints = tally.complaints(&required());
         assert_eq!(complaints.len(), 2, "{complaints:?}");
         assert!(complaints[0].contains("step: fence") && complaints[1].contains("149 of 300"), "{complaints:?}");
     }
 
     #[test]
     fn a_short_run_need_not_show_all() {
-        assert!(Tally { seeds: 20, ..Tally::default() }.complaints().is_empty());
+        assert!(Tally { seeds: 20, ..Tally::default() }.complaints(&required()).is_empty());
     }
 }

@@ -46,6 +46,7 @@ impl World {
             last_sent: None,
             encoder: Default::default(),
             probe_due: false,
+            followed: 0,
             work: None,
             failed: None,
             controller: None,
@@ -54,8 +55,9 @@ impl World {
             refusals: Default::default(),
             asked_to_refuse: None,
             refusing: None,
-            findings: BTreeSet::new(),
+            findings: Vec::new(),
             replay_paused_since: None,
+            measured_at: None,
             served_copies: BTreeSet::new(),
             tried_sources: BTreeSet::new(),
         });
@@ -84,6 +86,7 @@ impl World {
 
     /// Makes the daemon check its member within a few milliseconds, because the member or the record has changed.
     pub fn touch(&mut self, n: usize) {
+        self.changes += 1;
         let soon = self.rng.ms(1, 15);
         if let Some(daemon) = self.machines[n].daemon.as_mut().filter(|daemon| !daemon.probe_due) {
             daemon.probe_due = true;
@@ -178,7 +181,8 @@ impl World {
         }
         let held = record.clusters.get(&CLUSTER).filter(|cluster| cluster.held(member_id(n)).is_some());
         let seen = held.map(|cluster| {
-            let seen = self.member_report(n, cluster);
+            let mut seen = self.member_report(n, cluster);
+            crate::others::add_progress(&record, cluster, &mut seen);
             let next =
                 pgstead_agent::decide_while_serving(cluster, member_id(n), &seen, &self.copiers(n, cluster.epoch));
             (seen, next)
@@ -186,13 +190,11 @@ impl World {
         self.leave_volume(n, &record);
         let mut members = Vec::new();
         if let Some((mut seen, next)) = seen {
-            let findings: BTreeSet<String> = next.findings.iter().map(|finding| finding.code.clone()).collect();
-            let known = self.machines[n].daemon.as_ref().map(|daemon| daemon.findings.clone()).unwrap_or_default();
+            let codes = next.findings.iter().map(|finding| finding.code.clone()).collect();
+            let known = self.machines[n].daemon.as_mut().map(|daemon| std::mem::replace(&mut daemon.findings, codes));
+            let known = known.unwrap_or_default();
             for finding in next.findings.iter().filter(|finding| !known.contains(&finding.code)) {
                 self.say(format!("{:<9} {finding}", World::member_name(n)));
-            }
-            if let Some(daemon) = self.machines[n].daemon.as_mut() {
-                daemon.findings = findings;
             }
             seen.findings = next.findings;
             let revision = record.clusters.get(&CLUSTER).map_or(0, |cluster| cluster.revision);
@@ -202,6 +204,7 @@ impl World {
             self.begin(n, revision, next.action);
             members.push(seen);
         }
+        self.check_others(n, &mut members);
         self.report(n, record.revision, members);
     }
 
@@ -315,6 +318,8 @@ impl World {
         let (gateway_form, parking) = self.gateway_seen(n);
         let hooks = self.hooks_seen(n);
         let (record, now) = (self.raft.record(n), self.own(n));
+        let (usage, storage) = leader.and_then(|_| self.measure(n, &record)).unzip();
+        let (backups, serial) = (self.others.backups_seen(&members), record.trust.serial);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         let before = daemon.reports_to;
         if before != leader {
@@ -326,33 +331,28 @@ impl World {
         let mut report = NodeReport {
             addresses: Default::default(),
             hooks,
-            backups: Default::default(),
+            backups,
             node: id,
             session,
             sequence: daemon.sequence,
             revision,
             members,
             findings: Vec::new(),
-            storage: None,
+            storage,
             round_trip_us: None,
-            usage: None,
+            usage,
             version: None,
             software: None,
             dns: None,
             record_form: pgstead_types::record::FORM,
             parking,
-            trust: TrustSeen { gateway_form, ..TrustSeen::default() },
+            trust: TrustSeen { serial, gateway_serial: serial, gateway_form, ..TrustSeen::default() },
         };
         let news = daemon.last_sent.as_ref() != Some(&report);
         if news && leader.is_some() {
-            daemon.last_sent = Some(report.clone());
             daemon.sequence += 1;
             report.sequence = daemon.sequence;
-            // The daemon's copy of its last report gets the new sequence number too, so that this number alone does not make the next
-            // report look changed.
-            if let Some(last) = daemon.last_sent.as_mut() {
-                last.sequence = daemon.sequence;
-            }
+            daemon.last_sent = Some(report.clone());
         }
         // Every node holds its positions back as long as the fullest node of a large deployment does.
         let is_awaited = |member: &MemberReport| awaits_positions(record.clusters.get(&member.cluster), member);
@@ -365,10 +365,10 @@ impl World {
         if self.rng.chance(self.report_loss) || !self.reaches(n, to) {
             return;
         }
-        let copies = if self.rng.chance(self.report_loss) { 2 } else { 1 };
-        for _ in 0..copies {
+        let second = self.rng.chance(self.report_loss).then(|| update.clone());
+        for update in [update].into_iter().chain(second) {
             let way = self.rng.ms(0, 3 + self.report_late_ms);
-            self.after(way, Event::Report { to, from: n, report: Box::new(update.clone()) });
+            self.after(way, Event::Report { to, from: n, report: Box::new(update) });
         }
     }
 }

@@ -3,22 +3,17 @@
 use crate::invariants::unsettled;
 use crate::rng::Rng;
 use crate::run::{RunResult, heal, play, settle};
-use crate::world::{CLUSTER, World, member_id, member_record, node_id};
-use pgstead_core::{Facts, Observed, Policy, is_early_copy_due, is_extra_due};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Duty, ExtraStep, NodeService, Record};
+use crate::world::{World, member_id};
+use pgstead_types::WallTime;
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Duty, ExtraStep};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::{ClusterSpec, Durability};
-use pgstead_types::{NodeId, SharedMap, WallTime};
 use std::time::Duration;
 
 const NODES: usize = 7;
 const SETTLED: Duration = Duration::from_secs(300);
 const REPLACE_AFTER: Duration = Duration::from_secs(45);
 const EARLY_COPY_AFTER: Duration = Duration::from_secs(15);
-
-pub fn out_of_service(record: &Record) -> SharedMap<NodeId, NodeService> {
-    record.nodes.values().filter(|node| !node.service.is_open()).map(|node| (node.id, node.service)).collect()
-}
 
 /// A script's world of five nodes whose record knows extra standbys. `keys` are pairs of a key of the spec and its value.
 pub fn world_with(keys: &[&str]) -> Option<World> {
@@ -37,22 +32,6 @@ pub fn world_with(keys: &[&str]) -> Option<World> {
     world.run_until(world.now + SETTLED, |world| world.cluster().is_some()).ok()?;
     world.propose(Command::BeginFleet { at: WallTime(0) });
     Some(world)
-}
-
-/// The extra standby that the daemon would add now, and its machine.
-pub fn next(record: &Record, observed: &Observed, policy: &Policy, machines: usize) -> Option<(Command, usize)> {
-    let cluster = record.clusters.get(&CLUSTER)?;
-    let silent = cluster.members.values().find(|member| is_early_copy_due(record, cluster, member, observed, policy));
-    if silent.is_none() && !is_extra_due(record, cluster, observed, policy) {
-        return None;
-    }
-    let facts = Facts::seen(observed, policy, observed.now);
-    let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
-    let to = (0..machines)
-        .find(|n| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none())?;
-    let step = ExtraStep::Add { added: member_record(to), early_for: silent.map(|member| member.id) };
-    let (at, change) = (WallTime(observed.now.as_millis() as i64), ClusterChange::Extra { step });
-    Some((Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }, to))
 }
 
 /// Describes how the extra standbys differ from those that are wanted.

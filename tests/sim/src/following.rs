@@ -7,10 +7,11 @@ use crate::rng::Rng;
 use crate::run::{RunResult, heal, play, settle, shape};
 use crate::wal::{Wal, WalContent};
 use crate::world::{CLUSTER, World, member_id};
+use pgstead_core::SourceSeen;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, RepositorySource, Source, StandbyStep, Successor};
 use pgstead_types::report::following::{FollowingSeen, SourceProblem};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Timeline, WallTime};
+use pgstead_types::{Position, Timeline, WallTime};
 use std::time::Duration;
 
 const TURN: Duration = Duration::from_millis(100);
@@ -28,6 +29,35 @@ pub struct Outside {
 }
 
 impl Outside {
+    /// The successor of a cluster that was sealed with this WAL, on a new timeline.
+    pub(crate) fn after(sealed: Wal, cluster: &ClusterRecord) -> Self {
+        let mut outside = Self { durable: sealed.len(), wal: sealed, is_reachable: true, timelines: Vec::new() };
+        outside.begin_timeline(cluster.last_timeline.0 + 1);
+        outside
+    }
+
+    /// The model's head has no WAL receiver, like one that follows a repository.
+    pub(crate) fn source() -> Source {
+        let cluster = pgstead_types::ClusterId::from_u128(u128::MAX);
+        Source::Repository(RepositorySource { repository: "far".into(), cluster, name: "dr".into(), delay_ms: 0 })
+    }
+
+    pub(crate) fn write(&mut self, what: WalContent) {
+        self.wal.write(self.timeline(), what);
+    }
+
+    /// The answer to a controller that asks whether this server has stopped.
+    pub(crate) fn seen(&self) -> SourceSeen {
+        let last_timeline = Timeline(self.timeline());
+        match self.wal.records().last().map(|record| record.what) {
+            Some(WalContent::ShutdownCheckpoint) => {
+                let position = Position { timeline: last_timeline, lsn: self.wal.lsn(self.wal.len() - 1) };
+                SourceSeen::Sealed { position, last_timeline }
+            }
+            _ => SourceSeen::Writable { why: "dr takes writes".into() },
+        }
+    }
+
     fn begin_timeline(&mut self, timeline: u32) {
         self.wal.truncate(self.durable);
         self.wal.write(timeline, WalContent::EndOfRecovery);
@@ -55,7 +85,7 @@ impl World {
     }
 
     /// Gives the source's new WAL to every Postgres that runs as a head, also to one that the record has replaced.
-    fn feed_heads(&mut self) {
+    pub(crate) fn feed_heads(&mut self) {
         let Some(wal) = self.outside.as_ref().filter(|outside| outside.is_reachable).map(|outside| outside.wal.clone())
         else {
             return;
@@ -143,32 +173,21 @@ fn draw_faults(world: &mut World, rng: &mut Rng) -> Result<(), String> {
 
 /// Lets the successor write for a while, and stops it cleanly.
 fn follow(world: &mut World, rng: &mut Rng, sealed: Wal) -> Result<(), String> {
-    // The model's head has no WAL receiver, like one that follows a repository.
-    let source = Source::Repository(RepositorySource {
-        repository: "far".into(),
-        cluster: pgstead_types::ClusterId::from_u128(u128::MAX),
-        name: "dr".into(),
-        delay_ms: 0,
-    });
-    world.pursue(
-        |cluster| cluster.following.is_some(),
-        |_, _, _| Some(StandbyStep::Follow { source: source.clone() }),
-    )?;
-    let mut outside = Outside { durable: sealed.len(), wal: sealed, is_reachable: true, timelines: Vec::new() };
-    outside.begin_timeline(world.cluster().map_or(0, |cluster| cluster.last_timeline.0) + 1);
-    world.outside = Some(outside);
+    let follow = StandbyStep::Follow { source: Outside::source() };
+    world.pursue(|cluster| cluster.following.is_some(), |_, _, _| Some(follow.clone()))?;
+    world.outside = world.cluster().map(|cluster| Outside::after(sealed, cluster));
     for left in (0..=rng.below(200)).rev() {
         let Some(outside) = &mut world.outside else { break };
         match rng.below(100) {
             _ if left == 0 => {
-                outside.wal.write(outside.timeline(), WalContent::ShutdownCheckpoint);
+                outside.write(WalContent::ShutdownCheckpoint);
                 outside.is_reachable = true;
             }
             0 => outside.begin_timeline(outside.timeline() + 1),
             1 | 2 => outside.is_reachable = !outside.is_reachable,
             3 | 4 => world.draw_faults(false),
             5..50 => outside.durable = outside.wal.len(),
-            _ => _ = outside.wal.write(outside.timeline(), WalContent::Checkpoint),
+            _ => outside.write(WalContent::Checkpoint),
         }
         world.feed_heads();
         world.run_for(TURN)?;
@@ -178,7 +197,7 @@ fn follow(world: &mut World, rng: &mut Rng, sealed: Wal) -> Result<(), String> {
 
 /// Ends following once the controller on machine `n` has heard that the head has the source's last record.
 fn promotion(world: &World, n: usize, cluster: &ClusterRecord) -> Option<StandbyStep> {
-    let (outside, controller) = (world.outside.as_ref()?, world.machines[n].daemon.as_ref()?.controller.as_ref()?);
-    let end = pgstead_core::following_end(cluster, &controller.observed, &world.policy, Timeline(outside.timeline()))?;
+    let outside = world.outside.as_ref()?;
+    let end = pgstead_core::following_end(cluster, &world.view(n)?, &world.policy, Timeline(outside.timeline()))?;
     (end.position == outside.wal.position(outside.wal.len())).then_some(StandbyStep::EndFollowing(end))
 }

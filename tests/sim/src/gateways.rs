@@ -1,8 +1,8 @@
 //! Simulated gateways. Each follows its node's record, answers the phases of a planned change, and moves one session by the recorded
-//! continuity. A gateway may die or hang at any time, and then misses phases and whole epochs. Only the runs of `--sessions` have them.
+//! continuity. A gateway may die or hang at any time, and then misses phases and whole epochs. Only some kinds of run have them.
 
 use crate::world::{CLUSTER, Event, World};
-use pgstead_types::record::{ClusterRecord, Command, SESSIONS};
+use pgstead_types::record::{ClusterRecord, Command, FORM, SESSIONS};
 use pgstead_types::routes::sessions::{LeaderPhase, ParkReport};
 use pgstead_types::{ClusterId, Epoch, Tick, WallTime};
 use std::collections::BTreeMap;
@@ -17,6 +17,8 @@ pub struct Gateway {
     /// Its sessions are in the way of the current step until this time.
     busy_until: Tick,
     has_listeners: bool,
+    /// It has nothing to answer, and waits for a new record instead of polling.
+    is_idle: bool,
     report: Option<ParkReport>,
     /// The epoch of its session's backend, and the number of leaders that had been promoted by then.
     session: Option<(Epoch, usize)>,
@@ -25,15 +27,26 @@ pub struct Gateway {
 impl World {
     /// Gives each node a gateway. The record begins to keep sessions after `delay`, as it does at the end of an upgrade.
     pub fn add_gateways(&mut self, delay: Duration) {
+        self.start_gateways();
+        self.after(delay, Event::KeepSessions);
+    }
+
+    pub(crate) fn start_gateways(&mut self) {
         for node in 0..self.machines.len() {
             self.gateways.push(Gateway { has_listeners: self.later.chance(30), ..Gateway::default() });
             self.after(Duration::from_millis(1), Event::Gateway { node });
         }
-        self.after(delay, Event::KeepSessions);
+    }
+
+    pub(crate) fn wake_gateway(&mut self, node: usize) {
+        if self.gateways.get_mut(node).is_some_and(|gateway| std::mem::take(&mut gateway.is_idle)) {
+            let lag = self.later.ms(10, 120);
+            self.after(lag, Event::Gateway { node });
+        }
     }
 
     pub(crate) fn on_keep_sessions(&mut self) {
-        if !self.record.knows_sessions() {
+        if !self.record.has_format(SESSIONS) {
             self.propose(Command::KeepSessions { at: WallTime(0) });
             self.after(Duration::from_millis(500), Event::KeepSessions);
         }
@@ -52,13 +65,27 @@ impl World {
 
     /// The gateway's format version and its report, as the node's daemon knows them.
     pub(crate) fn gateway_seen(&self, n: usize) -> (Option<u32>, BTreeMap<ClusterId, ParkReport>) {
-        match self.gateways.get(n).filter(|gateway| self.now >= gateway.dead_until) {
-            Some(gateway) => (Some(SESSIONS), gateway.report.map(|report| (CLUSTER, report)).into_iter().collect()),
-            None => (None, BTreeMap::new()),
+        let Some(gateway) = self.gateways.get(n).filter(|gateway| self.now >= gateway.dead_until) else {
+            return (None, BTreeMap::new());
+        };
+        let mut reports = BTreeMap::new();
+        reports.extend(gateway.report.map(|report| (CLUSTER, report)));
+        // The other clusters have no sessions.
+        for other in self.raft.record(n).clusters.values().filter(|cluster| cluster.id != CLUSTER) {
+            let empty = other.planned_change().map(|change| ParkReport { step: change.step, ..ParkReport::default() });
+            reports.extend(empty.map(|report| (other.id, report)));
         }
+        (Some(FORM), reports)
     }
 
     pub(crate) fn on_gateway(&mut self, n: usize) {
+        let has_change = || self.record_of(n).clusters.get(&CLUSTER).and_then(|it| it.planned_change()).is_some();
+        let gateway = &self.gateways[n];
+        let is_current = self.now >= gateway.dead_until.max(gateway.hung_until) && !self.shown.contains_key(&n);
+        if self.is_combined && is_current && gateway.report.is_none() && !has_change() {
+            self.gateways[n].is_idle = true;
+            return;
+        }
         let lag = self.later.ms(10, 120);
         self.after(lag, Event::Gateway { node: n });
         let gateway = &self.gateways[n];

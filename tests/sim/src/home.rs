@@ -1,69 +1,19 @@
 //! Runs with `leader_regions` and `members_in`, in which regions and the lines between them fail again and again.
-//! Also simulates the daemon's task that starts the moves and switchovers for those keys.
 
 use crate::faults::Fault;
 use crate::regions::places;
 use crate::rng::Rng;
 use crate::run::{RunResult, heal, play, settle};
-use crate::world::{CLUSTER, World, member_id, member_record, node_id};
-use pgstead_core::{Facts, Observed, PlacementRequest, Policy, RegionMemory, RegionStep, decide_regions, place};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Record};
+use crate::world::{World, machine_of, member_id, member_record, node_id};
+use pgstead_core::{Facts, PlacementRequest, place};
+use pgstead_types::record::ClusterChange;
 use pgstead_types::spec::{ClusterSpec, Durability, MembersIn, members_of, parse_members_in};
 use pgstead_types::survival::Survive;
-use pgstead_types::{Finding, MemberId, OperationId};
 use std::time::Duration;
 
 const REGIONS: [&str; 3] = ["r1", "r2", "r3"];
 /// The time limit for several moves, each with its copy and its wait before the old member leaves.
 const SETTLE: Duration = Duration::from_secs(300);
-
-/// The machines that placement chooses.
-fn placed(
-    record: &Record,
-    facts: &Facts,
-    spec: &ClusterSpec,
-    request: PlacementRequest<'_>,
-) -> Result<Vec<usize>, String> {
-    let (nodes, _) = place(record, facts, spec, request).nodes().map_err(|error| error.to_string())?;
-    Ok((0..record.nodes.len()).filter(|n| nodes.contains(&node_id(*n))).collect())
-}
-
-/// The machine that placement chooses for the successor of `member`.
-pub fn successor(record: &Record, facts: &Facts, cluster: &ClusterRecord, member: MemberId) -> Result<usize, String> {
-    let machines = placed(record, facts, &cluster.spec, PlacementRequest::Replacement { cluster, member, to: None })?;
-    machines.first().copied().ok_or_else(|| "no machine was chosen".to_string())
-}
-
-/// The findings about regions, and the next step if the controller `is_idle`. The simulated leaders have no unlogged tables.
-pub fn next(
-    record: &Record,
-    observed: &Observed,
-    policy: &Policy,
-    memory: &mut RegionMemory,
-    is_idle: bool,
-) -> (Vec<Finding>, Option<Command>) {
-    let Some(cluster) = record.clusters.get(&CLUSTER).filter(|cluster| cluster.spec.names_home()) else {
-        return (Vec::new(), None);
-    };
-    let plan = decide_regions(record, cluster, observed, policy, memory);
-    let Some(step) = plan.step.filter(|_| is_idle) else { return (plan.findings, None) };
-    let (operation, at) = (OperationId::from_u128((2 << 64) + u128::from(record.revision)), observed.wall);
-    let change = match step {
-        RegionStep::ReturnHome(to) => ClusterChange::ReturnHome { at, operation, to },
-        RegionStep::HandOver(to) => ClusterChange::RequestSwitchover { operation, to },
-        RegionStep::Move(member) => {
-            match successor(record, &Facts::seen(observed, policy, observed.now), cluster, member) {
-                Ok(to) => cluster.move_entry(operation, member, member_record(to)),
-                Err(why) => {
-                    memory.note_refused(step, why, observed.now);
-                    return (plan.findings, None);
-                }
-            }
-        }
-    };
-    memory.note_begun(step, observed.now);
-    (plan.findings, Some(Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }))
-}
 
 /// Describes how the members' regions differ from the spec. `None` if they match.
 pub fn unsettled(world: &World, leader: usize) -> Option<String> {
@@ -108,8 +58,10 @@ impl World {
         spec.leader_regions.retain(|region| spec.members_in.contains_key(region));
         let count = usize::from(members).saturating_sub(cluster.members.len());
         let facts = Facts::default().with_all(self.record.nodes.keys().copied());
-        let added = placed(&self.record, &facts, &spec, PlacementRequest::More { cluster, count })?;
-        let (operation, added) = (self.next_operation(), added.into_iter().map(member_record).collect());
+        let placed = place(&self.record, &facts, &spec, PlacementRequest::More { cluster, count }).nodes();
+        let (mut nodes, _) = placed.map_err(|error| error.to_string())?;
+        nodes.sort();
+        let (operation, added) = (self.next_operation(), nodes.into_iter().map(machine_of).map(member_record).collect());
         self.ask(ClusterChange::ChangeMembers { operation, spec, added, consumer_password: None })
     }
 

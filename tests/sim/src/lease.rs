@@ -126,7 +126,7 @@ impl World {
         if confirmed && term == Some(controller.term) {
             let grant = LeaseGrant { lease_ms: lease.lease.as_millis() as u64, revision };
             for asked in &asked {
-                controller.observed.grant(node_id(asked.from), now, lease);
+                controller.agenda.grant(node_id(asked.from), now, lease);
             }
             self.count("leases granted");
             for asked in asked {
@@ -164,6 +164,9 @@ impl World {
         let now = self.own(n);
         let held = self.machines[n].daemon.as_ref().and_then(|daemon| daemon.held);
         if leads_under_lease(cluster, member_id(n)).is_none() {
+            if self.machines[n].run.as_ref().is_none_or(|run| run.lease.is_none()) {
+                return;
+            }
             let may_forget = may_forget_lease(cluster, &self.member_report(n, cluster));
             if let Some(run) =
                 self.machines[n].run.as_mut().filter(|run| (run.is_primary() || !run.promoting) && may_forget)
@@ -171,8 +174,7 @@ impl World {
                 run.lease = None;
                 return;
             }
-            let counted = self.machines[n].run.as_ref().is_some_and(|run| run.lease.is_some());
-            if !renews_lease(cluster, member_id(n), counted) {
+            if !renews_lease(cluster, member_id(n), true) {
                 return;
             }
         }

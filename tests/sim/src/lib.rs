@@ -2,8 +2,10 @@
 //! networks, Postgres and clients on virtual time. Everything follows from one seed.
 
 pub mod cascade;
+pub mod chores;
 pub mod clients;
 pub mod clock;
+pub mod combined;
 pub mod controller;
 mod copy_data;
 pub mod coverage;
@@ -18,6 +20,7 @@ pub mod home;
 pub mod hooks;
 pub mod invariants;
 pub mod lease;
+pub mod load;
 pub mod lock_out;
 pub mod lost_hosts;
 pub mod machine;
@@ -25,6 +28,7 @@ pub mod max_connections;
 pub mod members;
 pub mod mutant;
 pub mod operator;
+pub mod others;
 pub mod overrides;
 pub mod pending_operations;
 pub mod pool;

@@ -1,50 +1,19 @@
-//! Simulates hosts that are lost for good, and the daemon's replacement of their members. In these runs some or all standbys are lost,
+//! Simulates hosts that are lost for good, so that their members are replaced. In these runs some or all standbys are lost,
 //! one after another. The hosts return only when the cluster is complete without them.
 
 use crate::faults::Fault;
 use crate::invariants::final_state;
 use crate::rng::Rng;
 use crate::run::{RunResult, play, settle};
-use crate::world::{CLUSTER, Event, World, member_id, member_record, node_id};
-use pgstead_core::{Facts, Observed, Policy, evacuation_reason, may_leave};
-use pgstead_types::record::{ClusterChange, Command, ExtraStep, MemberRecord, Record};
+use crate::world::{Event, World};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{OperationId, WallTime};
 use std::time::Duration;
 
 /// Seven nodes keep a Raft quorum when three of them are lost.
 const NODES: usize = 7;
 /// The time limit for replacing all lost members: waiting for them, copying their successors, and seeing those healthy for a while.
 const REPLACED: Duration = Duration::from_secs(300);
-
-/// The move that should begin now, and the machine of the new member. The controller starts it if no other change is due.
-pub fn next_move(record: &Record, observed: &Observed, policy: &Policy, machines: usize) -> Option<(Command, usize)> {
-    let cluster = record.clusters.get(&CLUSTER)?;
-    // A leader on a drained node needs a switchover first, which the simulation does not model.
-    let stays = |member: &&MemberRecord| cluster.leadership.leader() != Some(member.id);
-    let is_due = |member: &&MemberRecord| {
-        let why = record.nodes.get(&member.node).and_then(|node| evacuation_reason(node, observed, policy));
-        why.is_some_and(|why| may_leave(cluster, member, why, observed, policy))
-    };
-    let member = cluster.members.values().filter(stays).find(is_due)?;
-    let facts = Facts::seen(observed, policy, observed.now);
-    let is_open = |n: usize| record.nodes.get(&node_id(n)).is_some_and(|node| node.service.is_open());
-    let is_free = |n: &usize| is_open(*n) && facts.is_reachable(node_id(*n)) && cluster.held(member_id(*n)).is_none();
-    let extra = pgstead_core::successors(record, cluster, member, observed, policy).first().map(|extra| extra.id);
-    let to = match extra {
-        Some(extra) => (0..machines).find(|n| member_id(*n) == extra)?,
-        None if cluster.spec.members_in.is_empty() => (0..machines).find(is_free)?,
-        None => crate::home::successor(record, &facts, cluster, member.id).ok()?,
-    };
-    let (operation, added) = (OperationId::from_u128((1 << 64) + u128::from(record.revision)), member_record(to));
-    let change = match extra {
-        Some(by) => ClusterChange::Extra { step: ExtraStep::TakeOver { operation, member: member.id, by } },
-        None => cluster.move_entry(operation, member.id, added),
-    };
-    let at = WallTime(observed.now.as_millis() as i64);
-    Some((Command::ChangeCluster { at, cluster: CLUSTER, revision: cluster.revision, change }, to))
-}
 
 impl World {
     /// Kills a host that stays down when the faults end, until `find_hosts` restarts it.

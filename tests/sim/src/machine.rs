@@ -15,6 +15,7 @@ use pgstead_types::{
     Epoch, Incarnation, Lsn, MemberId, NodeId, OperationId, Position, Tick, Trouble, VolumeId, WallTime,
 };
 use pgstead_volumes::{Creation, NewVolume, Owner, Removal, VolumeTags};
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
@@ -63,6 +64,8 @@ pub struct Daemon {
     pub last_sent: Option<NodeReport>,
     pub encoder: pgstead_types::report::update::ReportEncoder,
     pub probe_due: bool,
+    /// The revision of the last record that has made the daemon check its members.
+    pub followed: u64,
     pub work: Option<Work>,
     /// The copies that this daemon's standby has agreed to serve.
     pub served_copies: BTreeSet<(Epoch, Incarnation)>,
@@ -80,9 +83,11 @@ pub struct Daemon {
     pub asked_to_refuse: Option<Tick>,
     /// The epoch for whose leader this node's member refuses elections, and the end of that refusal.
     pub refusing: Option<(Epoch, Tick)>,
-    pub findings: BTreeSet<String>,
+    pub findings: Vec<pgstead_types::FindingCode>,
     /// The time since which the standby's replay has been paused because its `max_connections` is too low.
     pub replay_paused_since: Option<Tick>,
+    /// When the daemon last measured its members' load.
+    pub measured_at: Option<Tick>,
 }
 
 /// A granted lease: its end on the node's own clock, and the revision of the record that it is valid for.
@@ -237,6 +242,8 @@ pub struct Run {
     pub replayed: usize,
     /// The value of `max_connections`, which is fixed while Postgres runs.
     pub max_connections: u64,
+    /// The minor version of Postgres.
+    pub minor: u16,
     pub recovered: bool,
     /// The timeline that the standby's recovery is heading for. It is set when Postgres starts, and again by each new upstream.
     pub recovery_target: u32,
@@ -324,16 +331,19 @@ impl Run {
     /// The weakest sync set that a commit may wait for. While a change is being loaded, each WAL sender uses its own version of the
     /// setting.
     /// So standbys of the old and the new set may together reach the lower `k`.
-    pub fn weakest_sync_set(&self) -> SyncNames {
+    pub fn weakest_sync_set(&self) -> Cow<'_, SyncNames> {
+        if self.sync_before.is_empty() && !self.overridden {
+            return Cow::Borrowed(&self.sync);
+        }
         let all = || self.sync_before.iter().chain([&self.sync]);
         if self.overridden || all().any(|names| *names == SyncNames::Alone) {
-            return SyncNames::Alone;
+            return Cow::Owned(SyncNames::Alone);
         }
         let sets = all().filter_map(|names| match names {
             SyncNames::Set(set) => Some(set.clone()),
             SyncNames::Nobody | SyncNames::Alone => None,
         });
-        sets.reduce(|one, other| one.widened(&other)).map_or(SyncNames::Nobody, SyncNames::Set)
+        Cow::Owned(sets.reduce(|one, other| one.widened(&other)).map_or(SyncNames::Nobody, SyncNames::Set))
     }
     pub fn is_primary(&self) -> bool {
         matches!(self.mode, Mode::Primary { .. })

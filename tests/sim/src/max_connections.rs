@@ -9,9 +9,10 @@ use crate::run::{RunResult, heal, play, settle};
 use crate::wal::{Wal, WalContent};
 use crate::world::{CLUSTER, World, member_id};
 use pgstead_types::Timeline;
+use pgstead_types::record::minor_version::version_numbers;
 use pgstead_types::record::{ClusterChange, ClusterRecord};
 use pgstead_types::report::CleanStop;
-use pgstead_types::settings::{CONNECTIONS_DEFAULT, RestartWhen, SettingsSeen};
+use pgstead_types::settings::{CONNECTIONS_DEFAULT, PostgresVersions, RestartWhen, SettingsSeen};
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 
@@ -93,20 +94,33 @@ impl World {
         true
     }
 
-    /// A node's report about changed settings that some members do not run with yet.
+    /// A node's report about changed settings that some members do not run with yet. The runs of `--combined` always have one.
     pub(crate) fn settings_seen(&self, n: usize, cluster: &ClusterRecord) -> Option<SettingsSeen> {
-        cluster.unproven.as_ref().filter(|_| cluster.is_confirmed())?;
-        let run = self.machines[n].run.as_ref()?;
+        let is_due = self.is_combined || (cluster.unproven.is_some() && cluster.is_confirmed());
+        let run = self.machines[n].run.as_ref().filter(|_| is_due)?;
+        let follows = cluster.head().is_some() && run.recovered;
         let streams = run.receiver.as_ref().is_some_and(|receiver| receiver.streaming);
         let named = |is_so: bool| is_so.then(|| SETTING.to_string()).into_iter().collect();
         let (waiting, higher) =
             (named(run.max_connections != asked(cluster)), named(run.max_connections > asked(cluster)));
-        (run.is_primary() || streams).then_some(SettingsSeen {
+        (run.is_primary() || streams || follows).then(|| SettingsSeen {
+            versions: self.is_combined.then(|| self.versions_seen(cluster, run.minor)),
             loaded: true,
             waiting,
             higher,
             ..SettingsSeen::default()
         })
+    }
+
+    /// The minor version of Postgres with which a member of the cluster starts now.
+    pub(crate) fn minor_at_start(&self, cluster: &ClusterRecord) -> u16 {
+        cluster.pinned_version().and_then(version_numbers).map_or(self.installed_minor, |(_, minor)| minor)
+    }
+
+    pub(crate) fn versions_seen(&self, cluster: &ClusterRecord, running: u16) -> PostgresVersions {
+        let [running, installed] =
+            [running, self.minor_at_start(cluster)].map(|minor| format!("{}.{minor}", cluster.postgres_major));
+        PostgresVersions { running, installed }
     }
 
     /// Stops a standby whose replay is paused because `max_connections` is too low. The agent then restarts it.

@@ -19,15 +19,12 @@ pub fn is_forced(seed: u64) -> bool {
 
 impl World {
     /// Checks what a forced failover to machine `to` would lose, according to the controller's reports.
-    pub fn check_forced(&mut self, to: usize) -> Result<ForcedCheck, String> {
+    pub fn check_forced(&self, to: usize) -> Result<ForcedCheck, String> {
         let n = self.newest_controller().ok_or("no node is the controller now")?;
         let record = self.raft.record(n);
         let cluster = record.clusters.get(&CLUSTER).ok_or("there is no cluster")?;
-        let (now, policy) = (self.now, self.policy);
-        let controller = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut());
-        let controller = controller.ok_or("no node is the controller now")?;
-        controller.observed.now = now;
-        Ok(check_forced(cluster, &controller.observed, &policy, member_id(to)))
+        let observed = self.view(n).ok_or("no node is the controller now")?;
+        Ok(check_forced(cluster, &observed, &self.policy, member_id(to)))
     }
 
     /// Forces a failover to machine `to`, unless the check refuses it.
@@ -64,9 +61,8 @@ impl World {
         }
     }
 
-    fn propose_as_operator(&mut self, n: usize, command: Command) {
+    pub(crate) fn propose_as_operator(&mut self, n: usize, command: Command) {
         self.serial += 1;
-        self.tickets.insert(self.serial, (usize::MAX, 0));
         self.raft.propose(n, self.serial, command);
     }
 
@@ -121,16 +117,15 @@ impl World {
 
     /// The findings of the switchover check for target `to`, as the command would show them.
     fn blocks_switchover(&self, n: usize, cluster: &ClusterRecord, to: MemberId) -> Result<Vec<Finding>, String> {
-        let controller = self.machines[n].daemon.as_ref().and_then(|daemon| daemon.controller.as_ref());
-        let observed = &controller.ok_or("no node is the controller now")?.observed;
-        Ok(check_switchover(cluster, observed, &self.policy, Some(to)).findings)
+        let observed = self.view(n).ok_or("no node is the controller now")?;
+        Ok(check_switchover(cluster, &observed, &self.policy, Some(to)).findings)
     }
 
     /// The member to which the operator switches over if a finding asks for that. `None` without such a finding, or if no member could
     /// lead.
     pub fn manual_switchover_target(&self) -> Option<MemberId> {
-        let says = |finding: &String| finding.contains("have another member lead with `pgstead cluster switchover");
-        self.findings.iter().find(|finding| says(finding))?;
+        let says = |finding: &Finding| finding.message.contains("have another member lead with `pgstead cluster switchover");
+        self.findings.0.iter().find(|finding| says(finding))?;
         let (n, cluster) = (self.controller()?, self.cluster()?);
         let leader = cluster.leadership.leader()?;
         let can_lead = |to: &MemberId| self.blocks_switchover(n, cluster, *to).is_ok_and(|found| found.is_empty());

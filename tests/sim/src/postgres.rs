@@ -4,7 +4,7 @@
 use crate::faults::FaultKind;
 use crate::machine::{Mode, Receiver, Run, Sender, StandbyConfig, SyncNames};
 use crate::wal::WalRecord;
-use crate::world::{Event, PostgresEvent, World};
+use crate::world::{CLUSTER, Event, PostgresEvent, World};
 use pgstead_types::report::{ClientAccess, Upstream};
 use pgstead_types::{Epoch, Incarnation, Lsn, Position};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -66,6 +66,7 @@ impl World {
         self.serial += 1;
         let id = self.serial;
         let max_connections = self.max_connections_at_start(n);
+        let minor = self.record_of(n).clusters.get(&CLUSTER).map_or(0, |cluster| self.minor_at_start(cluster));
         let machine = &mut self.machines[n];
         let Some(data) = machine.disk.data.as_mut().filter(|data| data.complete) else { return false };
         if machine.run.is_some() {
@@ -101,6 +102,7 @@ impl World {
             receiver: None,
             replayed: 0,
             max_connections,
+            minor,
             recovered: false,
             recovery_target,
             relaying: None,

@@ -70,7 +70,7 @@ pub fn run_seed(seed: u64) -> RunResult {
     })
 }
 
-fn draw_cascade_times(world: &mut World, times: &mut Rng) {
+pub(crate) fn draw_cascade_times(world: &mut World, times: &mut Rng) {
     world.policy.cascade_after = times.ms(200, 4000);
     world.policy.cascade_patience = times.ms(500, 5000);
     world.policy.cascade_pause = times.ms(1000, 20_000);
@@ -120,15 +120,17 @@ pub(crate) fn heal(world: &mut World) -> Result<(), String> {
     }
     let end = world.now + HEAL;
     let waits = |world: &World| unsettled(world).is_none() || world.manual_switchover_target().is_some();
-    if world.run_until(end, waits)?
+    if world.run_until_state(end, waits)?
         && let Some(to) = world.manual_switchover_target()
     {
         world.switch_over(to);
     }
     settle(world, HEAL)?;
-    let before = world.acknowledged_rows().count();
+    let (before, counted) = (world.acknowledged_rows().count(), world.acknowledged_count());
     let end = world.now + Duration::from_secs(20);
-    if !world.run_until(end, |world| world.acknowledged_rows().count() > before + 5)? {
+    let writes =
+        |world: &World| world.acknowledged_count() > counted + 5 && world.acknowledged_rows().count() > before + 5;
+    if !world.run_until(end, writes)? {
         return Err("no row is acknowledged in the healed world".into());
     }
     for client in &mut world.clients {
@@ -303,7 +305,7 @@ fn delete(world: &mut World) -> Result<(), String> {
 /// Runs until the cluster matches its spec. Fails if that takes longer than `limit`.
 pub fn settle(world: &mut World, limit: Duration) -> Result<(), String> {
     let end = world.now + limit;
-    if world.run_until(end, |world| unsettled(world).is_none())? {
+    if world.run_until_state(end, |world| unsettled(world).is_none())? {
         return Ok(());
     }
     let why = unsettled(world).unwrap_or_default();

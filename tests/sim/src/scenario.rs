@@ -1,6 +1,7 @@
 //! Parses and runs the scenario scripts. A script has a title, `expect:` lines that are edited by hand, `do:` with one command per line,
 //! and a `transcript:` that `make bless` rewrites.
 
+use crate::combined::Order;
 use crate::faults::{Fault, Phase};
 use crate::invariants::{lost_rows, unsettled};
 use crate::world::{World, member_id, node_id};
@@ -97,12 +98,16 @@ pub fn play(script: &Script) -> Played {
             let (members, needed, nodes) = (members.parse().ok(), needed.parse().ok(), nodes.parse().ok());
             members.zip(needed).zip(nodes).map(|((members, k), nodes)| World::new(1, members, Some(k), nodes))
         }
+        // It has the newest format and every chore, and takes the commands `order`.
+        ["cluster", "app", "members", members, "combined"] => {
+            members.parse().ok().map(|members| crate::combined::world(ClusterSpec { members, ..ClusterSpec::named("app") }))
+        }
         ["cluster", "app", "with", keys @ ..] => crate::extras::world_with(keys),
         _ => None,
     };
     let Some(mut world) = world else {
         let failures = vec![format!(
-            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | home REGIONS | cascade | asynchronous cascade nodes M]` or `cluster app with KEY VALUE...`, not {first:?}"
+            "the first command must be `cluster app members N [sync K | nodes M | sync K nodes M | asynchronous | survive LOSS | home REGIONS | cascade | asynchronous cascade nodes M | combined]` or `cluster app with KEY VALUE...`, not {first:?}"
         )];
         return Played { transcript: String::new(), failures };
     };
@@ -456,6 +461,11 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.propose(pgstead_types::record::Command::BeginRights { at: WallTime(0) });
             world.run_for(Duration::from_secs(1))
         }
+        ["order", name] => {
+            let order = Order::ALL.iter().find(|order| format!("{order:?}") == *name);
+            world.give(*order.ok_or_else(|| format!("expected one of {:?}", Order::ALL))?);
+            Ok(())
+        }
         ["cancel", "switchover"] => world.cancel(),
         ["undo", "switchover"] => world.undo(),
         ["calm"] => {
@@ -548,7 +558,7 @@ fn expect(world: &World, key: &str, value: &str) -> Result<(), String> {
         }
         "settled" => if unsettled(world).is_none() { "yes" } else { "no" }.to_string(),
         "finding" => {
-            let known = world.findings.iter().any(|finding| finding.starts_with(&format!("{value}:")));
+            let known = world.findings.0.iter().any(|finding| finding.code.as_str() == value);
             return if known { Ok(()) } else { Err(format!("expected finding {value}, found {:?}", world.findings)) };
         }
         "refused" => {

@@ -5,10 +5,10 @@ use crate::invariants::{final_state, unsettled};
 use crate::run::{RunResult, play, settle};
 use crate::world::{Event, World};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, NodeService, SESSIONS};
 use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::report::ClientAccess;
-use pgstead_types::sleep::{RestSeen, SleepAfter, SleepStage, SleepStep};
+use pgstead_types::sleep::{AwakeReason, RestSeen, SleepAfter, SleepStage, SleepStep};
 use pgstead_types::spec::{ClusterSpec, Durability};
 use std::time::Duration;
 
@@ -55,7 +55,13 @@ impl World {
         let machine = &self.machines[n];
         let is_closed = cluster.sleep.stage == Some(SleepStage::Closing)
             && machine.run.as_ref().is_some_and(|run| run.access == ClientAccess::Holding);
+        let record = self.record_of(n);
+        let is_draining = record.nodes.get(&machine.id).is_some_and(|node| node.service == NodeService::Draining);
+        let is_copied =
+            record.running_upgrade_of(cluster.id).is_some() || record.pending_rollback_of(cluster.id).is_some();
+        let reasons = [is_draining.then_some(AwakeReason::Drain), is_copied.then_some(AwakeReason::Copy)];
         Some(RestSeen {
+            reasons: reasons.into_iter().flatten().collect(),
             attempts: cluster.sleep.attempts,
             is_idle: self.clients.iter().all(|client| client.to_write == 0),
             quiet_at: machine.data().filter(|_| is_closed).map(|data| data.wal.lsn(data.wal.len())),
@@ -82,7 +88,7 @@ fn course(world: &mut World, moment: Moment, surprise: Surprise) -> Result<(), S
     world.add_client(None, u64::MAX);
     world.after(Duration::ZERO, Event::KeepSessions);
     settle(world, PATIENCE)?;
-    wait(world, "sessions are kept", |world| world.record.knows_sessions())?;
+    wait(world, "sessions are kept", |world| world.record.has_format(SESSIONS))?;
     write(world)?;
     let leader = world.leader().ok_or("the cluster has no leader")?;
     let standby = (leader + 1) % 3;
@@ -108,7 +114,7 @@ fn course(world: &mut World, moment: Moment, surprise: Surprise) -> Result<(), S
         };
         wait(world, "it sleeps again with three copies", is_repaired)?;
     }
-    let acknowledged: Vec<u64> = world.clients[0].acknowledged.iter().copied().collect();
+    let acknowledged: Vec<u64> = world.clients[0].acknowledged.clone();
     write(world)?;
     if moment >= Moment::Stopping && acknowledged.iter().any(|row| world.given_up.contains(row)) {
         return Err("a row from before the leader's stop was given up".into());
@@ -172,7 +178,7 @@ fn reach(world: &mut World, moment: Moment) -> Result<(), String> {
     wait(world, &format!("{moment:?}"), |world| has_reached(world, moment))
 }
 
-fn ask_wake(world: &mut World) {
+pub(crate) fn ask_wake(world: &mut World) {
     if world.cluster().is_some_and(ClusterRecord::sleeps) {
         let step = SleepStep::Wake { at: WallTime(0), why: "a client has connected".into() };
         world.request(ClusterChange::Sleep { step });

@@ -2,11 +2,12 @@
 //! All activity is an event in that queue.
 
 use crate::clients::Client;
+use crate::controller::Findings;
 use crate::faults::{FaultKind, Traps};
 use crate::invariants::Checks;
 use crate::machine::Machine;
 use crate::postgres::Message;
-use crate::raft::Raft;
+use crate::raft::{Outcome, Raft, RealRaft};
 use crate::rng::Rng;
 use pgstead_core::Policy;
 use pgstead_types::record::{
@@ -51,9 +52,16 @@ pub enum Event {
         from: usize,
         session: u64,
     },
-    Decide {
+    /// A controller takes the turn that it has planned.
+    Turn {
         node: usize,
-        session: u64,
+        serial: u64,
+    },
+    /// A controller learns late how its proposal has ended.
+    Outcome {
+        node: usize,
+        ticket: u64,
+        outcome: Box<Outcome>,
     },
     /// A replication message between two Postgres instances. Messages of one connection stay in order.
     Wire {
@@ -128,6 +136,18 @@ pub enum PostgresEvent {
 }
 
 impl Event {
+    /// Whether the event only carries rows and their acknowledgements. Most events do. If one changes more, it touches a daemon.
+    fn is_traffic(&self) -> bool {
+        matches!(
+            self,
+            Event::Client { .. }
+                | Event::ToClient { .. }
+                | Event::ToPostgres { .. }
+                | Event::Postgres { what: PostgresEvent::Flushed { .. } | PostgresEvent::Replay, .. }
+                | Event::Wire { message: Message::Wal { .. } | Message::Flushed { .. } | Message::KeepAlive, .. }
+        )
+    }
+
     /// The machine on which the event happens. The event is deferred while that machine is frozen.
     fn machine(&self) -> Option<usize> {
         match self {
@@ -135,7 +155,8 @@ impl Event {
             | Event::Heartbeat { node, .. }
             | Event::Act { node, .. }
             | Event::Excerpt { node }
-            | Event::Decide { node, .. }
+            | Event::Turn { node, .. }
+            | Event::Outcome { node, .. }
             | Event::Gateway { node }
             | Event::Postgres { node, .. } => Some(*node),
             Event::Report { to, .. }
@@ -162,11 +183,22 @@ pub struct World {
     /// A second random generator, for kinds of fault that were added to the simulation later. They do not draw from `rng`, so old seeds
     /// still produce the same runs.
     pub later: Rng,
-    pub raft: Raft,
+    pub raft: Box<dyn Raft>,
+    /// It grows with each event that may change more than rows and positions. A check of the rest is repeated only then.
+    pub changes: u64,
     pub machines: Vec<Machine>,
     /// The number of simulated machines, counted from the first, that can have a member of the cluster.
     pub members: usize,
     pub clients: Vec<Client>,
+    /// The factor by which the clients' pauses are lengthened.
+    pub client_pause: u32,
+    /// The members of all other clusters.
+    pub others: crate::others::Others,
+    /// Whether this is a run of `--combined`, whose record has the newest format and whose controller runs every chore.
+    pub is_combined: bool,
+    pub load: crate::load::Load,
+    /// The minor version of Postgres in every host's packages.
+    pub installed_minor: u16,
     /// One per machine, or none.
     pub gateways: Vec<crate::gateways::Gateway>,
     pub hooks: crate::hooks::Hooks,
@@ -192,7 +224,6 @@ pub struct World {
     pub shown: BTreeMap<usize, Arc<Record>>,
     /// One per machine, or none.
     pub workers: Vec<crate::workers::Worker>,
-    pub tickets: BTreeMap<u64, (usize, u64)>,
     pub serial: u64,
     pub row: u64,
     /// The rows that may be lost without a violation, such as those lost by a failover that recorded a possible loss.
@@ -214,7 +245,7 @@ pub struct World {
     pub record: Arc<Record>,
     seen_events: u64,
     /// The controller's current findings, for scenarios' expectations and for failure messages.
-    pub findings: BTreeSet<String>,
+    pub findings: Findings,
 }
 
 /// The number of changes by which a restarted node's record may be out of date.
@@ -222,6 +253,10 @@ const PAST_MAX: usize = 12;
 
 pub fn member_id(n: usize) -> MemberId {
     MemberId::from_u128(0xa0 + n as u128 + 1)
+}
+/// The machine of a node.
+pub fn machine_of(node: NodeId) -> usize {
+    node.as_uuid().as_u128() as usize - 1
 }
 pub fn node_id(n: usize) -> NodeId {
     NodeId::from_u128(n as u128 + 1)
@@ -243,9 +278,12 @@ impl World {
 
     /// Creates a deployment with one node in each of these regions and zones, and requests a cluster with this spec.
     pub fn spread_over(seed: u64, spec: ClusterSpec, places: &[Place]) -> Self {
+        Self::on(Box::new(RealRaft::found(seed, places.len())), seed, spec, places)
+    }
+
+    pub(crate) fn on(raft: Box<dyn Raft>, seed: u64, spec: ClusterSpec, places: &[Place]) -> Self {
         let nodes = places.len();
         let members = usize::from(spec.members);
-        let raft = Raft::found(seed, nodes);
         let mut world = Self {
             now: Tick::default(),
             began: Tick::default(),
@@ -256,7 +294,13 @@ impl World {
             raft,
             machines: (0..nodes).map(Machine::new).collect(),
             members,
+            changes: 0,
             clients: Vec::new(),
+            client_pause: 1,
+            others: Default::default(),
+            is_combined: false,
+            load: Default::default(),
+            installed_minor: 1,
             gateways: Vec::new(),
             hooks: Default::default(),
             policy: Policy::default(),
@@ -270,7 +314,6 @@ impl World {
             past: VecDeque::new(),
             shown: BTreeMap::new(),
             workers: Vec::new(),
-            tickets: BTreeMap::new(),
             serial: 0,
             row: 0,
             given_up: BTreeSet::new(),
@@ -286,14 +329,12 @@ impl World {
             counts: BTreeMap::new(),
             record: Arc::new(Record::default()),
             seen_events: 0,
-            findings: BTreeSet::new(),
+            findings: Findings::default(),
         };
         world.now = world.raft.advance(Tick::default());
         world.began = world.now;
         for command in founding(places, members, spec) {
-            world.serial += 1;
-            world.tickets.insert(world.serial, (usize::MAX, 0));
-            world.raft.propose(0, world.serial, command);
+            world.propose_as_operator(0, command);
         }
         for n in 0..nodes {
             world.start_daemon(n);
@@ -375,6 +416,12 @@ impl World {
         }
     }
 
+    /// Like `run_until`, for a condition that does not depend on rows or positions.
+    pub fn run_until_state(&mut self, end: Tick, done: impl Fn(&World) -> bool) -> Result<bool, String> {
+        let checked = std::cell::Cell::new(None);
+        self.run_until(end, |world| checked.replace(Some(world.changes)) != Some(world.changes) && done(world))
+    }
+
     fn check(&mut self) -> Result<(), String> {
         crate::invariants::check(self).map_err(|broken| {
             self.say(format!("BROKEN {broken}"));
@@ -383,6 +430,7 @@ impl World {
     }
 
     fn handle(&mut self, event: Event) {
+        self.changes += u64::from(!event.is_traffic());
         if let Some(machine) = event.machine().and_then(|n| self.machines.get_mut(n))
             && machine.frozen
         {
@@ -396,11 +444,8 @@ impl World {
             Event::Act { node, session, serial } => self.on_act(node, session, serial),
             Event::Report { to, from, report } => self.on_report(to, from, *report),
             Event::ConnectionClosed { to, from, session } => self.on_connection_closed(to, from, session),
-            Event::Decide { node, session } => {
-                if self.session(node) == Some(session) {
-                    self.decide(node);
-                }
-            }
+            Event::Turn { node, serial } => self.on_turn(node, serial),
+            Event::Outcome { node, ticket, outcome } => self.end_proposal(node, ticket, *outcome),
             Event::Wire { from, to, connection, message } => self.on_wire(from, to, connection, message),
             Event::Postgres { node, run, what } => self.on_postgres(node, run, what),
             Event::Lease { from, to, message } => self.on_lease_message(from, to, message),
@@ -421,6 +466,8 @@ impl World {
 
     /// Handles a change in Raft: some node has applied an entry, or sees another Raft leader.
     fn on_consensus(&mut self) {
+        self.changes += 1;
+        let before = self.record.revision;
         for n in 0..self.machines.len() {
             let record = self.raft.record(n);
             if record.revision > self.record.revision {
@@ -430,8 +477,11 @@ impl World {
                 }
             }
         }
-        self.note_epoch();
-        self.transcribe_events();
+        if self.record.revision != before {
+            self.note_epoch();
+            self.transcribe_events();
+            crate::coverage::count_activities(self);
+        }
         for (ticket, confirmed) in self.raft.take_confirmed() {
             self.on_confirmed(ticket, confirmed);
         }
@@ -443,6 +493,17 @@ impl World {
                 continue;
             }
             self.update_controller(n);
+            self.follow_record(n);
+        }
+    }
+
+    /// Makes a node look at its members after a change in Raft. Only the runs of `--combined` skip a node for which nothing has changed.
+    fn follow_record(&mut self, n: usize) {
+        let (revision, leader) = (self.raft.record(n).revision, self.raft.leader_known_to(n));
+        let Some(daemon) = self.machines[n].daemon.as_mut() else { return self.touch(n) };
+        let is_news = std::mem::replace(&mut daemon.followed, revision) != revision || daemon.reports_to != leader;
+        if is_news || !self.is_combined {
+            self.wake_gateway(n);
             self.touch(n);
         }
     }
@@ -468,20 +529,16 @@ impl World {
 
     /// Writes the record's new events to the transcript.
     fn transcribe_events(&mut self) {
-        let new: Vec<(String, String)> = self
-            .record
-            .events
-            .iter()
-            .filter(|event| event.sequence >= self.seen_events)
-            .map(|event| (event.kind.clone(), event.message.clone()))
-            .collect();
-        self.seen_events = self.record.next_event;
-        for (kind, message) in new {
-            if ["deployment_founded", "node_joined", "join_token_made"].contains(&kind.as_str()) {
+        let (record, seen) = (self.record.clone(), self.seen_events);
+        self.seen_events = record.next_event;
+        for event in record.events.range(record.events.partition_point(|event| event.sequence < seen)..) {
+            let kind = event.kind.as_str();
+            if ["deployment_founded", "node_joined", "join_token_made"].contains(&kind) {
                 continue;
             }
             self.count(format!("event: {kind}"));
-            self.say(format!("record    {kind}: {message}"));
+            let other = event.cluster.filter(|id| *id != CLUSTER).map(|_| "other");
+            self.say(format!("{:<9} {kind}: {}", other.unwrap_or("record"), event.message));
         }
     }
 
@@ -495,11 +552,7 @@ impl World {
         for event in std::mem::take(&mut self.machines[n].deferred) {
             self.at(self.now, event);
         }
-        // A controller that was frozen discards its evidence of silent nodes, because it was the one that stalled.
-        let now = self.own(n);
-        if let Some(controller) = self.machines[n].daemon.as_mut().and_then(|daemon| daemon.controller.as_mut()) {
-            controller.observed.since = now;
-        }
+        self.note_stall(n);
         self.update_controller(n);
         self.touch(n);
     }
@@ -527,7 +580,7 @@ fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command>
         port: 7480,
         region: places[n].region.clone(),
         zone: places[n].zone.clone(),
-        postgres_majors: vec![15],
+        postgres_majors: vec![15, 17],
         pools: vec!["default".into()],
         joined_at: at,
         service: Default::default(),

@@ -14,7 +14,7 @@ use crate::plan::Plan;
 use crate::situations::upgrade::decide_upgrade;
 use crate::timeouts::Policy;
 use pgstead_types::lease::LeaseTimes;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, Lifecycle, Record};
+use pgstead_types::record::{CONSOLE, ClusterChange, ClusterRecord, Command, Lifecycle, Record};
 use pgstead_types::report::update::{NeedsWholeReport, ReportUpdate};
 use pgstead_types::{ClusterId, Finding, NodeId, SharedMap, Tick, WallTime};
 use proposals::Proposals;
@@ -33,6 +33,8 @@ const ORDINARY_PROPOSALS_MAX: usize = PROPOSALS_MAX / 2;
 const REVIEW_PAUSE_PER_CLUSTER: Duration = Duration::from_millis(1);
 const REVIEW_PAUSE_MIN: Duration = Duration::from_millis(500);
 const URGENT_REVIEW_PAUSE_MIN: Duration = Duration::from_millis(200);
+/// The first decision of a turn goes to a cluster that has waited this long, however many others have a higher priority.
+const STARVED_AFTER: Duration = Duration::from_secs(1);
 const TIDY_EVERY: Duration = Duration::from_secs(3600);
 
 /// The state of a controller in one Raft term.
@@ -90,6 +92,11 @@ impl Agenda {
 
     pub fn observed(&self) -> &Observed {
         &self.observed
+    }
+
+    /// `None` before the first decision about the cluster.
+    pub fn memory_of(&self, cluster: ClusterId) -> Option<&Memory> {
+        self.memories.get(&cluster)
     }
 
     pub fn findings(&self) -> &SharedMap<ClusterId, Vec<Finding>> {
@@ -176,7 +183,7 @@ impl Agenda {
         }
         let mut turn = Turn::default();
         while turn.decisions < DECISIONS_PER_TURN_MAX
-            && let Some(id) = self.pop_due()
+            && let Some(id) = self.pop_due(turn.decisions)
         {
             // The end of a proposal in flight marks its cluster again.
             match record.clusters.get(&id) {
@@ -233,14 +240,18 @@ impl Agenda {
     }
 
     /// A decision notes in the cluster's memory that its change was proposed, so the agenda decides only while it may propose.
-    fn pop_due(&mut self) -> Option<ClusterId> {
+    fn pop_due(&mut self, decided: usize) -> Option<ClusterId> {
         let allowed = match self.proposals.count() {
             0..ORDINARY_PROPOSALS_MAX => usize::MAX,
             ORDINARY_PROPOSALS_MAX..PROPOSALS_MAX => 1,
             _ => 0,
         };
         let mut queues = [&mut self.urgent, &mut self.ordinary, &mut self.urgent_reviews, &mut self.reviews];
-        let id = queues.iter_mut().take(allowed).find_map(|queue| queue.pop_due(self.observed.now))?;
+        let now = self.observed.now;
+        let heads = queues.iter().take(allowed).enumerate().filter_map(|(rank, queue)| Some((queue.next()?, rank)));
+        let starved = heads.min().filter(|(due, _)| decided == 0 && now >= *due + STARVED_AFTER);
+        let first = starved.map_or(0, |(_, rank)| rank);
+        let id = queues.iter_mut().take(allowed).skip(first).find_map(|queue| queue.pop_due(now))?;
         queues.iter_mut().for_each(|queue| queue.remove(id));
         Some(id)
     }
@@ -282,7 +293,7 @@ impl Agenda {
         let plain =
             self.try_propose(id, |at| Command::ChangeCluster { at, cluster: id, revision, change: change.clone() })?;
         Some(
-            match evidence_for(&change, cluster, &self.observed, &self.policy).filter(|_| self.record.knows_console()) {
+            match evidence_for(&change, cluster, &self.observed, &self.policy).filter(|_| self.record.has_format(CONSOLE)) {
                 Some(evidence) => {
                     Command::ChangeLeader { at: self.observed.wall, cluster: id, revision, change, evidence }
                 }

@@ -1,11 +1,12 @@
 //! What a cluster is busy with, and which of those activities blocks which request. Activities are derived from the record, and not stored.
 //!
 //! Transitions refuse by this table, and old and new voters must agree. So a cell may change only together with a format version.
-//! The conflicts between two clusters, in a rollback or a major upgrade, are checked by those transitions.
+//! The conflicts between two clusters, in a rollback or a major upgrade, are checked by those transitions. `transitions/repairs.rs` ends
+//! the activities that would block a repair, before the table is asked.
 
+use super::Record;
 use super::refusal::{Refusal, conflict};
 use super::state::cluster::{ClusterRecord, Lifecycle};
-use super::state::minor_version::MinorPhase;
 
 /// Declares an enum with the list of its variants, so that none can be left out.
 macro_rules! listed {
@@ -14,7 +15,7 @@ macro_rules! listed {
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub enum $name { $($(#[$doc])* $variant,)* }
         impl $name {
-            const ALL: &'static [Self] = &[$(Self::$variant,)*];
+            pub const ALL: &'static [Self] = &[$(Self::$variant,)*];
         }
     };
 }
@@ -56,6 +57,10 @@ listed! {
         Resize,
         /// A node holds back its members' WAL positions, because no decision waits for them.
         PaceGauges,
+        /// A switchover or a move that only evens out the load.
+        Rebalance,
+        /// Work for a leader that serves now. The console offers a backup, a switchover or a restart only then.
+        UseLeader,
     }
 }
 
@@ -65,34 +70,34 @@ impl Activity {
     fn blocks(self, request: Request) -> bool {
         let (x, o) = (true, false);
         let row: [bool; Request::ALL.len()] = match self {
-            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac
-            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x],
-            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x],
-            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x],
-            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o],
-            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o],
-            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x],
-            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x],
-            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o],
-            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x],
-            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x],
-            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o],
-            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x],
-            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x],
-            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x],
-            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o],
-            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x],
-            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x],
-            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x],
-            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x],
+            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use
+            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x],
+            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x],
+            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x],
+            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x],
+            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x],
+            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x],
+            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x],
+            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x],
+            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
+            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
+            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x],
+            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x],
+            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x],
+            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o],
+            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o],
+            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x],
+            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x],
+            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
+            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
+            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o],
+            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
+            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x],
+            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x],
         };
         row[request as usize]
     }
@@ -161,31 +166,69 @@ impl Activity {
         }
     }
 
-    /// What an operator can do about it.
-    fn advice(self, cluster: &ClusterRecord) -> String {
+    /// What an operator can do about it. Every activity can be cancelled, or ends by itself within seconds.
+    pub(super) fn way_out(self, cluster: &ClusterRecord) -> String {
         let name = &cluster.spec.name;
-        let cancel = match self {
-            Self::Following | Self::Seal => return "promote it first".to_string(),
-            Self::Restart | Self::PlannedRestart => Some(format!("`pgstead cluster restart {name} --cancel`")),
-            Self::ScheduledSwitchover => Some(format!("`pgstead cluster switchover {name} --cancel`")),
-            Self::Move => {
-                let moved = cluster.moving.and_then(|moving| cluster.members.get(&moving.member));
-                moved.map(|member| format!("`pgstead member move {} --cancel`", member.name))
+        let cancel = |how: String| format!("wait for it to end, or cancel it {how}");
+        let switchover = cluster.switchover.as_ref();
+        match self {
+            Self::Switchover | Self::Seal if cluster.is_sealed_for_upgrade() => {
+                cancel(format!("with `pgstead cluster upgrade {name} --cancel`"))
             }
-            Self::MinorUpgrade => {
-                let rehearsing = cluster.planned.minor.running().filter(|it| it.phase == MinorPhase::Rehearsing);
-                rehearsing.map(|upgrade| format!("`pgstead cluster delete {} --now`", upgrade.fork_name))
+            Self::Switchover | Self::Restart | Self::Seal | Self::MinorUpgrade
+                if switchover.is_some_and(|switchover| switchover.draining) =>
+            {
+                LEADER_STOPS.to_string()
             }
-            _ => None,
-        };
-        format!(
-            "wait for it to end{}",
-            cancel.map_or_else(String::new, |command| format!(", or cancel it with {command}"))
-        )
+            Self::Switchover if switchover.is_some_and(|switchover| switchover.for_restart) => {
+                Self::Restart.way_out(cluster)
+            }
+            Self::Switchover | Self::ScheduledSwitchover => {
+                cancel(format!("with `pgstead cluster switchover {name} --cancel`"))
+            }
+            Self::Restart | Self::PlannedRestart => cancel(format!("with `pgstead cluster restart {name} --cancel`")),
+            Self::MinorUpgrade => cancel(format!("with `pgstead cluster upgrade {name} --cancel`")),
+            Self::Move => match cluster.moving.and_then(|moving| cluster.members.get(&moving.member)) {
+                Some(member) => cancel(format!("with `pgstead member move {} --cancel`", member.name)),
+                None => "the old member has left, so the move ends by itself within a minute".to_string(),
+            },
+            Self::Following | Self::Seal => "promote it first".to_string(),
+            Self::Creation | Self::FirstCopy | Self::Drill | Self::MinorRehearsal => {
+                cancel("by deleting the cluster".to_string())
+            }
+            Self::Update | Self::UnprovenSettings | Self::Surplus | Self::UnsettledMembers => {
+                cancel(format!("by asking for the earlier values with `pgstead cluster update {name}`"))
+            }
+            Self::Rollback | Self::Conversion => cancel("with `--cancel` of the command that began it".to_string()),
+            Self::Deletion => "undelete it first".to_string(),
+            Self::Aside => "undo the rollback first".to_string(),
+            Self::Followers => "remove them first".to_string(),
+            Self::Guests => "promote or delete that cluster first".to_string(),
+            Self::Sleep => format!("wake it with `pgstead cluster wake {name}`"),
+            Self::SyncSetChange | Self::CaRotation | Self::PasswordChange | Self::NoLeader => {
+                format!("that ends by itself, and `pgstead cluster show {name}` says what it waits for")
+            }
+        }
+    }
+}
+
+/// The point of no return of a switchover, and of a restart of the leader.
+pub(super) const LEADER_STOPS: &str =
+    "the leader has begun to stop, which cannot be taken back; the switchover ends by itself when a leader serves, usually within seconds";
+
+impl Record {
+    /// Like [`ClusterRecord::obstacle_to`]. A rollback or an upgrade also counts for the cluster that it is to replace.
+    pub fn obstacle_to(&self, cluster: &ClusterRecord, request: Request) -> Option<Activity> {
+        let is_replaced = || self.pending_rollback_of(cluster.id).is_some() || self.running_upgrade_of(cluster.id).is_some();
+        cluster.obstacle_to(request).or_else(|| (Activity::Rollback.blocks(request) && is_replaced()).then_some(Activity::Rollback))
     }
 }
 
 impl ClusterRecord {
+    pub fn activities(&self) -> impl Iterator<Item = Activity> {
+        Activity::ALL.iter().copied().filter(|activity| activity.runs_in(self))
+    }
+
     /// The first of the cluster's activities that blocks the request.
     pub fn obstacle_to(&self, request: Request) -> Option<Activity> {
         Activity::ALL.iter().copied().find(|activity| activity.blocks(request) && activity.runs_in(self))
@@ -196,7 +239,7 @@ impl ClusterRecord {
         match self.obstacle_to(request) {
             None => Ok(()),
             Some(Activity::Deletion) => self.check_active(),
-            Some(activity) => Err(conflict(format!("{}; {}", activity.in_words(), activity.advice(self)))),
+            Some(activity) => Err(conflict(format!("{}; {}", activity.in_words(), activity.way_out(self)))),
         }
     }
 }

@@ -1,21 +1,34 @@
-//! Runs many seeds of the simulation on all cores, counts the faults and steps in them, and reports those that never occurred.
+//! Runs many seeds of the simulation on all cores, counts the faults, steps and operations in them, and reports those that never occurred.
 
-use pgstead_sim::coverage::{Tally, required};
-use pgstead_sim::following::run_standby_seed;
-use pgstead_sim::home::run_home_seed;
-use pgstead_sim::hooks::run_hooks_seed;
-use pgstead_sim::lock_out::run_lock_out_seed;
-use pgstead_sim::lost_hosts::run_lost_seed;
-use pgstead_sim::max_connections::run_settings_seed;
-use pgstead_sim::overrides::run_overrides_seed;
-use pgstead_sim::pending_operations::run_pending_seed;
-use pgstead_sim::regions::run_region_seed;
+use pgstead_sim::coverage::{Tally, of_activity, required, required_of_combined};
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
-use pgstead_sim::sessions::run_sessions_seed;
+use pgstead_types::record::Activity;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::mpsc;
+
+type Run = fn(u64) -> RunResult;
+
+/// The kinds of run besides the default one. The README describes them.
+const KINDS: &[(&str, Run)] = &[
+    ("--combined", pgstead_sim::combined::run_combined_seed),
+    ("--moving", run_moving_seed),
+    ("--lost", pgstead_sim::lost_hosts::run_lost_seed),
+    ("--extras", pgstead_sim::extras::run_extras_seed),
+    ("--lock-out", pgstead_sim::lock_out::run_lock_out_seed),
+    ("--sleep", pgstead_sim::sleep::run_sleep_seed),
+    ("--pending", pgstead_sim::pending_operations::run_pending_seed),
+    ("--hooks", pgstead_sim::hooks::run_hooks_seed),
+    ("--sessions", pgstead_sim::sessions::run_sessions_seed),
+    ("--settings", pgstead_sim::max_connections::run_settings_seed),
+    ("--overrides", pgstead_sim::overrides::run_overrides_seed),
+    ("--standby", pgstead_sim::following::run_standby_seed),
+    ("--regions", pgstead_sim::regions::run_region_seed),
+    ("--workers", pgstead_sim::workers::run_workers_seed),
+    ("--home", pgstead_sim::home::run_home_seed),
+    ("--slow", pgstead_sim::slow_members::run_slow_seed),
+];
 
 struct Wanted {
     seeds: u64,
@@ -24,62 +37,13 @@ struct Wanted {
     verbose: bool,
     /// Stop at the first seed that fails.
     until_failed: bool,
-    /// Simulate clusters whose number of members changes.
-    moving: bool,
-    /// Simulate clusters that lose hosts for good.
-    lost: bool,
-    /// Simulate readers and warm standbys.
-    extras: bool,
-    /// Simulate an operator who locks a compromised node out.
-    lock_out: bool,
-    /// Simulate sleep and wake, with a surprise at each step.
-    sleep: bool,
-    /// Simulate an operator who starts operations while hosts are lost.
-    pending: bool,
-    /// Simulate the hook `pre-stop`, with faults while it runs.
-    hooks: bool,
-    /// Simulate changes of `max_connections`, a setting that must be at least as high on a standby as on its primary.
-    sessions: bool,
-    settings: bool,
-    /// Simulate the loss of whole zones and regions.
-    regions: bool,
-    /// Simulate agents that decide on late excerpts of the record.
-    workers: bool,
-    /// Simulate home regions and lines that fail again and again.
-    home: bool,
-    /// Simulate an `ALTER SYSTEM` that empties the leader's `synchronous_standby_names`.
-    overrides: bool,
-    /// Simulate a cluster that is sealed, follows its successor, and is promoted.
-    standby: bool,
-    /// Simulate long starts and copies, with breaks of lines or crashes of the leader.
-    slow: bool,
+    kind: (&'static str, Run),
 }
 
 fn wanted() -> Result<Wanted, String> {
     let mut arguments = std::env::args().skip(1);
-    let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let mut wanted = Wanted {
-        seeds: 100,
-        start: 1,
-        threads: cores,
-        verbose: false,
-        until_failed: false,
-        moving: false,
-        lost: false,
-        extras: false,
-        lock_out: false,
-        sleep: false,
-        pending: false,
-        hooks: false,
-        sessions: false,
-        settings: false,
-        regions: false,
-        workers: false,
-        home: false,
-        overrides: false,
-        standby: false,
-        slow: false,
-    };
+    let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
+    let mut wanted = Wanted { seeds: 100, start: 1, threads, verbose: false, until_failed: false, kind: ("", run_seed) };
     while let Some(argument) = arguments.next() {
         let mut number = || {
             let text = arguments.next().unwrap_or_default();
@@ -90,26 +54,14 @@ fn wanted() -> Result<Wanted, String> {
             "--start" => wanted.start = number()?,
             "--threads" => wanted.threads = number()?.max(1),
             "--verbose" => wanted.verbose = true,
-            "--moving" => wanted.moving = true,
-            "--regions" => wanted.regions = true,
-            "--workers" => wanted.workers = true,
-            "--home" => wanted.home = true,
-            "--overrides" => wanted.overrides = true,
-            "--standby" => wanted.standby = true,
-            "--slow" => wanted.slow = true,
-            "--lost" => wanted.lost = true,
-            "--extras" => wanted.extras = true,
-            "--lock-out" => wanted.lock_out = true,
-            "--sleep" => wanted.sleep = true,
-            "--pending" => wanted.pending = true,
-            "--hooks" => wanted.hooks = true,
-            "--sessions" => wanted.sessions = true,
-            "--settings" => wanted.settings = true,
             "--until-failed" => wanted.until_failed = true,
             other => {
-                return Err(format!(
-                    "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --moving, --lost, --extras, --lock-out, --sleep, --pending, --hooks, --sessions, --settings, --overrides, --standby, --regions, --home, --slow"
-                ));
+                wanted.kind = *KINDS.iter().find(|(name, _)| *name == other).ok_or_else(|| {
+                    let kinds = Vec::from_iter(KINDS.iter().map(|(name, _)| *name)).join(", ");
+                    format!(
+                        "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, {kinds}"
+                    )
+                })?;
             }
         }
     }
@@ -124,24 +76,7 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    let run = match () {
-        () if wanted.regions => run_region_seed,
-        () if wanted.workers => pgstead_sim::workers::run_workers_seed,
-        () if wanted.home => run_home_seed,
-        () if wanted.overrides => run_overrides_seed,
-        () if wanted.standby => run_standby_seed,
-        () if wanted.slow => pgstead_sim::slow_members::run_slow_seed,
-        () if wanted.lost => run_lost_seed,
-        () if wanted.extras => pgstead_sim::extras::run_extras_seed,
-        () if wanted.lock_out => run_lock_out_seed,
-        () if wanted.sleep => pgstead_sim::sleep::run_sleep_seed,
-        () if wanted.pending => run_pending_seed,
-        () if wanted.hooks => run_hooks_seed,
-        () if wanted.sessions => run_sessions_seed,
-        () if wanted.settings => run_settings_seed,
-        () if wanted.moving => run_moving_seed,
-        () => run_seed,
-    };
+    let (kind, run) = wanted.kind;
     let end = wanted.start.saturating_add(wanted.seeds);
     let (next, enough) = (AtomicU64::new(wanted.start), AtomicBool::new(false));
     let (mut tally, mut failed) = (Tally::default(), Vec::new());
@@ -178,24 +113,14 @@ fn main() -> ExitCode {
             }
         }
     });
-    let shows_all = !(wanted.until_failed
-        || wanted.moving
-        || wanted.lost
-        || wanted.extras
-        || wanted.lock_out
-        || wanted.sleep
-        || wanted.pending
-        || wanted.hooks
-        || wanted.sessions
-        || wanted.settings
-        || wanted.regions
-        || wanted.workers
-        || wanted.home
-        || wanted.standby
-        || wanted.slow
-        || wanted.overrides);
-    let complaints = if shows_all { tally.complaints() } else { Vec::new() };
-    summary(&tally);
+    let required = match kind {
+        _ if wanted.until_failed => None,
+        "" => Some(required()),
+        "--combined" => Some(required_of_combined()),
+        _ => None,
+    };
+    let complaints = required.as_ref().map(|required| tally.complaints(required)).unwrap_or_default();
+    summary(&tally, required.unwrap_or_default());
     for complaint in &complaints {
         println!("sim: {complaint}");
     }
@@ -216,13 +141,19 @@ fn tell(course: &RunResult, verbose: bool) {
     }
 }
 
-fn summary(tally: &Tally) {
+fn summary(tally: &Tally, required: Vec<String>) {
     let mut counts = tally.counts.clone();
-    for what in required() {
+    for what in required {
         counts.entry(what).or_default();
     }
+    let activities = Activity::ALL.iter().map(|one| (one, of_activity(*one).map(|what| counts.remove(&what).unwrap_or(0))));
+    let activities = Vec::from_iter(activities);
     for (what, count) in &counts {
         println!("{count:>8}  {what}");
+    }
+    println!("   began     ended");
+    for (activity, [began, ended]) in activities {
+        println!("{began:>8}  {ended:>8}  {activity:?}");
     }
     println!("{:>8}  rows acknowledged", tally.rows);
     println!("{:>8}  epochs", tally.epochs);

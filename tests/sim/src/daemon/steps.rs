@@ -187,7 +187,7 @@ impl World {
                 _ => Part::Again(Duration::from_millis(20)),
             },
             Action::PrepareUpgrade | Action::Convert | Action::TakeDelta => {
-                unreachable!("upgrades have their own simulation")
+                unreachable!("only the members of other clusters are converted")
             }
             Action::RemoveVolume => {
                 self.machines[n].remove_volume();

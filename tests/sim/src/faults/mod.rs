@@ -338,6 +338,7 @@ impl Fault {
 
 impl World {
     pub fn inflict(&mut self, fault: Fault) {
+        self.changes += 1;
         if let Some(kind) = fault.kind() {
             self.count_fault(kind);
         }
@@ -354,6 +355,7 @@ impl World {
                     self.raft.kill(node);
                 }
                 self.lose_power(node);
+                self.others.crash_on(node);
                 self.thaw(node);
                 self.machines[node].powered = false;
             }

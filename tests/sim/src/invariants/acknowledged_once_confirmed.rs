@@ -1,5 +1,5 @@
 //! Invariant: an unconfirmed epoch acknowledges no commit, and once an epoch acknowledges, no older one does. A cluster that a
-//! rollback has replaced acknowledges nothing either.
+//! rollback or an upgrade has replaced acknowledges nothing either.
 //!
 //! A late answer is allowed if the newer leader has the row. A primary may freeze between the last standby's acknowledgement and its
 //! answer.
@@ -37,7 +37,7 @@ impl Checks {
                 self.acknowledged_in
             ));
         }
-        if crate::rollback::is_taken(record) && !newer_leader_has_it {
+        if crate::rollback::successor(record).is_some() && !newer_leader_has_it {
             self.break_rule(format!("app-{} acknowledges row {row} though another cluster has its place", member + 1));
         }
         self.acknowledged_in = self.acknowledged_in.max(epoch);

@@ -2,6 +2,7 @@
 
 mod a_complete_copy_exists;
 mod acknowledged_once_confirmed;
+pub(crate) mod agenda_misses_nothing;
 mod cluster_heals;
 mod commit_survives_zone_loss;
 mod continuity_is_true;
@@ -16,6 +17,7 @@ mod never_streams_older_epoch;
 mod no_relay_chains;
 mod no_row_lost;
 mod one_leader_per_epoch;
+mod one_side_writes;
 pub(crate) mod outage_ignores_copy_time;
 mod regions_are_respected;
 mod rpo_zero_is_true;
@@ -28,13 +30,14 @@ pub(crate) mod worker_excerpt_is_true;
 use crate::wal::Wal;
 use crate::world::World;
 use pgstead_types::spec::Durability;
-use pgstead_types::{Epoch, MemberId};
+use pgstead_types::{ClusterId, Epoch, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use cluster_heals::{final_state, unsettled};
 pub use commit_survives_zone_loss::acknowledging_outside;
 pub use continuity_is_true::Rows;
 pub use no_row_lost::lost_rows;
+pub use one_side_writes::acknowledging_alone;
 pub use rpo_zero_is_true::{Window, acknowledging_unnoticed};
 
 #[derive(Default)]
@@ -60,6 +63,10 @@ pub struct Checks {
     home: regions_are_respected::Homecomings,
     revision: u64,
     events: u64,
+    /// The value of [`World::changes`] at the last check.
+    changes: u64,
+    /// Each cluster's activities in the last record, one bit for each.
+    pub activities: BTreeMap<ClusterId, u64>,
     /// The last epoch whose reason was counted in the statistics.
     pub noted_epoch: Epoch,
     pub first_leader: Option<MemberId>,
@@ -70,6 +77,9 @@ pub struct Checks {
 impl Checks {
     pub fn break_rule(&mut self, what: String) {
         self.broken.get_or_insert(what);
+    }
+    pub fn note(&mut self, checked: Result<(), String>) {
+        checked.unwrap_or_else(|what| self.break_rule(what));
     }
 }
 
@@ -89,11 +99,14 @@ pub fn check(world: &mut World) -> Result<(), String> {
         rpo_zero_is_true::check(world)?;
         seal_is_final::check(world)?;
         sleep_keeps_every_row::check(world)?;
+        one_side_writes::check(world)?;
         world.spring_traps();
     }
-    never_streams_older_epoch::check(world)?;
-    no_relay_chains::check(world)?;
-    set_covers_senders::check(world)?;
+    if std::mem::replace(&mut world.checks.changes, world.changes) != world.changes {
+        never_streams_older_epoch::check(world)?;
+        no_relay_chains::check(world)?;
+        set_covers_senders::check(world)?;
+    }
     if world.checks.events.is_multiple_of(200) {
         a_complete_copy_exists::check(world)?;
         enough_copies::check(world)?;

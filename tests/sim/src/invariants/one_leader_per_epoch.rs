@@ -1,11 +1,11 @@
 //! Invariant: each epoch has at most one leader, epochs only grow, and no timeline number is assigned or created twice.
 
 use super::Checks;
-use crate::world::World;
+use crate::world::{CLUSTER, World};
 use std::collections::BTreeSet;
 
 pub fn check(world: &mut World) -> Result<(), String> {
-    let Some(cluster) = world.cluster().cloned() else { return Ok(()) };
+    let Some(cluster) = world.record.clusters.get(&CLUSTER) else { return Ok(()) };
     let checks = &mut world.checks;
     if cluster.epoch < checks.last_epoch {
         return Err(format!("the epoch went back from {} to {}", checks.last_epoch, cluster.epoch));

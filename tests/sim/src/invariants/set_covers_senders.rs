@@ -13,10 +13,10 @@ pub fn check(world: &World) -> Result<(), String> {
         if world.checks.windows.contains_key(&config.epoch) {
             continue; // The override is not recorded yet; see `rpo_zero_is_true`.
         }
-        let covered = match run.weakest_sync_set() {
+        let covered = match &*run.weakest_sync_set() {
             SyncNames::Nobody => true,
             SyncNames::Alone => config.sync_set.needed == 0,
-            SyncNames::Set(loaded) => config.sync_set.covers(&loaded),
+            SyncNames::Set(loaded) => config.sync_set.covers(loaded),
         };
         if !covered {
             return Err(format!(

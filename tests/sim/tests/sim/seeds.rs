@@ -58,6 +58,17 @@ fn the_same_seed_gives_the_same_transcript() {
     }
 }
 
+/// Every order meets the others and the chores, under all faults.
+#[test]
+fn every_kind_of_operation_begins_and_ends_in_one_world() {
+    let mut tally = pgstead_sim::coverage::Tally::default();
+    for run in (1..=200).map(pgstead_sim::combined::run_combined_seed) {
+        assert_eq!(run.failure, None, "seed {} of --combined", run.seed);
+        tally.add(&run);
+    }
+    assert_eq!(tally.complaints(&pgstead_sim::coverage::required_of_combined()), Vec::<String>::new());
+}
+
 #[test]
 fn workers_decide_safely_on_late_excerpts() {
     let mut tally = pgstead_sim::coverage::Tally::default();

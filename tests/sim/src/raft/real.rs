@@ -1,47 +1,31 @@
 //! Runs the real Raft on virtual time. Every node runs `pgstead-consensus` on openraft's simulated runtime, with its redb file in memory.
 //! The simulation advances it until a given time, or until something changes.
 
-#[path = "../../../manager/consensus/tests/raft/support/medium.rs"]
+#[path = "../../../../manager/consensus/tests/raft/support/medium.rs"]
 #[allow(dead_code, reason = "the simulation uses its part of it")]
 mod medium;
 
+use super::{Outcome, PROPOSAL_LIMIT, ROUND_LIMIT, Raft, TIMING, WAY};
 use crate::rng::Rng;
+use crate::world::{DEPLOYMENT, node_id};
 use futures::FutureExt;
-use futures::future::{BoxFuture, Either, select};
+use futures::future::{BoxFuture, select};
 use medium::{Medium, Survives};
 use openraft_rt_sim::{SimInstant, SimRuntime};
 use pgstead_consensus::{
-    AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, ProposeError, RaftAddress, RaftReply, RaftRpc, StoreAt,
-    Timing, Transport, TransportError,
+    AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, RaftAddress, RaftReply, RaftRpc, StoreAt,
+    Transport, TransportError,
 };
-use pgstead_types::record::{Applied, Command, Record, Refusal};
-use pgstead_types::{DeploymentId, NodeId, Tick};
+use pgstead_types::record::{Command, Record};
+use pgstead_types::{NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
 type Node = Consensus<SimRuntime>;
-pub type Outcome = Result<Result<Applied, Refusal>, ProposeError>;
 
-const DEPLOYMENT: DeploymentId = DeploymentId::from_u128(9);
-/// How long a controller waits for the outcome of its proposal.
-const PROPOSAL_LIMIT: Duration = Duration::from_secs(3);
-/// How long a controller waits for a quorum to confirm that it still leads Raft.
-const ROUND_LIMIT: Duration = Duration::from_secs(2);
-/// Raft's timers are slower than in the real daemon, because idle heartbeats take most of a run's CPU time.
-const TIMING: Timing = Timing {
-    heartbeat: Duration::from_millis(400),
-    election_min: Duration::from_millis(1200),
-    election_max: Duration::from_millis(1900),
-    round_trip_max: Duration::ZERO,
-};
-/// The one-way delay of a Raft message between two nodes.
-const WAY: Duration = Duration::from_millis(1);
-
-fn node_id(n: usize) -> NodeId {
-    NodeId::from_u128(n as u128 + 1)
-}
 fn address(n: usize) -> RaftAddress {
     RaftAddress { host: format!("10.0.0.{}", n + 1), port: 7480 }
 }
@@ -152,7 +136,7 @@ impl Transport for NodeTransport {
 }
 
 /// The Raft instances of all simulated nodes.
-pub struct Raft {
+pub struct RealRaft {
     runtime: SimRuntime,
     wire: Wire,
     media: Vec<Medium>,
@@ -162,7 +146,7 @@ pub struct Raft {
     generations: u64,
 }
 
-impl Raft {
+impl RealRaft {
     /// Creates a Raft group of `count` voters with an empty record.
     pub fn found(seed: u64, count: usize) -> Self {
         let mut raft = Self {
@@ -224,9 +208,10 @@ impl Raft {
         self.wire.lock().peers.insert(node_id(n), (generation, node.clone()));
         self.nodes[n] = Some(node);
     }
+}
 
-    /// Kills a node's Raft instance as a power cut would. Its disk keeps the synced writes, and only some of the others.
-    pub fn kill(&mut self, n: usize) {
+impl Raft for RealRaft {
+    fn kill(&mut self, n: usize) {
         let Some(node) = self.nodes[n].take() else { return };
         self.last[n] = node.record();
         self.wire.lock().peers.remove(&node_id(n));
@@ -234,54 +219,46 @@ impl Raft {
         // The killed node's Raft instance can no longer write or send. It is stopped only to free its memory.
         self.runtime.block_on(async move { drop(SimRuntime::spawn(async move { node.stop().await })) });
     }
-    pub fn start(&mut self, n: usize) {
+    fn start(&mut self, n: usize) {
         if self.nodes[n].is_none() {
             self.open(n);
             self.wire.note_change();
         }
     }
-    pub fn freeze(&mut self, n: usize) {
+    fn freeze(&mut self, n: usize) {
         self.wire.lock().frozen.insert(node_id(n));
     }
-    pub fn thaw(&mut self, n: usize) {
+    fn thaw(&mut self, n: usize) {
         self.wire.lock().frozen.remove(&node_id(n));
     }
-    /// Sets the percentage of Raft messages that are lost and duplicated, and their maximum delay.
-    pub fn set_message_faults(&mut self, loss: u64, late_ms: u64) {
+    fn set_message_faults(&mut self, loss: u64, late_ms: u64) {
         let mut shared = self.wire.lock();
         (shared.loss, shared.late_ms) = (loss, late_ms);
     }
-    pub fn cut(&mut self, from: usize, to: usize) {
+    fn cut(&mut self, from: usize, to: usize) {
         self.wire.lock().cut.insert((node_id(from), node_id(to)));
     }
-    pub fn join(&mut self, from: usize, to: usize) {
+    fn join(&mut self, from: usize, to: usize) {
         self.wire.lock().cut.remove(&(node_id(from), node_id(to)));
     }
 
-    /// Advances virtual time until `to`. It stops early if a node applies an entry, sees a new Raft leader, or gets the outcome of a
-    /// proposal.
-    pub fn advance(&mut self, to: Tick) -> Tick {
-        let wire = self.wire.clone();
+    fn advance(&mut self, to: Tick) -> Tick {
+        let wire = &self.wire;
         self.runtime.block_on(async move {
             let now = tick();
             if now < to {
-                let timer = SimRuntime::sleep(to.since(now));
-                match select(Box::pin(timer), Box::pin(wire.until_changed())).await {
-                    Either::Left(_) | Either::Right(_) => {}
-                }
+                select(pin!(SimRuntime::sleep(to.since(now))), pin!(wire.until_changed())).await;
             }
             tick()
         })
     }
-    /// Drops or restores all Raft messages, so that only Raft loses its quorum.
-    pub fn silence(&mut self, silent: bool) {
+    fn silence(&mut self, silent: bool) {
         self.wire.lock().silent = silent;
     }
-    pub fn take_confirmed(&mut self) -> Vec<(u64, bool)> {
+    fn take_confirmed(&mut self) -> Vec<(u64, bool)> {
         std::mem::take(&mut self.wire.lock().confirmed)
     }
-    /// Starts a quorum round to confirm that node `n` still leads Raft. The result arrives under `ticket`.
-    pub fn confirm(&mut self, n: usize, ticket: u64) {
+    fn confirm(&mut self, n: usize, ticket: u64) {
         let Some(node) = self.nodes[n].clone() else { return };
         let wire = self.wire.clone();
         self.runtime.block_on(async move {
@@ -292,29 +269,25 @@ impl Raft {
             }));
         });
     }
-    /// Whether any Raft node has changed its record or its leader, or finished a request, since the last call.
-    pub fn take_changed(&mut self) -> bool {
+    fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.wire.lock().changed)
     }
-    pub fn take_outcomes(&mut self) -> Vec<(u64, Outcome)> {
+    fn take_outcomes(&mut self) -> Vec<(u64, Outcome)> {
         std::mem::take(&mut self.wire.lock().outcomes)
     }
 
-    /// The record that node `n` has applied, or had applied when it died.
-    pub fn record(&self, n: usize) -> Arc<Record> {
+    fn record(&self, n: usize) -> Arc<Record> {
         self.nodes[n].as_ref().map_or_else(|| self.last[n].clone(), Consensus::record)
     }
-    /// The Raft term in which node `n` believes that it is the leader.
-    pub fn leads(&self, n: usize) -> Option<u64> {
+    fn leads(&self, n: usize) -> Option<u64> {
         let leadership = self.nodes[n].as_ref()?.leadership();
         leadership.am_leader.then_some(leadership.term)
     }
-    pub fn leader_known_to(&self, n: usize) -> Option<usize> {
+    fn leader_known_to(&self, n: usize) -> Option<usize> {
         let leader = self.nodes[n].as_ref()?.leadership().leader?;
         (0..self.nodes.len()).find(|n| node_id(*n) == leader)
     }
-    /// Proposes a command on node `n`. The outcome arrives later under `ticket`.
-    pub fn propose(&mut self, n: usize, ticket: u64, command: Command) {
+    fn propose(&mut self, n: usize, ticket: u64, command: Command) {
         let Some(node) = self.nodes[n].clone() else { return };
         let wire = self.wire.clone();
         self.runtime.block_on(async move {
@@ -327,7 +300,7 @@ impl Raft {
     }
 }
 
-impl Drop for Raft {
+impl Drop for RealRaft {
     fn drop(&mut self) {
         // The nodes refer to each other through the shared network. Clearing it breaks the reference cycle.
         self.wire.lock().peers.clear();
