@@ -10,7 +10,7 @@ use crate::wait::POLL;
 use anyhow::{Context, ensure};
 use pgstead_api::view::{MemberObserved, MemberState, MemberView};
 use pgstead_proc::{self as proc, ProcessId};
-use pgstead_types::{Tick, WallTime};
+use pgstead_types::{EventKind, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -114,7 +114,7 @@ async fn follow_until_confirmed(scene: &Scene<'_>, mut seen: Option<u64>, killed
             let since_ms = WallTime::parse(&event.at).map_or(0, |at| at.0 - killed.0);
             scene.narrator.at(Duration::from_millis(since_ms.try_into().unwrap_or(0)), &event.message);
         }
-        if news.events.iter().any(|event| event.kind == "leader_confirmed") {
+        if news.events.iter().any(|event| event.kind == EventKind::LeaderConfirmed) {
             return;
         }
     }

@@ -4,6 +4,7 @@ use super::aim::Hit;
 use super::parts::Action;
 use clap::ValueEnum;
 use pgstead_api::view::{ClusterView, FindingView};
+use pgstead_types::FindingCode;
 use pgstead_types::slots::SlotKind;
 use pgstead_types::survival::{Part, Spread};
 use std::collections::BTreeSet;
@@ -69,13 +70,13 @@ fn judge<'a>(
 ) -> Option<Refusal> {
     let mut found = Vec::new();
     for FindingView { code, message, .. } in findings {
-        let (loss, may_pass) = match code.as_str() {
-            "sessions_unknown" => return Some(Refusal { why: message.clone(), may_pass: true }),
-            "unlogged_tables" => (Loss::UnloggedTables, false),
-            "unlogged_unknown" => (Loss::UnloggedTables, true),
-            "slot_not_kept" => (Loss::Slots, false),
-            "slot_not_copied" | "slots_just_made" => (Loss::Slots, true),
-            "async_commits" if change == Change::Failover => (Loss::AsyncCommits, false),
+        let (loss, may_pass) = match code {
+            FindingCode::SessionsUnknown => return Some(Refusal { why: message.clone(), may_pass: true }),
+            FindingCode::UnloggedTables => (Loss::UnloggedTables, false),
+            FindingCode::UnloggedUnknown => (Loss::UnloggedTables, true),
+            FindingCode::SlotNotKept => (Loss::Slots, false),
+            FindingCode::SlotNotCopied | FindingCode::SlotsJustMade => (Loss::Slots, true),
+            FindingCode::AsyncCommits if change == Change::Failover => (Loss::AsyncCommits, false),
             _ => continue,
         };
         found.push((loss, may_pass, message.clone()));
@@ -111,7 +112,7 @@ mod tests {
     fn refused(codes: &[&str], ahead: Option<&str>, change: Change, accepted: &[Loss]) -> Option<Refusal> {
         let finding = |code: &&str| FindingView {
             severity: Severity::Info,
-            code: code.to_string(),
+            code: (*code).into(),
             message: code.to_string(),
             cluster: None,
             member: None,

@@ -69,7 +69,7 @@ impl Watched {
         let lags = members().filter_map(|member| member.observed.as_ref().filter(|seen| !seen.stale)?.lag_bytes);
         self.lag.extend(lags.max().map(|lag| (now, Bytes(lag))));
         for finding in view.iter().flat_map(|view| &view.findings).filter(|found| found.severity >= Severity::Warning) {
-            self.findings.entry(finding.code.clone()).or_insert_with(|| finding.message.clone());
+            self.findings.entry(finding.code.to_string()).or_insert_with(|| finding.message.clone());
         }
     }
 }

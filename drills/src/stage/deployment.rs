@@ -8,7 +8,7 @@ use pgstead_api::client::{Client, ClientError, Profile};
 use pgstead_api::view::{AcceptedView, ClusterView, Health, MemberView, NodeView, OperationStateView};
 use pgstead_api::{Code, SwitchoverBody};
 use pgstead_types::survival::{Host, Part, Place, Spread};
-use pgstead_types::{Severity, WallTime};
+use pgstead_types::{FindingCode, Severity, WallTime};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -130,7 +130,7 @@ pub fn member_on<'a>(cluster: &'a ClusterView, node: &NodeView) -> Option<&'a Me
 
 /// Why the cluster must not get a fault now.
 pub fn unwell(cluster: &ClusterView, nodes: &[NodeView]) -> Option<String> {
-    let is_joining = |node: &&NodeView| node.findings.iter().any(|finding| finding.code == "not_voting_yet");
+    let is_joining = |node: &&NodeView| node.findings.iter().any(|finding| finding.code == FindingCode::NotVotingYet);
     if cluster.health != Health::Healthy {
         Some(cluster.why.clone())
     } else if let Some(finding) = cluster.findings.iter().find(|finding| finding.severity == Severity::Error) {

@@ -21,7 +21,7 @@ use pgstead_api::client::Profile;
 use pgstead_api::view::Role;
 use pgstead_proc::{ProcessId, Stat};
 use pgstead_types::memory::MemorySize;
-use pgstead_types::{Bytes, Secret, Severity, WallTime};
+use pgstead_types::{Bytes, FindingCode, Secret, Severity, WallTime};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -113,7 +113,7 @@ impl Throwaway {
         let joined = wait_for("every node has joined", STEP_TIME, async || {
             let nodes = api.nodes().await.map_err(|error| error.to_string())?;
             let mut pending =
-                nodes.iter().flat_map(|node| &node.findings).filter(|found| found.code == "not_voting_yet");
+                nodes.iter().flat_map(|node| &node.findings).filter(|found| found.code == FindingCode::NotVotingYet);
             let ready = nodes.iter().filter(|node| is_reachable(node)).count();
             if ready == drill.hosts.len() && pending.next().is_none() { Ok(()) } else { Err(format!("{ready} answer")) }
         });

@@ -3,7 +3,7 @@
 use crate::action::Action;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::{DataSeen, MemberReport};
-use pgstead_types::{Epoch, Finding, Incarnation, Timeline, Trouble};
+use pgstead_types::{Epoch, Finding, FindingCode, Incarnation, Timeline, Trouble};
 use std::collections::BTreeSet;
 
 /// The agent's decision for a member: at most one action, and findings for the operator.
@@ -74,7 +74,7 @@ pub(crate) fn may_replace_lost_data(context: &MemberContext<'_>) -> bool {
 
 pub(crate) fn data_lost(context: &MemberContext<'_>) -> Next {
     Next::refuse(context.finding(Finding::error(
-        "data_lost",
+        FindingCode::DataLost,
         format!(
             "the data of {} was on this node and is gone; it waits until the record gives it a new incarnation",
             context.member.name

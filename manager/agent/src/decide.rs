@@ -5,7 +5,7 @@ use crate::context::{MemberContext, Next, data_lost, may_replace_lost_data};
 use crate::{following, leader, promise, standby};
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
-use pgstead_types::{Finding, Incarnation, MemberId};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId};
 use std::collections::BTreeSet;
 
 /// Returns the next action for `member`, given the record and the member's current state. A member that matches the record gets none.
@@ -46,7 +46,7 @@ pub fn decide_while_serving(
             return Next::act(Action::AdoptData { incarnation: context.member.current() });
         }
         return Next::refuse(context.finding(Finding::error(
-            "foreign_data",
+            FindingCode::ForeignData,
             format!("the data directory of {} cannot be used and is left untouched: {why}", context.member.name),
         )));
     }
@@ -60,7 +60,7 @@ pub fn decide_while_serving(
     if seen.promised < context.epoch() && seen.identity().is_some() {
         if let Some(refusal) = seen.refusing.filter(|refusal| refusal.epoch < context.epoch()) {
             return Next::refuse(context.finding(Finding::warning(
-                "refusing_elections",
+                FindingCode::RefusingElections,
                 format!(
                     "{} has promised the leader of epoch {} to refuse elections for up to another {} ms",
                     context.member.name, refusal.epoch, refusal.remaining_ms
@@ -89,7 +89,7 @@ fn stale_order(context: &MemberContext<'_>) -> Option<Next> {
             seen.promised,
             context.epoch()
         );
-        return Some(Next::refuse(context.finding(Finding::info("stale_order", text))));
+        return Some(Next::refuse(context.finding(Finding::info(FindingCode::StaleOrder, text))));
     }
     None
 }
@@ -111,7 +111,7 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
         if let DataSeen::Foreign { why } = &context.seen.data {
             let name = &context.member.name;
             return Next::refuse(context.finding(Finding::error(
-                "foreign_data",
+                FindingCode::ForeignData,
                 format!("{name} has left the cluster; its data directory cannot be used and is left untouched: {why}"),
             )));
         }

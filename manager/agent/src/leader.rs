@@ -11,7 +11,7 @@ use crate::hand_over::stops_without_hold;
 use pgstead_types::record::{EpochConfig, EpochReason, Leadership};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, PrimarySeen, SetBy, StandbySeen};
 use pgstead_types::sleep::SleepStage;
-use pgstead_types::{Finding, Incarnation, Trouble};
+use pgstead_types::{Finding, FindingCode, Incarnation, Trouble};
 use std::collections::BTreeSet;
 
 pub(crate) fn next(context: &MemberContext<'_>) -> Next {
@@ -19,7 +19,7 @@ pub(crate) fn next(context: &MemberContext<'_>) -> Next {
     match &context.seen.data {
         DataSeen::Absent | DataSeen::Partial if begins_as_fork(context) => {
             return Next::refuse(context.finding(Finding::error(
-                "fork_without_data",
+                FindingCode::ForkWithoutData,
                 format!(
                     "the snapshot that {} was made from holds no complete data; delete the cluster, and fork from another \
                      snapshot or member",
@@ -35,7 +35,7 @@ pub(crate) fn next(context: &MemberContext<'_>) -> Next {
         DataSeen::Foreign { .. } => return Next::wait(),
         DataSeen::Present(identity) if identity.incarnation != config.leader => {
             return Next::refuse(context.finding(Finding::error(
-                "wrong_incarnation",
+                FindingCode::WrongIncarnation,
                 format!("{} was elected as {} but holds {}", context.member.name, config.leader, identity.incarnation),
             )));
         }
@@ -74,7 +74,7 @@ fn promote(context: &MemberContext<'_>, config: &EpochConfig, standby: &StandbyS
     if position.timeline >= config.timeline {
         // The member was promoted to this timeline before. A second promotion would give one timeline number two contents.
         return Next::refuse(context.finding(Finding::warning(
-            "promotion_spent",
+            FindingCode::PromotionSpent,
             format!(
                 "{} stands on timeline {} already; the epoch needs a successor",
                 context.member.name, position.timeline
@@ -129,7 +129,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     // count acknowledgements from members that an election no longer asks.
     if context.seen.set_by.is_some_and(|noted| noted > by) {
         let text = format!("{} has loaded a sync set by a newer record than this node knows", context.member.name);
-        return Next::refuse(context.finding(Finding::warning("stale_order", text)));
+        return Next::refuse(context.finding(Finding::warning(FindingCode::StaleOrder, text)));
     }
     // A rollback replaces this cluster as soon as its leader reports that it holds clients. The node saves the record's revision with the
     // hold, so that an older record cannot make it admit clients again.
@@ -152,7 +152,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
     let admits_more = !admitted.is_subset(&primary.admitted);
     if (!sync_set_loaded || admits_more) && wanted.needed == 0 && !context.is_alone() && !has_lease(context) {
         return Next::refuse(context.finding(Finding::warning(
-            "no_lease",
+            FindingCode::NoLease,
             format!("{} holds no lease yet: it acknowledges alone with it", context.member.name),
         )));
     }
@@ -172,7 +172,7 @@ fn lead(context: &MemberContext<'_>, config: &EpochConfig, primary: &PrimarySeen
                 && !has_lease(context) =>
         {
             return Next::refuse(context.finding(Finding::warning(
-                "no_lease",
+                FindingCode::NoLease,
                 format!("{} holds no lease yet: its clients are let in with it", context.member.name),
             )));
         }

@@ -5,7 +5,7 @@ use crate::context;
 use crate::context::{MemberContext, Next};
 use pgstead_types::record::Leadership;
 use pgstead_types::report::{ClientAccess, DataIdentity, DataSeen, PostgresSeen, StandbySeen, Unfinished, Upstream};
-use pgstead_types::{Finding, MemberId, Step, Trouble};
+use pgstead_types::{Finding, FindingCode, MemberId, Step, Trouble};
 
 /// After this many attempts at `pg_rewind`, the member is copied from the leader instead.
 const REWINDS_MAX: u32 = 2;
@@ -67,7 +67,7 @@ fn rewind(context: &MemberContext<'_>, leader: MemberId) -> Next {
 fn rebuild(context: &MemberContext<'_>, leader: MemberId, identity: &DataIdentity) -> Next {
     if identity.incarnation.number > context.member.incarnation {
         return Next::refuse(context.finding(Finding::error(
-            "newer_incarnation",
+            FindingCode::NewerIncarnation,
             format!(
                 "{} holds {}, which is newer than the recorded incarnation",
                 context.member.name, identity.incarnation
@@ -153,7 +153,7 @@ fn stream(context: &MemberContext<'_>, leader: MemberId, standby: &StandbySeen) 
     match context.cluster.may_follow(position) {
         Some(true) => Next::act(Action::Follow { of: wanted }),
         Some(false) => Next::refuse(context.finding(Finding::warning(
-            "diverged",
+            FindingCode::Diverged,
             format!(
                 "the log of {} ends at {position}, which is not part of the leader's history; it will be rewound or copied",
                 context.member.name

@@ -11,7 +11,7 @@ use pgstead_api::client::{Client, Profile};
 use pgstead_api::fake::{APP, Ca, Fake, PASSWORD, TOKEN, ca, member, node, serve};
 use pgstead_types::record::{ClusterChange, Command, EpochReason};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Epoch, Finding, OperationId, Secret, WallTime};
+use pgstead_types::{Epoch, Finding, FindingCode, OperationId, Secret, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -282,7 +282,7 @@ async fn a_volume_that_no_member_has_is_removed_by_typing_its_nodes_name() {
 #[tokio::test]
 async fn a_copy_that_takes_longer_than_an_answer_is_waited_for_and_shown() {
     let all = deployment().await;
-    let copying = Finding::info("copying", "its data is being copied: 42 %").on_cluster(APP).on_member(member(1));
+    let copying = Finding::info(FindingCode::Copying, "its data is being copied: 42 %").on_cluster(APP).on_member(member(1));
     all.fake.state().observed.as_mut().unwrap().findings.push(copying);
     for line in ["snapshot create app", "cluster fork app twin --no-wait"] {
         all.fake.state().late = vec![Duration::ZERO, Duration::from_millis(1500)];
@@ -312,8 +312,8 @@ async fn a_dry_run_names_everything_that_blocks_and_changes_nothing() {
     clear.result.as_ref().unwrap();
     insta::assert_snapshot!("dry_run_clear", clear.out);
     all.fake.state().in_the_way = vec![
-        Finding::error("target_away", "the node of app-2 does not answer"),
-        Finding::warning("long_transactions", "2 transactions would be ended"),
+        Finding::error(FindingCode::TargetAway, "the node of app-2 does not answer"),
+        Finding::warning(FindingCode::LongTransactions, "2 transactions would be ended"),
     ];
     let blocked = all.run("cluster switchover app --to app-2 --dry-run").await;
     assert_eq!(blocked.exit(), Exit::Refused);
@@ -352,7 +352,7 @@ async fn a_forced_failover_shows_the_gap_first_and_needs_the_name() {
     assert_eq!(wrong.exit(), Exit::Refused);
     assert!(wrong.err.contains("4.0 KiB of log"), "{}", wrong.err);
     assert_eq!(all.fake.record().clusters[&APP].forced, []);
-    all.fake.state().in_the_way = vec![Finding::error("unforced_possible", "an election is possible")];
+    all.fake.state().in_the_way = vec![Finding::error(FindingCode::UnforcedPossible, "an election is possible")];
     let refused = all.run("cluster failover app --to app-2 --accept-data-loss --yes").await;
     assert!(refused.result.unwrap_err().message.contains("an election is possible"));
     all.fake.state().in_the_way.clear();
@@ -362,6 +362,10 @@ async fn a_forced_failover_shows_the_gap_first_and_needs_the_name() {
     assert!(forced.len() == 1 && forced[0].by.contains('@'), "{forced:?}");
     let history = all.run("cluster show app").await.out;
     assert!(history.contains("FORCED") && history.contains("nothing: enough promised after all"), "{history}");
+    all.fake.apply(&pgstead_types::record::Command::BeginRights { at: pgstead_types::WallTime(0) }).unwrap();
+    all.run("cluster failover app --cancel").await.result.unwrap();
+    let listed = all.run("operation list").await.out;
+    assert!(all.fake.record().clusters[&APP].forced.is_empty() && listed.contains(" cancelled") && !listed.contains("failed"), "{listed}");
 }
 
 #[tokio::test]
@@ -370,7 +374,7 @@ async fn what_is_asked_of_nodes_is_shown_changed_and_taken_back() {
     assert!(!all.run("cluster show app").await.out.contains("placement:"));
     let line = "cluster update app --region eu --region us --zones-min 2 --placement-weights latency=50 --no-wait";
     let said = all.run(line).await;
-    assert!(said.err.contains("regions any, zones_min 1"), "{}{:?}", said.err, said.result);
+    assert!(said.err.contains("zones_min: default -> 2"), "{}{:?}", said.err, said.result);
     let shown = all.run("cluster show app").await.out;
     assert!(shown.contains("in region eu or us only; in 2 zones at least; weights"), "{shown}");
     let spec = all.run("cluster show app --output json").await.json()["spec"].clone();
@@ -387,7 +391,7 @@ async fn limits_are_changed_one_by_one_and_taken_away() {
     let all = deployment().await;
     assert!(!all.run("cluster show app").await.out.contains("io limits:"));
     let said = all.run("cluster update app --io-read-iops 4000 --io-write-rate 200MB --no-wait").await;
-    assert!(said.err.contains("io_limits: none -> "), "{}{:?}", said.err, said.result);
+    assert!(said.err.contains("io_limits: default -> "), "{}{:?}", said.err, said.result);
     all.run("cluster update app --io-read-iops none --io-read-rate 1GB --no-wait").await.result.unwrap();
     let shown = all.run("cluster show app").await.out;
     assert!(shown.contains("read_rate = 1GB, write_rate = 200MB, for each member"), "{shown}");
@@ -535,6 +539,7 @@ async fn months_written_as_minutes_are_refused_and_a_short_window_is_spelled_out
     assert!(refusals.iter().all(|why| why.to_string().contains("monthly keep 12 minutes")), "{refusals:?}");
     let said = all.run("cluster update app --recovery-window 3m --dry-run").await;
     assert!(said.result.is_ok() && said.err.contains("recovery window 3 minutes"), "{}", said.err);
+    assert!(said.err.contains("`mo` means months"), "{}", said.err);
 }
 
 #[tokio::test]
@@ -573,7 +578,7 @@ async fn members_do_not_leave_with_their_snapshots_unannounced() {
 #[tokio::test]
 async fn a_command_that_waits_in_vain_says_what_for() {
     let all = deployment().await;
-    let finding = Finding::warning("not_streaming", "app-3 does not stream from the leader").on_cluster(APP);
+    let finding = Finding::warning(FindingCode::NotStreaming, "app-3 does not stream from the leader").on_cluster(APP);
     all.fake.state().observed.as_mut().unwrap().findings.push(finding);
     let failure = all.run("cluster update app --sync-replicas 2 --timeout 1s --output json").await.result.unwrap_err();
     assert_eq!(failure.exit, Exit::InVain);

@@ -10,7 +10,7 @@ use pgstead_api::client::{Client, ClientError};
 use pgstead_api::view::{
     ArchiveView, ClusterView, JobView, NodeServiceView, NodeView, OperationStateView, OperationView,
 };
-use pgstead_types::{BackupId, OperationId, Tick};
+use pgstead_types::{BackupId, FindingCode, OperationId, Tick};
 use std::time::Duration;
 
 /// The interval for polling progress. A user sees it move, and a hundred waiting commands do not load the controller.
@@ -22,20 +22,20 @@ const NEWS_PATIENCE: Duration = Duration::from_secs(3);
 const NEWS_AGAIN: Duration = Duration::from_millis(200);
 
 /// Findings that hold an operation up.
-const OBSTACLES: &[&str] = &[
-    "minor_upgrade",
-    "not_streaming",
-    "promise_missing",
-    "promotion_waits",
-    "source_unavailable",
-    "awaiting_confirmation",
-    "member_leaving",
-    "member_not_replaced",
-    "members_not_moved",
-    "drain_blocked",
-    "restart_waits",
-    "switchover_waits",
-    "place_not_taken_yet",
+const OBSTACLES: &[FindingCode] = &[
+    FindingCode::MinorUpgrade,
+    FindingCode::NotStreaming,
+    FindingCode::PromiseMissing,
+    FindingCode::PromotionWaits,
+    FindingCode::SourceUnavailable,
+    FindingCode::AwaitingConfirmation,
+    FindingCode::MemberLeaving,
+    FindingCode::MemberNotReplaced,
+    FindingCode::MembersNotMoved,
+    FindingCode::DrainBlocked,
+    FindingCode::RestartWaits,
+    FindingCode::SwitchoverWaits,
+    FindingCode::PlaceNotTakenYet,
 ];
 /// Progress is one line.
 const OBSTACLES_SHOWN: usize = 3;
@@ -59,6 +59,7 @@ pub async fn for_end(
     progress.end();
     let operation = ended?;
     match operation.state {
+        _ if operation.cancelled => Err(Failure::failed(format!("operation {id} was cancelled"))),
         OperationStateView::Failed => {
             let why = operation.failure.as_deref().unwrap_or("no reason was recorded");
             Err(Failure::failed(format!("operation {id} failed: {why}")))
@@ -137,7 +138,7 @@ fn describe_obstacles(cluster: &ClusterView) -> String {
     if !steps.is_empty() {
         return steps;
     }
-    let obstacles = cluster.findings.iter().filter(|finding| OBSTACLES.contains(&finding.code.as_str()));
+    let obstacles = cluster.findings.iter().filter(|finding| OBSTACLES.contains(&finding.code));
     obstacles.take(OBSTACLES_SHOWN).map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
 }
 
@@ -163,7 +164,7 @@ async fn watch_copies(client: &Client, cluster: &str, progress: &mut Progress<'_
         tokio::time::sleep(LOOK_EVERY).await;
         // Ignore a failed poll, because the request's own answer reports any problem.
         let Ok(seen) = client.cluster(cluster).await else { continue };
-        for finding in seen.findings.iter().filter(|finding| finding.code == "copying") {
+        for finding in seen.findings.iter().filter(|finding| finding.code == FindingCode::Copying) {
             let member = finding.member.as_deref().unwrap_or(cluster);
             progress.say(&format!("{member}: {}", finding.message))?;
         }
@@ -284,7 +285,7 @@ async fn watch_node(
                 let blocked = view
                     .findings
                     .iter()
-                    .filter(|finding| matches!(finding.code.as_str(), "drain_blocked" | "drain_waits"));
+                    .filter(|finding| matches!(finding.code, FindingCode::DrainBlocked | FindingCode::DrainWaits));
                 let blocked: Vec<&str> = blocked.map(|finding| finding.message.as_str()).collect();
                 let joint = if blocked.is_empty() { "" } else { "; " };
                 progress.say(&format!("still there: {}{joint}{}", names.join(", "), blocked.join("; ")))?;

@@ -1,10 +1,11 @@
 //! The buttons that open the forms of actions. A disabled button says why.
 
-use crate::visit::{Visit, lacking_role};
-use crate::widgets::{Icon, paths};
+use crate::visit::Visit;
+use crate::widgets::{Icon, paths, sentence};
 use maud::{Markup, html};
-use pgstead_api::view::{ClusterView, Health, Mode, Phase, StatusNodeView};
-use pgstead_types::access::tokens::Role;
+use pgstead_api::view::{ClusterView, Health, StatusNodeView};
+use pgstead_types::FindingCode;
+use pgstead_types::record::{Activity, Request};
 
 /// An action on a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,60 +18,53 @@ pub(crate) enum Button {
 }
 
 impl Button {
-    /// The last segment of the form's path, the label, and the role that the API demands.
-    fn facts(self) -> (&'static str, &'static str, Role) {
+    /// The last segment of the form's path, the label, the API's resource below the cluster, and the columns of the table of activities.
+    fn facts(self) -> (&'static str, &'static str, &'static str, &'static [Request]) {
         match self {
-            Self::Switchover => ("switchover", "Switch over…", Role::Operator),
-            Self::Restart => ("restart", "Restart…", Role::Operator),
-            Self::Backup => ("backup", "Back up…", Role::Operator),
-            Self::Drill => ("drill", "Run a drill…", Role::Owner),
-            Self::Restore => ("restore", "Restore…", Role::Owner),
+            Self::Switchover => ("switchover", "Switch over…", "switchover", &[Request::ChangeLeader, Request::UseLeader]),
+            Self::Restart => ("restart", "Restart…", "restart", &[Request::Restart, Request::UseLeader]),
+            Self::Backup => ("backup", "Back up…", "backups", &[Request::UseLeader]),
+            Self::Drill => ("drill", "Run a drill…", "restore", &[]),
+            Self::Restore => ("restore", "Restore…", "restore", &[]),
         }
     }
 
+    fn lacking_role(self, visit: &Visit) -> Option<String> {
+        visit.lacking_role("POST", &format!("/v1/clusters/{{cluster}}/{}", self.facts().2))
+    }
+
     /// Why the action is not possible now. The form's dry run may find more reasons.
-    pub(crate) fn obstacle(self, role: Role, cluster: &ClusterView) -> Option<String> {
-        let needs_leader = matches!(self, Self::Switchover | Self::Restart | Self::Backup);
-        let of_cluster = match cluster.health {
+    pub(crate) fn obstacle(self, visit: &Visit, cluster: &ClusterView) -> Option<String> {
+        let busy = self.facts().3.iter().find_map(|request| visit.obstacle_to(cluster, *request));
+        let of_cluster = match self {
             // A controller that has lost the quorum still answers.
-            _ if lacks_quorum(cluster) => Some("The voters have no quorum, so nothing can be changed."),
-            _ if !cluster.observed => Some("The controller does not answer, so nothing can be changed."),
-            Health::Deleted | Health::Deleting if self != Self::Restore => Some("The cluster is deleted."),
-            Health::Creating => Some("The cluster is still being created."),
-            _ if self == Self::Restart && cluster.mode == Some(Mode::Following) => {
-                Some("Restart a standby cluster with pgstead cluster restart.")
-            }
-            _ if needs_leader && cluster.standby.is_some() => {
-                Some("This needs a leader, and the cluster serves only reads.")
-            }
-            _ if needs_leader && cluster.mode == Some(Mode::Asleep) => {
-                Some("The cluster is asleep. A client wakes it.")
-            }
-            _ if needs_leader && cluster.phase != Phase::Confirmed => Some("A change of leader is under way."),
-            _ if self == Self::Switchover && cluster.members.len() < 2 => Some("The cluster has no standby."),
-            _ if matches!(self, Self::Backup | Self::Drill) && cluster.spec.repositories.is_empty() => {
-                Some("The cluster has no repository.")
-            }
+            _ if lacks_quorum(cluster) => Some("the voters have no quorum, so nothing can be changed"),
+            _ if !cluster.observed => Some("the controller does not answer, so nothing can be changed"),
+            Self::Restart if busy == Some(Activity::Following) => Some("Restart a standby cluster with pgstead cluster restart"),
+            _ if busy.is_some() => busy.map(Activity::in_words),
+            Self::Switchover if cluster.members.len() < 2 => Some("the cluster has no standby"),
+            Self::Backup | Self::Drill if cluster.spec.repositories.is_empty() => Some("the cluster has no repository"),
+            Self::Drill | Self::Restore if cluster.health == Health::Creating => Some("the cluster has no backup yet"),
             _ => None,
         };
-        lacking_role(role, self.facts().2).or(of_cluster.map(str::to_string))
+        self.lacking_role(visit).or(of_cluster.map(sentence))
     }
 
     pub(crate) fn show(self, visit: &Visit, cluster: &ClusterView) -> Markup {
-        let (form, label, role) = self.facts();
+        let (form, label, ..) = self.facts();
         let href = paths::cluster_page(&cluster.name, form);
-        button(label, &href, self.obstacle(visit.role, cluster), visit.role < role)
+        button(label, &href, self.obstacle(visit, cluster), self.lacking_role(visit).is_some())
     }
 }
 
 pub(crate) fn lacks_quorum(cluster: &ClusterView) -> bool {
-    cluster.findings.iter().any(|finding| finding.code == "no_quorum")
+    cluster.findings.iter().any(|finding| finding.code == FindingCode::NoQuorum)
 }
 
 /// Why this visitor may not drain a host.
 pub(crate) fn drain_obstacle(visit: &Visit) -> Option<String> {
     let of_scope = visit.who.clusters.is_some().then(|| "This needs a token for the whole deployment.".to_string());
-    lacking_role(visit.role, Role::Operator).or(of_scope)
+    visit.lacking_role("PUT", "/v1/nodes/{node}/service").or(of_scope)
 }
 
 pub(crate) fn drain(visit: &Visit, node: &StatusNodeView) -> Markup {

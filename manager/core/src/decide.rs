@@ -9,6 +9,7 @@ use crate::situations::{
     sleep, soft_delete, steady_state,
 };
 use crate::timeouts::Policy;
+use pgstead_types::FindingCode;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 
 /// Makes one decision about a cluster. The same input gives the same plan. If the cluster matches its spec, the plan has no change.
@@ -45,8 +46,8 @@ pub fn decide(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, mem
     // To repair an overridden sync set, the leader's node ends every WAL sender. The standbys then need a moment to reconnect, which is no
     // sign of a network fault. This comes last and leaves the error `commits_at_risk`, so it affects no decision.
     let may_reconnect = memory.cut.is_some_and(|since| observed.now < since + policy.cut_patience);
-    if may_reconnect && plan.findings.iter().any(|finding| finding.code == "commits_at_risk") {
-        plan.findings.retain(|finding| finding.code != "cut_from_standbys");
+    if may_reconnect && plan.findings.iter().any(|finding| finding.code == FindingCode::CommitsAtRisk) {
+        plan.findings.retain(|finding| finding.code != FindingCode::CutFromStandbys);
     }
     plan
 }

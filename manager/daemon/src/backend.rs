@@ -1,26 +1,21 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
-use crate::admin_requests::certificates;
-use crate::admin_requests::client_rules;
+use crate::admin_requests::spec_checks::UpdateAsked;
 use crate::admin_requests::forking::Becomes;
-use crate::admin_requests::in_progress::drains;
 use crate::admin_requests::leader_changes::AskedBy;
-use crate::admin_requests::lock_out;
-use crate::admin_requests::new_cluster;
-use crate::admin_requests::node_backend::{FORWARD_TIMEOUT, NodeBackend, node_of};
+use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, node_of};
 use crate::backups::status;
 use crate::controller::raft_membership;
-use crate::network::peers::{Lane, PeerAddress, PeerError};
-use crate::pki;
+use crate::network::calls::FOR_OPERATOR;
+use crate::network::peers::{Lane, PeerError};
 use crate::storage::{RemoveError, SnapshotRequest};
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_api::access::AccessService;
 use pgstead_api::audit::AuditService;
-use pgstead_api::audit::context::will_accept;
 use pgstead_api::backend::SharedReport;
 use pgstead_api::backend::{
-    Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen,
+    Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewChange, NewJoinToken, NodeSeen,
     Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
     SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
@@ -30,13 +25,11 @@ use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, NodeService, Record, SETTINGS_CHANGE};
+use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{
-    AccessTokenId, ClusterId, Finding, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime,
-};
+use pgstead_types::{AccessTokenId, ClusterId, Finding, FindingCode, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -132,38 +125,16 @@ impl Backend for NodeBackend {
             });
             observations.findings.extend(finding);
         }
-        observations.findings.extend(pgstead_core::sessions_not_kept(&record, &view.observed, &self.policy));
-        observations.findings.extend(self.autoscaling.findings.borrow().iter().cloned());
-        observations.findings.extend(pgstead_core::replay_findings(&record));
-        observations.findings.extend(pgstead_core::address_findings(&record, &view.observed, &self.policy));
-        observations.findings.extend(crate::controller::node_keys::findings(&record, &view.observed));
-        observations
-            .findings
-            .extend(crate::controller::clocks::Clocks::of(&record, &view.observed, now).findings(&record));
-        observations.findings.extend(drains::waiting_members(&record, &view.observed, &self.policy));
-        observations.findings.extend(pgstead_core::stage_findings(&record, &view.observed, &self.policy));
-        let signing_time = self.peers.clock().now();
-        observations.findings.extend(certificates::schedule::findings(
-            &record,
-            &self.ca_dates,
-            self.consensus.node(),
-            signing_time,
-        ));
-        observations.findings.extend(certificates::own::findings(&record, signing_time));
-        observations.findings.extend(self.source_findings.all());
-        observations.findings.extend(self.lines.findings());
-        observations.findings.extend(self.links.findings(&record));
-        observations.findings.extend(self.draining.findings(&record));
-        observations.findings.extend(self.extra_findings.borrow().iter().cloned());
-        observations.findings.extend(self.region_findings.borrow().iter().cloned());
-        observations.findings.extend(self.rollbacks.findings(&record));
-        observations.findings.extend(expiry::findings(&record.tokens, observations.at));
-        observations.findings.extend(record.webhook_findings(observations.at));
-        let exists = |cluster: ClusterId| record.clusters.contains_key(&cluster);
-        observations.findings.extend(expiry::findings_in_projects(&record.tokens, observations.at, exists));
-        observations.findings.extend(self.drills.findings(&record));
-        observations.findings.extend(pgstead_core::minor_findings(&record));
-        observations.findings.extend(lock_out::findings::findings(&record, self.consensus.node(), observations.at));
+        let found = [
+            crate::chores::findings(self, &record, &view.observed),
+            self.lines.findings(),
+            pgstead_core::replay_findings(&record),
+            pgstead_core::address_findings(&record, &view.observed, &self.policy),
+            record.webhook_findings(observations.at),
+            expiry::findings(&record.tokens, observations.at),
+            expiry::findings_in_projects(&record.tokens, observations.at, |id| record.clusters.contains_key(&id)),
+        ];
+        observations.findings.extend(found.into_iter().flatten());
         let is_reachable = |node: NodeId| observations.nodes.get(&node).is_some_and(|seen| seen.reachable);
         observations.replaceable = self.replaceable(&record, &view.observed, &is_reachable);
         observations.archives = status::reported(&record, &view.observed, now);
@@ -173,6 +144,20 @@ impl Backend for NodeBackend {
 
     fn imports(&self) -> &dyn pgstead_api::imports::ImportService {
         self
+    }
+
+    async fn require_format(&self, form: u32, what: &str) -> Result<(), Rejected> {
+        self.ensure_format(form, what).await
+    }
+
+    async fn record_command(&self, command: Command) -> Result<(), Rejected> {
+        self.propose(command).await.map(drop)
+    }
+
+    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected> {
+        let operation = OperationId::from_uuid(Uuid::now_v7());
+        self.change(cluster, revision, change(operation)).await?;
+        Ok(Accepted { operation, cluster })
     }
 
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
@@ -201,7 +186,7 @@ impl Backend for NodeBackend {
     }
 
     async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
-        self.abandon_upgrade(operation, "it was cancelled".to_string()).await
+        self.abandon_upgrade(operation, pgstead_types::record::CANCELLED.to_string()).await
     }
 
     async fn cancel_rollback(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
@@ -238,12 +223,6 @@ impl Backend for NodeBackend {
         self.wake_and_wait(cluster).await
     }
 
-    async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        let operation = OperationId::from_uuid(Uuid::now_v7());
-        self.change(cluster, None, ClusterChange::Undelete { operation }).await?;
-        Ok(Accepted { operation, cluster })
-    }
-
     async fn update_cluster(
         &self,
         cluster: ClusterId,
@@ -254,48 +233,9 @@ impl Backend for NodeBackend {
     ) -> Result<Accepted, Rejected> {
         let revision = self.wake_for_update(cluster, revision).await?;
         let operation = OperationId::from_uuid(Uuid::now_v7());
-        self.try_begin_format().await;
-        self.check_supported(&spec)?;
-        self.check_quotas(&self.cluster(cluster)?, &spec)?;
-        client_rules::check_spec(&spec, self.cluster(cluster)?.secrets.trust.stage)?;
-        self.check_spread(&self.cluster(cluster)?, &spec)?;
-        self.check_runtime_change(&self.cluster(cluster)?, &spec, consent).await?;
-        let restart = self.checked_settings(&self.cluster(cluster)?, &spec, restart).await?;
-        let added = self.placed_more(cluster, &spec).await?;
-        let same_members = spec.members == self.cluster(cluster)?.spec.members && added.is_empty();
-        let consumer_password = spec.logical_replication.then(pki::random_secret);
-        let held = self.cluster(cluster)?.spec;
-        let asked = |spec: &ClusterSpec| {
-            let objects = (spec.roles.clone(), spec.databases.clone());
-            (
-                spec.settings.clone(),
-                spec.memory,
-                spec.maintenance_window.clone(),
-                objects,
-                spec.runtime,
-                spec.image.clone(),
-            )
-        };
-        let other_settings = asked(&held) != asked(&spec);
-        self.check_extensions(&self.cluster(cluster)?, &spec)?;
-        let passwords = new_cluster::passwords_for(&spec);
-        let spec = Box::new(spec);
-        let change = match same_members {
-            _ if other_settings => {
-                self.check_known(SETTINGS_CHANGE, "to change the settings of a running cluster")?;
-                let added = (!same_members).then_some(added);
-                ClusterChange::ChangeSettings { operation, spec, added, consumer_password, restart, passwords }
-            }
-            true => ClusterChange::UpdateSpec { operation, spec, consumer_password },
-            false => ClusterChange::ChangeMembers { operation, spec, added, consumer_password },
-        };
+        let asked = UpdateAsked { operation, spec: &spec, restart, consent };
+        let (change, _) = self.checked_update(cluster, asked, Self::check_quotas).await?;
         self.change(cluster, revision, change).await?;
-        Ok(Accepted { operation, cluster })
-    }
-
-    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
-        let operation = update.unwrap_or_else(|| OperationId::from_uuid(Uuid::now_v7()));
-        self.change(cluster, None, ClusterChange::ResumeHome { operation, with_update: update.is_some() }).await?;
         Ok(Accepted { operation, cluster })
     }
 
@@ -312,9 +252,9 @@ impl Backend for NodeBackend {
         spec: &ClusterSpec,
         consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
-        let held = self.cluster(cluster)?;
-        self.check_quotas(&held, spec)?;
-        self.check_change(&held, spec, consent).await
+        let (change, at_start) = self.checked_update(cluster, UpdateAsked::dry(spec, consent), Self::check_quotas).await?;
+        self.consensus.record().try_change(&self.cluster(cluster)?, &change)?;
+        Ok(at_start)
     }
 
     async fn check_plan(
@@ -326,24 +266,6 @@ impl Backend for NodeBackend {
         self.check_planned(cluster, spec, consent).await
     }
 
-    async fn restart_cluster(
-        &self,
-        cluster: ClusterId,
-        when: RestartWhen,
-        revision: Option<u64>,
-    ) -> Result<Accepted, Rejected> {
-        let operation = OperationId::from_uuid(Uuid::now_v7());
-        let change = match when {
-            RestartWhen::Now => ClusterChange::RequestRestart { operation },
-            RestartWhen::InWindow => {
-                self.check_known(SETTINGS_CHANGE, "a restart in the maintenance window")?;
-                ClusterChange::PlanRestart { operation }
-            }
-        };
-        self.change(cluster, revision, change).await?;
-        Ok(Accepted { operation, cluster })
-    }
-
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected> {
         let Accepted { operation, cluster } = *accepted;
         // A cluster that does not keep sessions yet waits for no transaction anyway.
@@ -351,21 +273,6 @@ impl Backend for NodeBackend {
             return Ok(());
         }
         self.change(cluster, None, ClusterChange::SkipPatience { operation }).await
-    }
-
-    async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        let mut tries = 0;
-        loop {
-            let held = self.cluster(cluster)?;
-            let (operation, change) = held.restart_cancellation()?;
-            will_accept(operation, cluster);
-            match self.change(cluster, Some(held.revision), change).await {
-                Err(Rejected::Refused(pgstead_types::record::Refusal::StaleRevision { .. })) if tries < 10 => {
-                    tries += 1
-                }
-                other => return other.map(|()| Accepted { operation, cluster }),
-            }
-        }
     }
 
     fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String> {
@@ -383,9 +290,6 @@ impl Backend for NodeBackend {
     }
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected> {
         self.checked_switchover(cluster, to).await
-    }
-    async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected> {
-        self.take_back_switchover(cluster, revision).await
     }
     async fn check_failover(&self, cluster: ClusterId, to: MemberId) -> Result<FailoverChecked, Rejected> {
         self.checked_failover(&self.cluster(cluster)?, to)
@@ -428,10 +332,6 @@ impl Backend for NodeBackend {
         self.propose(command).await.map(|_| ())
     }
 
-    async fn set_node_service(&self, node: NodeId, service: NodeService) -> Result<(), Rejected> {
-        self.propose(Command::SetNodeService { at: WallTime::now(), node, service }).await.map(|_| ())
-    }
-
     async fn move_member(
         &self,
         cluster: ClusterId,
@@ -465,8 +365,7 @@ impl Backend for NodeBackend {
                 Err(why) => Err(Rejected::Conflict { why: crate::error_chain::chain(&why) }),
             };
         }
-        let answer = self.ask_node(node, &format!("/internal/volumes/{volume}/remove"), Vec::new()).await?;
-        answer.map(drop).ok_or_else(none)
+        self.ask_node(node, REMOVE_ORPHAN.of(volume), &()).await?.ok_or_else(none)
     }
 
     async fn take_snapshot(
@@ -502,15 +401,13 @@ impl Backend for NodeBackend {
                 Err(why) => Err(Rejected::Conflict { why: crate::error_chain::chain(&why) }),
             };
         }
-        let answer = self.ask_node(node, &format!("/internal/snapshots/{snapshot}/remove"), Vec::new()).await?;
-        answer.map(drop).ok_or_else(none)
+        self.ask_node(node, REMOVE_SNAPSHOT.of(snapshot), &()).await?.ok_or_else(none)
     }
 
     async fn forward(&self, to: NodeId, request: http::Request<Bytes>) -> Result<http::Response<Bytes>, Rejected> {
         let record = self.consensus.record();
         let node = record.nodes.get(&to).ok_or(Rejected::NotFound { what: "node", id: to.to_string() })?;
-        let address = PeerAddress { node: to, host: node.host.clone(), port: node.port };
-        let answer = self.peers.call(&address, Lane::Forward, request, FORWARD_TIMEOUT).await;
+        let answer = self.peers.call(&node.into(), Lane::Forward, request, FOR_OPERATOR).await;
         answer.map_err(|error| {
             let why = match self.lines.drops_large_packets(to) {
                 true => format!("{error}; the line to {} drops large packets, so ask another node", node.name),
@@ -606,5 +503,5 @@ fn one_way(node: &NodeRecord, why: &str) -> Finding {
          receives no changes and its vote does not count. Check that `host` in its node.toml is that host's \
          address, and that its daemon's port is open. If there is a finding node_too_far, follow that instead"
     );
-    Finding::error("node_unreached", text).on_node(node.id)
+    Finding::error(FindingCode::NodeUnreached, text).on_node(node.id)
 }

@@ -1,5 +1,6 @@
 //! An observed fact that explains what the controller or an agent does or does not do.
 
+use crate::codes::FindingCode;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -20,8 +21,7 @@ pub enum Severity {
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct Finding {
     pub severity: Severity,
-    /// A stable identifier in snake case, such as `leader_lost` or `promise_missing`.
-    pub code: String,
+    pub code: FindingCode,
     pub message: String,
     #[serde(default)]
     pub cluster: Option<ClusterId>,
@@ -32,16 +32,16 @@ pub struct Finding {
 }
 
 impl Finding {
-    pub fn new(severity: Severity, code: &str, message: impl Into<String>) -> Self {
-        Self { severity, code: code.to_string(), message: message.into(), cluster: None, member: None, node: None }
+    pub fn new(severity: Severity, code: FindingCode, message: impl Into<String>) -> Self {
+        Self { severity, code, message: message.into(), cluster: None, member: None, node: None }
     }
-    pub fn info(code: &str, message: impl Into<String>) -> Self {
+    pub fn info(code: FindingCode, message: impl Into<String>) -> Self {
         Self::new(Severity::Info, code, message)
     }
-    pub fn warning(code: &str, message: impl Into<String>) -> Self {
+    pub fn warning(code: FindingCode, message: impl Into<String>) -> Self {
         Self::new(Severity::Warning, code, message)
     }
-    pub fn error(code: &str, message: impl Into<String>) -> Self {
+    pub fn error(code: FindingCode, message: impl Into<String>) -> Self {
         Self::new(Severity::Error, code, message)
     }
     pub fn on_cluster(mut self, cluster: ClusterId) -> Self {

@@ -4,8 +4,10 @@
 pub mod access;
 pub mod autoscale;
 pub mod backups;
+pub mod codes;
 pub mod finding;
 pub mod followers;
+mod formats;
 pub mod handover;
 pub mod hooks;
 pub mod hot_blocks;
@@ -44,6 +46,7 @@ pub mod trust;
 pub mod upgrades;
 pub mod webhooks;
 
+pub use codes::{EventKind, FindingCode};
 pub use finding::{Finding, Severity};
 pub use ids::{
     AccessTokenId, BackupId, ClusterId, DeploymentId, Incarnation, LinkId, MemberId, NodeId, OperationId, RecoveryId,

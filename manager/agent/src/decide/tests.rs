@@ -242,7 +242,7 @@ pub(crate) fn step(record: &ClusterRecord, seen: &MemberReport) -> Option<Step> 
     decide(record, seen.member, seen).action.map(|action| action.step())
 }
 fn codes(record: &ClusterRecord, seen: &MemberReport) -> Vec<String> {
-    decide(record, seen.member, seen).findings.into_iter().map(|finding| finding.code).collect()
+    decide(record, seen.member, seen).findings.into_iter().map(|finding| finding.code.to_string()).collect()
 }
 
 #[test]

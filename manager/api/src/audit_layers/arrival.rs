@@ -1,5 +1,6 @@
 //! Finds the client's address before a request runs, and reports a refused token afterwards.
 
+use pgstead_types::record::ACCESS;
 use super::subject::{cluster_in, printable, with_names};
 use crate::app::App;
 use crate::audit::sender::Arrival;
@@ -11,8 +12,8 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
-use pgstead_types::WallTime;
-use pgstead_types::access::audit::{DeferredEvent, REQUEST_REFUSED};
+use pgstead_types::{EventKind, WallTime};
+use pgstead_types::access::audit::DeferredEvent;
 
 pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let origin = request.extensions().get::<Origin>();
@@ -25,13 +26,13 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
     let mut answer = next.run(request).await;
     let record = app.record();
     match answer.extensions_mut().remove::<RefusedToken>() {
-        Some(RefusedToken { token, name, why }) if record.knows_access() => {
+        Some(RefusedToken { token, name, why }) if record.has_format(ACCESS) => {
             let line = printable(&format!("{method} {}", masked_path(uri.path())));
             let cluster = cluster_in(uri.path(), &record);
             let event = DeferredEvent {
                 exposes: None,
                 at: WallTime::now(),
-                kind: REQUEST_REFUSED.into(),
+                kind: EventKind::RequestRefused,
                 message: with_names(&format!("{line} was refused: {}", printable(&why)), cluster, &record),
                 cluster,
                 by: arrival.by(&name, Some(token)),
@@ -41,7 +42,7 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
         None if has_token && answer.status() == StatusCode::UNAUTHORIZED => app.audit().count_unknown_token(),
         _ => {}
     }
-    if record.knows_access() {
+    if record.has_format(ACCESS) {
         answer.headers_mut().insert(HONOURED, HeaderValue::from_static("honoured"));
     }
     answer

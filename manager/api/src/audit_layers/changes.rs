@@ -3,6 +3,7 @@
 //! A change of the record carries its sender and key in its own Raft entry. An action outside the record gets one entry before it and one
 //! after it.
 
+use pgstead_types::record::ACCESS;
 use super::repeats::{self, Turns};
 use super::subject;
 use crate::app::App;
@@ -10,21 +11,22 @@ use crate::audit::context::{Context, keepable};
 use crate::audit::sender::requester;
 use crate::backend::Rejected;
 use crate::caller::Caller;
-use crate::effects::{Effect, effect_of};
 use crate::extract::too_large;
 use crate::masking::masked_path;
 use crate::problem::{Code, Problem};
+use crate::routing::{Effect, Route};
 use crate::unknown_input;
+use axum::Extension;
 use axum::body::Body;
-use axum::extract::{MatchedPath, Request, State};
+use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
-use pgstead_types::access::audit::{ACTION_BEGAN, ACTION_DONE, ACTION_FAILED, AuditChange, DeferredEvent};
+use pgstead_types::access::audit::{AuditChange, DeferredEvent};
 use pgstead_types::access::retries::{Progress, RetryKey};
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::{ClusterId, EventKind, WallTime};
 use serde_json::Value;
 use std::sync::Arc;
 use tracing::Instrument;
@@ -43,10 +45,13 @@ impl Changes {
     }
 }
 
-pub(crate) async fn run(State(changes): State<Changes>, request: Request, next: Next) -> Result<Response, Problem> {
-    let route = request.extensions().get::<MatchedPath>().map(|route| route.as_str().to_string()).unwrap_or_default();
-    let effect = effect_of(request.method(), &route);
-    if effect == Effect::Nothing {
+pub(crate) async fn run(
+    State(changes): State<Changes>,
+    Extension(route): Extension<&'static Route>,
+    request: Request,
+    next: Next,
+) -> Result<Response, Problem> {
+    if !route.changes() {
         return Ok(next.run(request).await);
     }
     let (parts, body) = request.into_parts();
@@ -54,10 +59,8 @@ pub(crate) async fn run(State(changes): State<Changes>, request: Request, next: 
     let body = axum::body::to_bytes(body, usize::MAX).await.map_err(|_| too_large())?;
     let fields: Value = serde_json::from_slice(&body).unwrap_or_default();
     let successes = unknown_input::successes(&parts);
-    // The router refuses a method that the path does not have, so there is no intent to record.
-    let effect = if successes.is_empty() { Effect::Recorded } else { effect };
     let (app, by) = (changes.app, requester(&parts));
-    let is_audited = app.record().knows_access();
+    let is_audited = app.record().has_format(ACCESS);
     // A dry run changes nothing, so its answer is not kept.
     let takes_key = is_audited && by.token.is_some() && fields["dry_run"] != true;
     let key = repeats::key_of(&parts, &body)?.filter(|_| takes_key);
@@ -74,11 +77,11 @@ pub(crate) async fn run(State(changes): State<Changes>, request: Request, next: 
     let run = Run { app, context: Context::new(by, key, attempt, successes) };
     let work = async move {
         let _turn = turn;
-        let answer = match effect {
+        let answer = match route.effect {
             Effect::Outside(action) | Effect::Job(action) if is_audited => {
                 let given = fields["id"].as_str().and_then(|id| id.parse::<Uuid>().ok());
-                let job = matches!(effect, Effect::Job(_)).then(|| given.unwrap_or(attempt));
-                let text = subject::describe(action, &route, &parts.uri, &fields);
+                let job = matches!(route.effect, Effect::Job(_)).then(|| given.unwrap_or(attempt));
+                let text = subject::describe(action, route.path, &parts.uri, &fields);
                 run.act_outside(text, job, parts, body, next).await
             }
             _ => run.change_record(parts, body, next).await,
@@ -105,7 +108,7 @@ impl Run {
         let text = subject::printable(&format!("{} {}", parts.method, masked_path(&path)));
         let (answer, body) = self.ask_route(parts, body, next).await;
         let record = self.app.record();
-        if !answer.status().is_success() || !record.knows_access() {
+        if !answer.status().is_success() || !record.has_format(ACCESS) {
             return answer;
         }
         let has_event = record
@@ -122,7 +125,7 @@ impl Run {
         if has_proposed && !has_event {
             let cluster = subject::cluster_in(&path, &record);
             let text = subject::with_names(&text, cluster, &record);
-            self.note_result(ACTION_DONE, format!("{text}: done"), cluster).await;
+            self.note_result(EventKind::ActionDone, format!("{text}: done"), cluster).await;
         } else if !is_kept && let Err(why) = self.record(AuditChange::KeepAnswer).await {
             tracing::info!(%why, "the answer is not recorded for a repetition of the request");
         }
@@ -139,7 +142,7 @@ impl Run {
         let intent = format!("{text}: requested");
         self.context.state().progress = Progress::Begun;
         if job.is_none() || !self.is_running(&text, &intent) {
-            let note = AuditChange::Note { kind: ACTION_BEGAN.into(), message: intent, cluster };
+            let note = AuditChange::Note { kind: EventKind::ActionBegan, message: intent, cluster };
             match self.record(note).await {
                 Ok(()) => {}
                 // The intent may be recorded, but the action has certainly not begun.
@@ -159,15 +162,15 @@ impl Run {
                 let progress =
                     if kept.is_none() && job.is_some() { Progress::Begun } else { Progress::Done { answer: kept } };
                 let (kind, result) = match () {
-                    () if fields["delivered"] == false => (ACTION_FAILED, "failed (not delivered)"),
-                    () if fields["changed"] == false => (ACTION_DONE, "nothing to do"),
-                    () => (ACTION_DONE, "done"),
+                    () if fields["delivered"] == false => (EventKind::ActionFailed, "failed (not delivered)"),
+                    () if fields["changed"] == false => (EventKind::ActionDone, "nothing to do"),
+                    () => (EventKind::ActionDone, "done"),
                 };
                 (kind, result.to_string(), progress)
             }
-            StatusCode::GATEWAY_TIMEOUT => (ACTION_FAILED, "the outcome is unknown".to_string(), Progress::Begun),
+            StatusCode::GATEWAY_TIMEOUT => (EventKind::ActionFailed, "the outcome is unknown".to_string(), Progress::Begun),
             // Only the code is recorded, because the text of an error may quote a statement or a value from the request.
-            _ => (ACTION_FAILED, format!("failed ({})", fields["code"].as_str().unwrap_or("other")), Progress::Failed),
+            _ => (EventKind::ActionFailed, format!("failed ({})", fields["code"].as_str().unwrap_or("other")), Progress::Failed),
         };
         self.context.state().progress = progress;
         self.note_result(kind, format!("{text}: {result}"), cluster).await;
@@ -205,13 +208,13 @@ impl Run {
     }
 
     /// The action has happened, so its result waits on this node's disk if the quorum is lost meanwhile.
-    async fn note_result(&self, kind: &str, message: String, cluster: Option<ClusterId>) {
-        let note = AuditChange::Note { kind: kind.into(), message: message.clone(), cluster };
+    async fn note_result(&self, kind: EventKind, message: String, cluster: Option<ClusterId>) {
+        let note = AuditChange::Note { kind: kind.clone(), message: message.clone(), cluster };
         if self.record(note).await.is_err() {
             let (at, by) = (WallTime::now(), self.context.by.clone());
             self.app
                 .audit()
-                .defer_event(DeferredEvent { at, kind: kind.into(), message, cluster, by, exposes: None })
+                .defer_event(DeferredEvent { at, kind, message, cluster, by, exposes: None })
                 .await;
         }
     }

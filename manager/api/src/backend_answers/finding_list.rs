@@ -81,17 +81,18 @@ impl PartialEq for FindingList {
 
 #[cfg(test)]
 mod tests {
+    use pgstead_types::FindingCode;
     use super::*;
 
     #[test]
     fn a_finding_is_found_under_each_subject_also_after_a_change() {
         let (cluster, node) = (ClusterId::from_u128(1), NodeId::from_u128(1));
-        let both = Finding::info("draining", "both").on_cluster(cluster).on_node(node);
-        let mut list = FindingList::from(vec![Finding::info("draining", "general"), both]);
+        let both = Finding::info(FindingCode::Draining, "both").on_cluster(cluster).on_node(node);
+        let mut list = FindingList::from(vec![Finding::info(FindingCode::Draining, "general"), both]);
         let found =
             |list: &FindingList, subject| Vec::from_iter(list.about(subject).map(|finding| finding.message.clone()));
         assert_eq!(found(&list, Subject::Cluster(cluster)), ["both"]);
-        list.insert(0, Finding::info("draining", "host").on_node(node));
+        list.insert(0, Finding::info(FindingCode::Draining, "host").on_node(node));
         assert_eq!(found(&list, Subject::Node(node)), ["host", "both"]);
         assert_eq!(found(&list, Subject::Deployment), ["general"]);
     }

@@ -11,7 +11,7 @@ use crate::problem::{Code, Problem};
 use crate::view::{BeatView, EventPage, EventView, MissedView};
 use crate::waiting::Slot;
 use pgstead_types::record::Record;
-use pgstead_types::{Tick, WallTime};
+use pgstead_types::{EventKind, Tick, WallTime};
 use serde::Serialize;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -73,7 +73,7 @@ pub(crate) async fn let_failover_pass(backend: &dyn Backend, slot: &Slot, next: 
 fn is_leader_changing(record: &Record, next: u64) -> bool {
     let unread = record.events.iter().rev().take_while(|event| event.sequence >= next);
     let mut steps =
-        unread.filter(|event| matches!(event.kind.as_str(), "epoch_began" | "leader_chosen" | "leader_promoted"));
+        unread.filter(|event| matches!(event.kind, EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted));
     steps.any(|event| {
         event
             .cluster

@@ -73,7 +73,7 @@ impl Matcher<'_> {
         let is_sender =
             |by: &Requester| Some(&by.name) == asked.as_ref() || by.token.is_some() && by.token == self.by_id;
         (self.is_of_cluster(event) || self.filter.cluster.is_none() && self.is_of_own_project(event))
-            && (kinds.is_empty() || kinds.contains(&event.kind))
+            && (kinds.is_empty() || kinds.contains(event.kind.as_str()))
             && (asked.is_none() || event.by.as_ref().is_some_and(is_sender))
     }
 

@@ -7,8 +7,8 @@ use crate::rate_limits::RateLimits;
 use async_trait::async_trait;
 use pgstead_types::access::tokens::{AccessChange, AccessToken, FOUNDING, Presented, Role, Scope, token_text};
 use pgstead_types::projects::ProjectChange;
-use pgstead_types::record::{Command, EventRecord, Record};
-use pgstead_types::{AccessTokenId, NodeId, Secret, WallTime};
+use pgstead_types::record::{CONSOLE, Command, EventRecord, Record};
+use pgstead_types::{AccessTokenId, EventKind, NodeId, Secret, WallTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -20,7 +20,7 @@ impl Fake {
     }
 
     fn begin_projects_format(&self) {
-        if !self.record().knows_console() {
+        if !self.record().has_format(CONSOLE) {
             self.apply(&Command::BeginConsole { at: WallTime(0) }).expect("a format can always begin");
         }
     }
@@ -74,7 +74,7 @@ impl AccessService for Fake {
     }
     async fn passwords_read(&self, tokens: &BTreeSet<AccessTokenId>) -> Vec<EventRecord> {
         let record = self.record();
-        let reads = record.events.iter().filter(|event| event.kind == "password_read");
+        let reads = record.events.iter().filter(|event| event.kind == EventKind::PasswordRead);
         reads
             .filter(|event| event.by.as_ref().and_then(|by| by.token).is_some_and(|id| tokens.contains(&id)))
             .map(|event| EventRecord::clone(event))

@@ -2,7 +2,7 @@
 //! same process.
 
 use crate::backend::{
-    Accepted, Backend, FailoverChecked, ForkAsked, ForkOf, JoinAnswer, JoinRequest, NewJoinToken, Observations,
+    Accepted, Backend, FailoverChecked, ForkAsked, ForkOf, JoinAnswer, JoinRequest, NewChange, NewJoinToken, Observations,
     PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
     SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
@@ -14,16 +14,13 @@ use pgstead_types::objects::{
     DatabaseSeen, ExtensionSeen, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, check_form, check_object, check_objects,
 };
 use pgstead_types::record::{
-    ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, NodeService, Record, ScheduledSwitchover,
+    ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, Record, ScheduledSwitchover,
     TakesPlace,
 };
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
-use pgstead_types::{
-    AccessTokenId, ClusterId, DeploymentId, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline,
-    TokenId, VolumeId, WallTime,
-};
+use pgstead_types::{AccessTokenId, ClusterId, DeploymentId, FindingCode, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline, TokenId, VolumeId, WallTime};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -50,6 +47,7 @@ mod sample;
 mod sessions;
 mod state;
 mod usage;
+mod updates;
 mod webhooks;
 
 pub use fleet::{Fleet, FleetState};
@@ -58,10 +56,10 @@ use sample::new_cluster;
 pub use sample::{APP, PASSWORD, TOKEN, member, node};
 pub use sample::{observations, orphan, record, session};
 pub use state::State;
+pub use updates::CONSUMER_PASSWORD;
 
 /// A role's password that was set by SQL and is not in the record.
 pub const SET_BY_SQL: &str = "set-by-sql";
-pub const CONSUMER_PASSWORD: &str = "consumers-word";
 
 pub struct Fake {
     me: NodeId,
@@ -118,6 +116,16 @@ impl Backend for Fake {
     }
     fn imports(&self) -> &dyn crate::imports::ImportService {
         self
+    }
+    async fn require_format(&self, form: u32, _: &str) -> Result<(), Rejected> {
+        let begin = Command::begin_format(form, WallTime(0)).filter(|_| !self.record().has_format(form));
+        Ok(begin.map_or(Ok(()), |begin| self.apply(&begin))?)
+    }
+    async fn record_command(&self, command: Command) -> Result<(), Rejected> {
+        Ok(self.apply(&command)?)
+    }
+    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected> {
+        self.operation(cluster, revision, change)
     }
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
         let id = ClusterId::from_u128(200 + self.record().clusters.len() as u128);
@@ -207,7 +215,7 @@ impl Backend for Fake {
     }
     async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
         let change =
-            pgstead_types::upgrades::UpgradeChange::Abandon { why: "it was cancelled".into(), obstacles: Vec::new() };
+            pgstead_types::upgrades::UpgradeChange::Abandon { why: pgstead_types::record::CANCELLED.into(), obstacles: Vec::new() };
         self.apply(&Command::Upgrade { at: WallTime(0), operation, change })?;
         Ok(())
     }
@@ -216,7 +224,7 @@ impl Backend for Fake {
         let none = || Rejected::Conflict { why: "no rollback is under way".into() };
         let (taker, operation) =
             record.pending_rollback_of(cluster).map(|(taker, place)| (taker.id, place.operation)).ok_or_else(none)?;
-        let why = "it was cancelled".to_string();
+        let why = pgstead_types::record::CANCELLED.to_string();
         self.operation(taker, None, |_| ClusterChange::CancelPlace { operation, why })?;
         Ok(Accepted { operation, cluster })
     }
@@ -252,9 +260,6 @@ impl Backend for Fake {
         }
         Ok(())
     }
-    async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        self.operation(cluster, None, |operation| ClusterChange::Undelete { operation })
-    }
     async fn update_cluster(
         &self,
         cluster: ClusterId,
@@ -263,65 +268,35 @@ impl Backend for Fake {
         revision: Option<u64>,
         consent: RuntimeConsent,
     ) -> Result<Accepted, Rejected> {
-        let spec = Box::new(spec);
         let meanwhile = self.state().meanwhile.take();
         if let Some(change) = meanwhile {
             self.operation(cluster, None, |_| change)?;
         }
-        let (here, asked) = {
-            let record = self.record();
-            let held = record.clusters.get(&cluster);
-            held.map_or((0, 0), |held| (held.members.len(), held.spec.members))
-        };
-        let consumer_password = Some(Secret::new(CONSUMER_PASSWORD));
-        let other_settings = self.record().clusters.get(&cluster).is_some_and(|held| {
-            (&held.spec.settings, held.spec.memory, &held.spec.roles) != (&spec.settings, spec.memory, &spec.roles)
-                || held.spec.environment() != spec.environment()
-        });
-        if other_settings {
-            self.check_update(cluster, &spec, consent).await?;
-            return self.operation(cluster, revision, |operation| ClusterChange::ChangeSettings {
-                operation,
-                spec,
-                added: None,
-                consumer_password,
-                restart,
-                passwords: BTreeMap::new(),
-            });
-        }
-        if spec.members == asked {
-            return self.operation(cluster, revision, |operation| ClusterChange::UpdateSpec {
-                operation,
-                spec,
-                consumer_password,
-            });
-        }
-        let added = (here as u128 + 1..=u128::from(spec.members)).map(|n| MemberRecord {
-            id: MemberId::from_u128(500 + n),
-            name: format!("{}-{n}", spec.name),
-            node: node(n),
-            volume: VolumeId::from_u128(500 + n),
-            incarnation: 1,
-            restarts: 0,
-            standing: Default::default(),
-        });
-        let added = added.collect();
-        self.operation(cluster, revision, |operation| ClusterChange::ChangeMembers {
-            operation,
-            spec,
-            added,
-            consumer_password,
-        })
+        self.check_plan(Some(cluster), &spec, consent).await?;
+        let held = self.record().clusters[&cluster].clone();
+        self.operation(cluster, revision, |operation| updates::entry(operation, &held, spec, restart))
     }
-    /// The fake knows two settings, and refuses values that are not numbers. Each image has its own C library, and a cluster with
-    /// `logical_replication` has a subscription.
     async fn check_update(
         &self,
         cluster: ClusterId,
         spec: &ClusterSpec,
         consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
+        let at_start = self.check_plan(Some(cluster), spec, consent).await?;
         let record = self.record();
+        let held = &record.clusters[&cluster];
+        record.try_change(held, &updates::entry(OperationId::from_u128(999), held, spec.clone(), None))?;
+        Ok(at_start)
+    }
+    /// The fake knows two settings, and refuses values that are not numbers. Each image has its own C library, and a cluster with
+    /// `logical_replication` has a subscription.
+    async fn check_plan(
+        &self,
+        cluster: Option<ClusterId>,
+        spec: &ClusterSpec,
+        consent: RuntimeConsent,
+    ) -> Result<BTreeSet<String>, Rejected> {
+        let (record, cluster) = (self.record(), cluster.unwrap_or(APP));
         if let Some(held) = record.clusters.get(&cluster).filter(|held| held.spec.environment() != spec.environment()) {
             let refuse = |flag| Err(Rejected::Conflict { why: format!("the change needs {flag}") });
             if held.spec.image != spec.image && !consent.collation_change {
@@ -341,14 +316,6 @@ impl Backend for Fake {
             Some(_) => Ok(["max_connections".to_string()].into()),
             None => Ok(BTreeSet::new()),
         }
-    }
-    async fn check_plan(
-        &self,
-        cluster: Option<ClusterId>,
-        spec: &ClusterSpec,
-        consent: RuntimeConsent,
-    ) -> Result<BTreeSet<String>, Rejected> {
-        self.check_update(cluster.unwrap_or(APP), spec, consent).await
     }
     /// The fake has the cluster's owner, and the objects that were created through it.
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected> {
@@ -432,31 +399,12 @@ impl Backend for Fake {
         self.operation(cluster, None, |_| ClusterChange::ChangePassword { role, password, has_it: false })?;
         Ok(true)
     }
-    async fn restart_cluster(
-        &self,
-        cluster: ClusterId,
-        when: RestartWhen,
-        revision: Option<u64>,
-    ) -> Result<Accepted, Rejected> {
-        self.operation(cluster, revision, |operation| match when {
-            RestartWhen::Now => ClusterChange::RequestRestart { operation },
-            RestartWhen::InWindow => ClusterChange::PlanRestart { operation },
-        })
-    }
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected> {
         self.state().without_patience = Some(accepted.operation);
         Ok(())
     }
-    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
-        let with_update = update.is_some();
-        self.operation(cluster, None, |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update })
-    }
-    async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected> {
-        let (operation, change) = self.record().clusters[&cluster].restart_cancellation()?;
-        self.operation(cluster, None, |_| change).map(|_| Accepted { operation, cluster })
-    }
     fn obstacle_to_restart(&self, _: ClusterId) -> Option<String> {
-        self.state().in_the_way.iter().find(|found| found.code == "restart_waits").map(|found| found.message.clone())
+        self.state().in_the_way.iter().find(|found| found.code == FindingCode::RestartWaits).map(|found| found.message.clone())
     }
     async fn switchover(
         &self,
@@ -482,13 +430,6 @@ impl Backend for Fake {
             lag: Some(pgstead_types::Bytes(0)),
             findings,
         })
-    }
-    async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected> {
-        let record = self.record();
-        let held = record.clusters[&cluster].planned.scheduled.as_ref().map(|scheduled| scheduled.operation);
-        let operation = held.ok_or(Rejected::Conflict { why: "no switchover is scheduled".into() })?;
-        self.operation(cluster, revision, |_| ClusterChange::CancelSwitchover { operation })?;
-        Ok(Accepted { operation, cluster })
     }
     async fn check_failover(&self, cluster: ClusterId, to: MemberId) -> Result<FailoverChecked, Rejected> {
         let at = |lsn| Some(Position { timeline: Timeline(2), lsn: Lsn(lsn) });
@@ -536,9 +477,6 @@ impl Backend for Fake {
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected> {
         Ok(self.apply(&Command::RemoveNode { at: WallTime(0), node })?)
     }
-    async fn set_node_service(&self, node: NodeId, service: NodeService) -> Result<(), Rejected> {
-        Ok(self.apply(&Command::SetNodeService { at: WallTime(0), node, service })?)
-    }
     async fn move_member(
         &self,
         cluster: ClusterId,
@@ -561,7 +499,7 @@ impl Backend for Fake {
         let moving = self.record().clusters[&cluster].moving;
         let moving = moving.filter(|moving| member.is_none_or(|member| member == moving.member));
         let operation = moving.ok_or(Rejected::Conflict { why: "no member is being moved".into() })?.operation;
-        let why = "it was cancelled".to_string();
+        let why = pgstead_types::record::CANCELLED.to_string();
         self.operation(cluster, None, |_| ClusterChange::CancelMove { operation, why })?;
         Ok(Accepted { operation, cluster })
     }

@@ -1,6 +1,6 @@
 //! Whole specs: `GET /v1/specs` for an export, `PUT /v1/clusters/{cluster}` to create or replace one, and its plan.
 
-use super::settings::{DifferenceView, differences, needs_restart};
+use super::spec_checks::{self, DifferenceView, UpdateCheckView};
 use super::{client_warnings, gateway_warnings};
 use crate::app::App;
 use crate::apply::kept::{drifted, kept};
@@ -12,7 +12,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::{IntoParams, ToSchema};
 use crate::spec_change::SpecChange;
 use crate::spec_limits::check_spec_size;
@@ -20,23 +20,17 @@ use crate::view::{SessionView, UnchangedView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
-use pgstead_types::access::privileged;
 use pgstead_types::access::tokens::Role;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterRecord, Record, Refusal};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::{ClusterId, FindingCode, OperationId};
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::BTreeSet;
 
 /// How often a request is tried again after the controller has changed the cluster's revision.
 const TRIES: usize = 10;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list_specs, put_cluster, plan_cluster]
-}
 
 /// A cluster's spec in the form that `putCluster` accepts without a change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -130,7 +124,6 @@ impl From<ConsentParams> for RuntimeConsent {
 /// The specs of all clusters, except deleted ones, restore drills, and those that a rollback prepares or keeps aside.
 #[route(get, path = "/v1/specs", tag = "clusters", operation_id = "listSpecs", params(PageParams), responses(
     (status = 200, body = Page<ExportedView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_specs(
     State(app): State<App>,
@@ -174,7 +167,6 @@ impl Checked {
         let not_compared = hides.map(|held| secrets::drop_guesses(&mut asked, &held.spec)).unwrap_or_default();
         match held {
             Some(held) => {
-                held.check_active().map_err(Rejected::from)?;
                 let removed = held.spec.settings.keys().map(|name| (name.clone(), None));
                 let given = asked.settings.iter().map(|(name, value)| (name.clone(), Some(value.clone())));
                 let (settings, roles) = (removed.chain(given).collect(), Some(asked.roles.clone()));
@@ -182,14 +174,8 @@ impl Checked {
             }
             None => check_spec_size(&asked).map_err(invalid)?,
         }
-        let (spec, before) = (wanted(asked, held)?, held.map(|held| &held.spec));
-        if before != Some(&spec) {
-            spec.check().map_err(|error| invalid(error.to_string()))?;
-            if before.is_none_or(|before| before.backups != spec.backups) {
-                spec.backups.check_new().map_err(invalid)?;
-            }
-            caller.check_admin_for(privileged::in_spec(before, &spec))?;
-        }
+        let spec = wanted(asked, held)?;
+        spec_checks::check(caller, held, &spec)?;
         Ok(Self { held: held.cloned(), spec, not_compared })
     }
 
@@ -228,8 +214,6 @@ impl Checked {
 #[route(post, path = "/v1/clusters/{cluster}/plan", tag = "clusters", operation_id = "planCluster",
     params(("cluster" = String, Path, description = "The name in the spec, or the id"), ConsentParams), request_body = crate::schema::SpecSchema, responses(
     (status = 200, body = PlanView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn plan_cluster(
     State(app): State<App>,
@@ -251,9 +235,9 @@ async fn plan_cluster(
             observed.members.iter().filter(|(id, _)| held.is_some_and(|held| held.members.contains_key(id)));
         let findings = observed.findings.iter().filter(|finding| finding.cluster == cluster);
         for finding in findings.chain(of_members.flat_map(|(_, seen)| &seen.report.findings)) {
-            match finding.code.as_str() {
-                "objects_refused" => plan.refused.push(finding.message.clone()),
-                "restart_needed" => plan.waiting.push(finding.message.clone()),
+            match finding.code {
+                FindingCode::ObjectsRefused => plan.refused.push(finding.message.clone()),
+                FindingCode::RestartNeeded => plan.waiting.push(finding.message.clone()),
                 _ => {}
             }
         }
@@ -265,22 +249,27 @@ async fn plan_cluster(
         }
         return Ok(Json(plan));
     }
-    let at_start = app.check_plan(held.map(|held| held.id), spec, consent.into()).await;
+    plan.project_refusal = record.check_project(held, spec).err().map(|refusal| refusal.to_string());
+    // `apply` may change the project first, and waits for an earlier operation. Otherwise the plan is the update's dry run.
+    let at_start = match held.filter(|_| plan.project_refusal.is_none() && operation.is_none()) {
+        Some(held) => app.check_update(held.id, spec, consent.into()).await,
+        None => app.check_plan(held.map(|held| held.id), spec, consent.into()).await,
+    };
     let at_start = at_start.map_err(|rejected| without_secret(rejected.into(), held, &caller))?;
     match held {
         Some(held) => {
-            (plan.action, plan.differences) = (PlanAction::Update, shown_differences(&held.spec, spec, &at_start)?);
-            (plan.ended_sessions, plan.warnings) = client_warnings::of_change(&app, held.id, &held.spec, spec).await?;
+            let UpdateCheckView { differences, ended_sessions, warnings } =
+                spec_checks::effects(&app, held, spec, &at_start).await?;
+            plan = PlanView { action: PlanAction::Update, differences, ended_sessions, warnings, ..plan };
         }
         None => {
-            plan.differences = shown_differences(&ClusterSpec::named(&spec.name), spec, &BTreeSet::new())?;
+            plan.differences = spec_checks::differences(&ClusterSpec::named(&spec.name), spec, &BTreeSet::new());
             (plan.action, plan.warnings) = (PlanAction::Create, client_warnings::of_table(&spec.clients));
+            plan.warnings.extend(checked.warnings(&record));
         }
     }
-    plan.warnings.extend(checked.warnings(&record));
     plan.losses = checked.losses(&app).await;
     plan.kept = held.map(|held| kept(&held.spec, spec)).unwrap_or_default();
-    plan.project_refusal = record.check_project(held, spec).err().map(|refusal| refusal.to_string());
     Ok(Json(plan))
 }
 
@@ -293,33 +282,6 @@ fn without_secret(problem: Problem, held: Option<&ClusterRecord>, caller: &Calle
     Problem::new(problem.code, why)
 }
 
-/// The differences with one entry for each role and database.
-pub(super) fn shown_differences(
-    before: &ClusterSpec,
-    after: &ClusterSpec,
-    at_start: &BTreeSet<String>,
-) -> Result<Vec<DifferenceView>, Problem> {
-    let mut all = Vec::new();
-    for mut one in differences(before, after)? {
-        let tables = match one.name.as_str() {
-            "roles" => Some((json!(before.roles), json!(after.roles))),
-            "databases" => Some((json!(before.databases), json!(after.databases))),
-            _ => None,
-        };
-        if let Some((old, new)) = tables {
-            let names = [&old, &new].into_iter().filter_map(|table| table.as_object()).flat_map(|table| table.keys());
-            for name in BTreeSet::from_iter(names).into_iter().filter(|name| old.get(*name) != new.get(*name)) {
-                let [before, after] = [&old, &new].map(|table| table.get(name).map(ToString::to_string));
-                all.push(DifferenceView { name: format!("{}.{name}", one.name), before, after, ..one.clone() });
-            }
-            continue;
-        }
-        one.needs_restart = needs_restart(&one.name, at_start);
-        all.push(one);
-    }
-    Ok(all)
-}
-
 /// Creates a cluster, or replaces its spec. An absent key gets its default.
 ///
 /// A request that changes nothing succeeds with status 200. A change that gives up data, protection or isolation, or that widens access,
@@ -329,8 +291,6 @@ pub(super) fn shown_differences(
     request_body = crate::schema::SpecSchema, responses(
     (status = 200, body = UnchangedView, description = "The spec already matches"),
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn put_cluster(
     State(app): State<App>,

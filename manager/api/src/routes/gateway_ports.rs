@@ -2,6 +2,7 @@
 
 use crate::backend::Observations;
 use crate::problem::{Code, Problem};
+use pgstead_types::FindingCode;
 use pgstead_types::record::Record;
 
 /// Refuses the port of a node's DNS server, which only that node's `node.toml` has.
@@ -16,7 +17,7 @@ pub(super) fn check_not_dns(record: &Record, observed: Option<&Observations>, po
 pub(super) fn taken(record: &Record, observed: Option<&Observations>, port: u16) -> Vec<String> {
     let findings = observed.into_iter().flat_map(|observed| &observed.findings);
     let about =
-        findings.filter(|finding| finding.code == "port_taken" && finding.message.contains(&format!(":{port}: ")));
+        findings.filter(|finding| finding.code == FindingCode::PortTaken && finding.message.contains(&format!(":{port}: ")));
     about
         .filter_map(|finding| Some(format!("{}: {}", record.nodes.get(&finding.node?)?.name, finding.message)))
         .collect()
@@ -39,7 +40,7 @@ mod tests {
         assert!(check_not_dns(&record, Some(&observed), 5432).is_ok());
 
         let text = "the gateway cannot listen on 10.0.0.3:5432: Address already in use";
-        observed.findings.push(Finding::error("port_taken", text).on_node(node(3)));
+        observed.findings.push(Finding::error(FindingCode::PortTaken, text).on_node(node(3)));
         assert_eq!(taken(&record, Some(&observed), 5432), [format!("n3: {text}")]);
         assert!(taken(&record, Some(&observed), 432).is_empty());
     }

@@ -3,9 +3,9 @@
 use crate::app::App;
 use crate::audit::sender::requester;
 use http::request::Parts;
-use pgstead_types::access::audit::{DeferredEvent, LOG_READ, QUERIES_READ};
-use pgstead_types::record::EventRecord;
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::access::audit::DeferredEvent;
+use pgstead_types::record::{EventRecord, RIGHTS};
+use pgstead_types::{ClusterId, EventKind, WallTime};
 
 #[derive(Clone, Copy)]
 pub(super) enum Read {
@@ -16,19 +16,19 @@ pub(super) enum Read {
 
 pub(super) async fn note_read(app: &App, parts: &Parts, cluster: ClusterId, read: Read) {
     let (kind, message) = match read {
-        Read::Log => (LOG_READ, "the server log was read"),
-        Read::RunningQueries => (QUERIES_READ, "the running queries were read"),
-        Read::TopStatements => (QUERIES_READ, "the top statements were read"),
+        Read::Log => (EventKind::LogRead, "the server log was read"),
+        Read::RunningQueries => (EventKind::QueriesRead, "the running queries were read"),
+        Read::TopStatements => (EventKind::QueriesRead, "the top statements were read"),
     };
     let (at, by, cluster) = (WallTime::now(), requester(parts), Some(cluster));
-    let event = DeferredEvent { at, kind: kind.into(), message: message.into(), cluster, by, exposes: None };
+    let event = DeferredEvent { at, kind, message: message.into(), cluster, by, exposes: None };
     let is_new = {
         let record = app.record();
         let says_it = |held: &EventRecord| {
             held.by.as_ref().is_some_and(|by| event.repeats(held.at, &held.kind, &held.message, held.cluster, by))
         };
         // The record would leave a repetition out too, but only after a write to Raft.
-        record.knows_rights() && !record.events.iter().rev().any(|held| says_it(held))
+        record.has_format(RIGHTS) && !record.events.iter().rev().any(|held| says_it(held))
     };
     if is_new {
         app.audit().defer_event(event).await;

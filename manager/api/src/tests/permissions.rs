@@ -5,11 +5,11 @@ use super::audit::caused;
 use super::{Answer, post, router, send_as};
 use crate::caller::Caller;
 use crate::fake::{APP, Fake, orphan};
-use crate::permissions::{ROUTES, Reach, of_route};
-use crate::{Backend, authorize, openapi};
+use crate::routing::{Needs, Reach, Route};
+use crate::{Backend, ROUTES, openapi, route_for};
 use http::StatusCode;
 use pgstead_types::access::tokens::{Role, Scope};
-use pgstead_types::{ClusterId, Finding};
+use pgstead_types::{ClusterId, Finding, FindingCode};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -39,27 +39,46 @@ fn of_app() -> Scope {
 }
 
 #[test]
-fn every_operation_has_exactly_one_line_in_the_table() {
-    let described: BTreeSet<String> = operations().iter().map(|(method, path, _)| format!("{method} {path}")).collect();
-    let listed: BTreeSet<String> = ROUTES.iter().map(|(method, path, ..)| format!("{method} {path}")).collect();
-    let different = Vec::from_iter(described.symmetric_difference(&listed));
-    assert!(different.is_empty(), "these are only in the description or only in permissions.rs: {different:?}");
-    assert_eq!(listed.len(), ROUTES.len());
-    for (method, path, role, reach) in ROUTES {
+fn the_facts_of_each_route_suit_its_method_and_its_path() {
+    for route @ Route { method, path, role, reach, needs, .. } in ROUTES {
+        let line = format!("{method} {path}");
         let is_harmless = ["/v1/clusters/{cluster}/plan", "/v1/access-tokens/{token}/rotate"].contains(path);
-        assert!(*method == "GET" || *role > Role::Viewer || is_harmless, "a viewer may {method} {path}");
-        let checks_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
-        assert!(checks_cluster == path.contains("{cluster}") || *reach == Reach::Deployment, "{method} {path}");
+        assert!(*method == "GET" || *role > Role::Viewer || is_harmless, "a viewer may {line}");
+        assert!(*method != "GET" || !route.changes(), "{line}");
+        assert!(reach.names_cluster() == path.contains("{cluster}") || *reach == Reach::Deployment, "{line}");
+        assert!(reach.names_cluster() || *needs == Needs::Free, "{line} needs a cluster, and names none");
+        assert_eq!(route_for(method, &format!("{}?limit=1", filled(path))).map(|found| found.path), Some(*path));
     }
+    assert!(route_for("GET", "/v1/clusters/app/unknown").is_none());
 }
 
 #[tokio::test]
-async fn a_route_that_the_table_lacks_is_refused_even_for_an_admin() {
-    let app: crate::app::App = Fake::new(1);
-    let api = axum::Router::new()
-        .route("/v1/new", axum::routing::get(|| async { "open" }))
-        .layer(axum::middleware::from_fn_with_state(app, authorize::require_token));
-    assert_eq!(super::get(&api, "/v1/new").await.problem(), "forbidden");
+async fn no_dry_run_and_no_refused_token_wakes_a_cluster() {
+    let (fake, other) = two_clusters().await;
+    fake.apply(&pgstead_types::record::Command::BeginFleet { at: pgstead_types::WallTime(0) }).unwrap();
+    let api = router(&fake);
+    let refused =
+        [fake.add_token("eyes", Role::Viewer, of_app(), None), fake.add_token("tenant", Role::Owner, other, None)];
+    fake.sleep_cluster(APP).await.unwrap();
+    let (start, mut woken) = (fake.record(), BTreeSet::new());
+    for (method, path, name) in operations() {
+        let (route, body) = (route_for(&method, &path).unwrap(), right_body(&name));
+        fake.reset_to(&start);
+        for token in refused.iter().filter(|_| route.role > Role::Viewer) {
+            send_as(&api, token, &method, &filled(&path), &body).await;
+            assert!(fake.record().clusters[&APP].sleeps(), "{name}");
+        }
+        if !route.changes() {
+            send_as(&api, crate::fake::TOKEN, &method, &filled(&path), &body).await;
+            woken.extend((!fake.record().clusters[&APP].sleeps()).then_some(name));
+        }
+    }
+    assert_eq!(Vec::from_iter(woken), ["listDatabases", "listExtensions", "listRoles", "verifyBackups"]);
+    fake.reset_to(&start);
+    let check = super::get(&api, "/v1/clusters/app/restart/check").await.json();
+    assert!(check["refused"].is_null() && check["warnings"].to_string().contains("wakes it first"), "{check}");
+    assert!(post(&api, "/v1/clusters/app/restart", "").await.status.is_success());
+    assert!(!fake.record().clusters[&APP].sleeps());
 }
 
 /// Sends every operation with one role, with the three kinds of scope.
@@ -73,8 +92,8 @@ async fn walk(role: Role) {
         Vec::from_iter(scopes.into_iter().map(|(place, scope)| (place, fake.add_token(place, role, scope, None))));
     let (api, start) = (router(&fake), fake.record());
     for (method, path, name) in operations() {
-        let (needs, reach) = of_route(&method.parse().unwrap(), &path).unwrap_or_else(|| panic!("{name} has no role"));
-        let names_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
+        let Route { role: needs, reach, .. } = *route_for(&method, &path).unwrap();
+        let names_cluster = reach.names_cluster();
         for (place, token) in &tokens {
             fake.reset_to(&start);
             let mut body = right_body(&name);
@@ -132,8 +151,8 @@ async fn another_cluster_is_missing_from_every_read() {
     {
         let mut state = fake.state();
         let observed = state.observed.as_mut().unwrap();
-        let on_node = Finding::warning("pool_full", "app-1 fills the pool").on_node(crate::fake::node(1));
-        observed.findings.extend([on_node.clone(), on_node.on_cluster(APP), Finding::info("token_expiring", "app-1")]);
+        let on_node = Finding::warning(FindingCode::PoolFull, "app-1 fills the pool").on_node(crate::fake::node(1));
+        observed.findings.extend([on_node.clone(), on_node.on_cluster(APP), Finding::info(FindingCode::TokenExpiring, "app-1")]);
         observed.storage.values_mut().for_each(|storage| storage.orphans.push(orphan()));
     }
     let token = fake.add_token("tenant", Role::Owner, other, None);

@@ -6,10 +6,11 @@ use crate::Backend;
 use crate::events::{EventFilter, read_after};
 use crate::fake::{APP, Fake, TOKEN};
 use crate::history::messages::{Holding, Subject};
-use crate::permissions::{ROUTES, Reach};
+use crate::routes::ROUTES;
+use crate::routing::{Reach, Route};
 use axum::Router;
 use pgstead_types::access::tokens::{Role, Scope};
-use pgstead_types::{ClusterId, Finding, MemberId, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, WallTime};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -114,7 +115,7 @@ async fn a_projects_token_reaches_no_other_project() {
     }
     let start = shop.fake.record();
     let operations = crate::openapi::description();
-    for (method, path, _, reach) in ROUTES {
+    for Route { method, path, reach, .. } in ROUTES.iter().filter(|route| route.reach != Reach::JoinToken) {
         shop.fake.reset_to(&start);
         let name = operations["paths"][*path][method.to_lowercase()]["operationId"].as_str().unwrap();
         let answer = shop.ask(&format!("{method} {}", filled(path)), right_body(name)).await;
@@ -131,12 +132,12 @@ async fn a_projects_token_reaches_no_other_project() {
 async fn other_projects_are_missing_from_every_read() {
     let shop = Shop::with(json!({})).await;
     shop.fake.add_token("rival-ci", Role::Viewer, Scope::of_project("rival"), None);
-    let on_node = Finding::warning("pool_full", "app-1 fills the pool").on_node(crate::fake::node(1));
+    let on_node = Finding::warning(FindingCode::PoolFull, "app-1 fills the pool").on_node(crate::fake::node(1));
     shop.fake.state().observed.as_mut().unwrap().findings.extend([on_node.clone(), on_node.on_cluster(APP)]);
     let hidden = [APP.to_string(), "app-1".to_string(), "rival".to_string()];
     let mut own = 0;
     // A stream has no end. It shares its filter with the list of events.
-    for (_, path, ..) in ROUTES.iter().filter(|(method, path, ..)| *method == "GET" && !path.ends_with("/stream")) {
+    for Route { path, .. } in ROUTES.iter().filter(|route| route.method == "GET" && !route.path.ends_with("/stream")) {
         let path = filled(&path.replace("{cluster}", "cart").replace("{node}", "n1").replace("{project}", "shop"));
         let answer = shop.ask(&format!("GET {path}"), Value::Null).await;
         assert!(hidden.iter().all(|text| !answer.text.contains(text)), "{path}: {}", answer.text);

@@ -30,7 +30,7 @@ mod tests {
     use crate::view::{ClusterSummary, ClusterView, Health, RpoState, World};
     use pgstead_types::report::{MemberReport, PostgresSeen};
     use pgstead_types::settings::{Overrides, OverridesSeen};
-    use pgstead_types::{Finding, Trouble};
+    use pgstead_types::{Finding, FindingCode, Trouble};
 
     fn views(change: impl FnOnce(&mut Observations)) -> (ClusterView, ClusterSummary) {
         let (record, raft) = (record(), RaftSeen::default());
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn the_summary_names_the_errors_of_a_healthy_cluster() {
-        let (_, summary) = views(|observed| observed.findings.push(Finding::error("wal_late", "late").on_cluster(APP)));
+        let (_, summary) = views(|observed| observed.findings.push(Finding::error(FindingCode::WalLate, "late").on_cluster(APP)));
         assert_eq!((summary.health, summary.errors), (Health::Healthy, vec!["wal_late".to_string()]));
     }
 }

@@ -3,7 +3,7 @@
 use super::{FindingView, World};
 use crate::schema::ToSchema;
 use pgstead_types::network::edges::{EdgeRecord, EdgeSeen};
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// An edge pings twice a second. It counts as unreachable after this silence.
@@ -74,7 +74,7 @@ fn bounded(text: &str) -> String {
 
 /// A copy of a finding that the edge's daemon has made.
 fn own_finding(finding: &Finding) -> Finding {
-    let (code, message) = (bounded(&finding.code), bounded(&finding.message));
+    let (code, message) = (bounded(finding.code.as_str()).as_str().into(), bounded(&finding.message));
     Finding { severity: finding.severity, code, message, cluster: None, member: None, node: None }
 }
 
@@ -84,5 +84,5 @@ fn silent(world: &World<'_>, edge: &EdgeRecord) -> Finding {
         "node {node} hears no ping from edge {name}. The edge still serves if it reaches another node. Check its daemon, and that \
          it can dial the nodes' ports. If it is gone for good, run `pgstead node remove {name}`"
     );
-    Finding::warning("edge_silent", text)
+    Finding::warning(FindingCode::EdgeSilent, text)
 }

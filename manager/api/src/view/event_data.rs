@@ -4,7 +4,7 @@ use crate::schema::ToSchema;
 use pgstead_types::access::changed_value::ChangedValue;
 use pgstead_types::record::event_data::{EventData, NamedMember, Promised};
 use pgstead_types::record::{EpochReason, EventRecord};
-use pgstead_types::{BackupId, MemberId, NodeId, OperationId, Severity};
+use pgstead_types::{BackupId, FindingCode, MemberId, NodeId, OperationId, Severity};
 use serde::{Deserialize, Serialize};
 
 /// An event has only the fields that its kind fills; docs/reference/events.md lists them. Later versions may add fields and values.
@@ -75,7 +75,8 @@ pub struct EventDataView {
     pub lost_bytes: Option<u64>,
     /// The finding's code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub code: Option<String>,
+    #[schema(value_type = Option<String>)]
+    pub code: Option<FindingCode>,
     /// `warning` or `error`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]

@@ -4,7 +4,7 @@ use super::event_data::EventDataView;
 use crate::schema::ToSchema;
 use pgstead_types::access::audit::Requester;
 use pgstead_types::record::{EVENTS_SKIPPED, EventRecord, Record};
-use pgstead_types::{AccessTokenId, ClusterId, NodeId, WallTime};
+use pgstead_types::{AccessTokenId, ClusterId, EventKind, NodeId, WallTime};
 use serde::{Deserialize, Serialize};
 
 /// Something that happened.
@@ -14,7 +14,8 @@ pub struct EventView {
     pub sequence: u64,
     pub at: String,
     /// In snake case, such as `leader_confirmed`.
-    pub kind: String,
+    #[schema(value_type = String)]
+    pub kind: EventKind,
     pub message: String,
     #[schema(value_type = Option<String>, format = "uuid")]
     pub cluster: Option<ClusterId>,
@@ -58,8 +59,8 @@ impl EventView {
             sequence: event.sequence,
             at: event.at.to_string(),
             kind: event.kind.clone(),
-            message: match event.kind.as_str() {
-                "settings_changed" => crate::apply::secrets::hidden_in_event(&event.message),
+            message: match event.kind {
+                EventKind::SettingsChanged => crate::apply::secrets::hidden_in_event(&event.message),
                 _ => event.message.clone(),
             },
             cluster: event.cluster,
@@ -192,7 +193,7 @@ impl EventPage {
             }
             // A reader without a cursor or a time asks for the retained events only, and so misses none before them.
             if is_recent && (self.view.next_after.is_some() || self.since.is_some()) {
-                let skipped = if event.kind == "quorum_recovered" { EVENTS_SKIPPED } else { 0 };
+                let skipped = if event.kind == EventKind::QuorumRecovered { EVENTS_SKIPPED } else { 0 };
                 self.view.missed += gap.saturating_sub(skipped);
             }
             self.view.next_after = Some(event.sequence);

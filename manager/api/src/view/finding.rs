@@ -6,8 +6,7 @@ use super::remedies::{self, RemedyView, Subjects};
 use crate::backend_answers::finding_list::Subject;
 use crate::schema::ToSchema;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::record::notices::NODE_UNREACHABLE;
-use pgstead_types::{Finding, Severity};
+use pgstead_types::{Finding, FindingCode, Severity};
 use serde::{Deserialize, Serialize};
 
 /// An observed fact that explains why pgstead acts or does not act.
@@ -17,7 +16,8 @@ pub struct FindingView {
     #[schema(value_type = String, example = "warning")]
     pub severity: Severity,
     /// Stable, in snake case.
-    pub code: String,
+    #[schema(value_type = String)]
+    pub code: FindingCode,
     /// What is wrong, what was expected, what happens next.
     pub message: String,
     pub cluster: Option<String>,
@@ -60,8 +60,8 @@ impl FindingView {
             severity: finding.severity,
             code: finding.code.clone(),
             message: finding.message.clone(),
-            title: remedies::title(&finding.code, case, subjects),
-            remedy: remedies::remedy(&finding.code, case, subjects),
+            title: remedies::title(finding.code.as_str(), case, subjects),
+            remedy: remedies::remedy(finding.code.as_str(), case, subjects),
             since: world.record.notices.since(finding).map(|since| since.to_string()),
             cluster,
             member,
@@ -72,7 +72,7 @@ impl FindingView {
 
 /// The circumstance for which the table of remedies may have a line of its own.
 fn case_of(world: &World<'_>, finding: &Finding, cluster: Option<&ClusterRecord>) -> Option<&'static str> {
-    let Some(node) = finding.node.filter(|_| finding.code == NODE_UNREACHABLE) else {
+    let Some(node) = finding.node.filter(|_| finding.code == FindingCode::NodeUnreachable) else {
         return cluster.filter(|cluster| cluster.members.len() == 1).map(|_| "only_member");
     };
     let all = Vec::from_iter(prospects(world, node).into_iter().map(|(.., prospect)| prospect));
@@ -94,7 +94,7 @@ pub(super) fn not_observed(world: &World<'_>) -> Finding {
         "{why}, so this is node {node}'s copy of the record alone: what members do now is unknown and newer changes may \
          be missing; check the voters' daemons and the network between them"
     );
-    Finding::warning("not_observed", message)
+    Finding::warning(FindingCode::NotObserved, message)
 }
 
 /// The finding for a lost Raft quorum. It affects every cluster, because no decision can be recorded.
@@ -106,7 +106,7 @@ pub(super) fn no_quorum(world: &World<'_>) -> Option<Finding> {
          agree not to elect another one. Start the voters' daemons, or repair the network between them. If they are \
          permanently lost, see docs/operate/recovery.md"
     );
-    Some(Finding::error("no_quorum", message))
+    Some(Finding::error(FindingCode::NoQuorum, message))
 }
 
 /// Everything known about one cluster, most severe first.
@@ -121,20 +121,20 @@ pub(super) fn of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<Find
 /// The codes of a cluster's errors, each once. A lost quorum concerns all clusters, and is shown with the nodes.
 pub(super) fn error_codes(world: &World<'_>, cluster: &ClusterRecord) -> Vec<String> {
     let errors = seen_of_cluster(world, cluster).into_iter().filter(|finding| finding.severity == Severity::Error);
-    errors.map(|finding| finding.code).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
+    errors.map(|finding| finding.code.to_string()).collect::<std::collections::BTreeSet<_>>().into_iter().collect()
 }
 
 /// A finding about the cluster with one of these codes, from the controller or from a fresh report.
-pub(super) fn first_with<'a>(world: &World<'a>, cluster: &ClusterRecord, codes: &[&str]) -> Option<&'a Finding> {
+pub(super) fn first_with<'a>(world: &World<'a>, cluster: &ClusterRecord, codes: &[FindingCode]) -> Option<&'a Finding> {
     let of_members = cluster.members.keys().filter_map(|id| world.fresh(*id)).flat_map(|seen| &seen.report.findings);
     let mut all = world.observed?.findings.about(Subject::Cluster(cluster.id)).chain(of_members);
-    all.find(|finding| finding.cluster == Some(cluster.id) && codes.contains(&finding.code.as_str()))
+    all.find(|finding| finding.cluster == Some(cluster.id) && codes.contains(&finding.code))
 }
 
 /// Adds the reason for a bad health as a finding, unless a warning or an error is there already.
 pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: &str, findings: &mut Vec<FindingView>) {
     if findings.iter().all(|finding| finding.severity == Severity::Info) {
-        findings.insert(0, FindingView::new(world, &Finding::warning("not_healthy", why).on_cluster(cluster.id)));
+        findings.insert(0, FindingView::new(world, &Finding::warning(FindingCode::NotHealthy, why).on_cluster(cluster.id)));
     }
 }
 
@@ -181,5 +181,5 @@ pub(super) fn voters_too_close(world: &World<'_>, cluster: &ClusterRecord) -> Op
         "one {survive} has {most} of the {} voters, so no failover follows its loss; add a node in a third {survive}",
         places.len()
     );
-    Some(Finding::warning("voters_too_close", text).on_cluster(cluster.id))
+    Some(Finding::warning(FindingCode::VotersTooClose, text).on_cluster(cluster.id))
 }

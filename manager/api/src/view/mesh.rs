@@ -86,7 +86,7 @@ impl MeshView {
         all.retain(|node| entry(node).is_some());
         let pairs = all.iter().enumerate().flat_map(|(at, one)| all[at + 1..].iter().map(move |other| (*one, *other)));
         let findings = world.observed.iter().flat_map(|observed| &observed.findings);
-        let findings = findings.filter(|finding| mesh.is_some() && finding.code.starts_with("mesh_"));
+        let findings = findings.filter(|finding| mesh.is_some() && finding.code.is_about_mesh());
         let findings: std::collections::BTreeSet<_> = findings.collect();
         Self {
             stage: match &mesh {

@@ -3,7 +3,7 @@
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, FindingView, MemberRef, World, finding};
 use crate::schema::ToSchema;
-use pgstead_types::NodeId;
+use pgstead_types::{FindingCode, NodeId};
 use pgstead_types::record::{NodeRecord, NodeService};
 use pgstead_types::storage::{PoolSeen, PoolState, StorageSeen};
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ impl PoolView {
 impl NodeView {
     /// The findings of the stopped members that a drain leaves behind, because their clusters can do without them.
     pub fn kept_copies(&self) -> impl Iterator<Item = &FindingView> {
-        self.findings.iter().filter(|finding| finding.code == "kept_copy_stays")
+        self.findings.iter().filter(|finding| finding.code == FindingCode::KeptCopyStays)
     }
 
     /// Whether no cluster needs this host any more.

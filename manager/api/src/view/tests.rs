@@ -5,7 +5,7 @@ use crate::backend::{Observations, RaftSeen};
 use crate::fake::{APP, member, node, observations, record};
 use pgstead_types::record::{ClusterChange, Command, EpochReason, Record};
 use pgstead_types::report::{PostgresSeen, Working};
-use pgstead_types::{Epoch, Finding, Step, WallTime};
+use pgstead_types::{Epoch, Finding, FindingCode, Step, WallTime};
 use std::collections::BTreeSet;
 
 fn look<'a>(record: &'a Record, observed: Option<&'a Observations>) -> World<'a> {
@@ -103,7 +103,7 @@ fn a_leader_that_only_its_standbys_hear_still_leads() {
     let record = record();
     let mut observed = observations(&record);
     observed.members.get_mut(&member(1)).unwrap().age_ms = 60_000;
-    *observed.findings = vec![Finding::warning("daemon_unreachable", "silent").on_cluster(APP)];
+    *observed.findings = vec![Finding::warning(FindingCode::DaemonUnreachable, "silent").on_cluster(APP)];
     let view = cluster(&record, Some(&observed));
     assert_eq!(view.health, Health::Degraded);
     assert!(view.why.starts_with("app-1 leads, but its node does not report"), "{}", view.why);
@@ -125,7 +125,7 @@ fn what_a_node_says_of_a_member_that_has_left_is_shown() {
     let mut observed = observations(&record);
     let mut report = observed.members[&member(2)].clone();
     report.report.member = member(3);
-    report.report.findings = vec![Finding::info("data_kept", "in /data").on_cluster(APP).on_member(member(3))];
+    report.report.findings = vec![Finding::info(FindingCode::DataKept, "in /data").on_cluster(APP).on_member(member(3))];
     observed.members.insert(member(3), report);
     let view = cluster(&record, Some(&observed));
     assert!(view.findings.iter().any(|f| f.code == "data_kept" && f.member.as_deref() == Some("app-3")));
@@ -144,8 +144,8 @@ fn an_open_election_shows_why_it_is_open_and_whose_promises_count() {
     let mut observed = observations(&record);
     observed.members.get_mut(&member(1)).unwrap().report.postgres = down();
     let missing =
-        Finding::warning("promise_missing", "1 of 2 promises is here; app-3 has not answered").on_cluster(APP);
-    *observed.findings = vec![Finding::info("electing", "epoch 2").on_cluster(APP), missing];
+        Finding::warning(FindingCode::PromiseMissing, "1 of 2 promises is here; app-3 has not answered").on_cluster(APP);
+    *observed.findings = vec![Finding::info("electing".into(), "epoch 2").on_cluster(APP), missing];
     let view = cluster(&record, Some(&observed));
     assert_eq!((view.health, view.phase), (Health::NoLeader, Phase::Electing));
     assert_eq!(view.electing_because, Some(EpochReason::PostgresEnded));
@@ -208,7 +208,7 @@ fn without_observations_the_record_answers_and_says_so() {
 fn a_finding_about_a_node_is_shown_with_the_clusters_on_it() {
     let record = record();
     let mut observed = observations(&record);
-    *observed.findings = vec![Finding::error("gateway_down", "the gateway does not run").on_node(node(2))];
+    *observed.findings = vec![Finding::error(FindingCode::GatewayDown, "the gateway does not run").on_node(node(2))];
     let view = cluster(&record, Some(&observed));
     assert_eq!(view.findings[0].node.as_deref(), Some("n2"));
     let there = NodeView::new(&look(&record, Some(&observed)), &record.nodes[&node(2)]);

@@ -4,10 +4,10 @@ use super::World;
 use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{MemberId, Trouble, settings};
+use pgstead_types::{settings, FindingCode, MemberId, Trouble};
 
 /// Findings of a node whose gateway takes no clients.
-const GATEWAY_DOWN: [&str; 2] = ["gateway_down", "port_taken"];
+const GATEWAY_DOWN: &[FindingCode] = &[FindingCode::GatewayDown, FindingCode::PortTaken];
 
 /// Why nothing can be committed under this leader. That too few standbys stream is told apart, with their number.
 pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &PrimarySeen) -> Option<String> {
@@ -32,7 +32,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         ));
     }
     let observed = world.observed?;
-    if let Some(finding) = super::finding::first_with(world, cluster, &["commits_wait", "login_fails"]) {
+    if let Some(finding) = super::finding::first_with(world, cluster, &[FindingCode::CommitsWait, FindingCode::LoginFails]) {
         return Some(finding.message.clone());
     }
     if cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on) {
@@ -42,7 +42,7 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
     }
     // Any of them would do.
     let is_down = |node| {
-        observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code.as_str()))
+        observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code))
     };
     let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| *node);
     let none_is_left = is_down(leader.node) && reachable.all(is_down);
@@ -72,7 +72,7 @@ mod tests {
     use crate::view::{ClusterView, Health, World};
     use pgstead_types::record::Record;
     use pgstead_types::report::{MemberReport, PostgresSeen, PrimarySeen};
-    use pgstead_types::{Finding, Lsn, Trouble};
+    use pgstead_types::{Finding, FindingCode, Lsn, Trouble};
 
     fn judged(record: &Record, observed: &Observations) -> (Health, String) {
         let raft = RaftSeen::default();
@@ -108,7 +108,7 @@ mod tests {
             }),
             ("not on disk", |_, observed| {
                 primary(observed).flushed = Lsn(u64::MAX);
-                observed.findings.push(Finding::error("commits_wait", "not on disk").on_cluster(APP));
+                observed.findings.push(Finding::error(FindingCode::CommitsWait, "not on disk").on_cluster(APP));
             }),
             ("default_transaction_read_only", |record, _| {
                 let spec = &mut record.clusters.get_mut(&APP).unwrap().spec;
@@ -116,7 +116,7 @@ mod tests {
             }),
             ("gateway", |_, observed| {
                 for n in 1..=3 {
-                    observed.findings.push(Finding::error("gateway_down", "its program is gone").on_node(node(n)));
+                    observed.findings.push(Finding::error(FindingCode::GatewayDown, "its program is gone").on_node(node(n)));
                 }
             }),
         ];
@@ -134,7 +134,7 @@ mod tests {
     fn one_gateway_of_several_keeps_nobody_out() {
         let record = record();
         let mut observed = observations(&record);
-        observed.findings.push(Finding::error("port_taken", "another program has it").on_node(node(2)));
+        observed.findings.push(Finding::error(FindingCode::PortTaken, "another program has it").on_node(node(2)));
         assert_eq!(judged(&record, &observed).0, Health::Healthy);
     }
 

@@ -7,7 +7,7 @@ use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::Client;
 use pgstead_api::view::ClusterView;
-use pgstead_types::backups::BackupNote;
+use pgstead_types::EventKind;
 use std::time::Duration;
 
 /// Deletes a cluster. With `keep`, it can be undeleted for that time. Without it, the volumes are deleted at once.
@@ -53,8 +53,8 @@ async fn earlier_warnings(cluster: &ClusterView, client: &Client) -> Result<Vec<
         return Ok(Vec::new());
     }
     let events = client.events(None, Some(&cluster.id.to_string()), Duration::ZERO).await?.events;
-    let since_deletion = events.into_iter().rev().take_while(|event| event.kind != "cluster_kept");
-    Ok(since_deletion.filter(|event| event.kind == BackupNote::NOT_BACKED_UP).map(|event| event.message).collect())
+    let since_deletion = events.into_iter().rev().take_while(|event| event.kind != EventKind::ClusterKept);
+    Ok(since_deletion.filter(|event| event.kind == EventKind::DeletedWithIncompleteBackup).map(|event| event.message).collect())
 }
 
 pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {

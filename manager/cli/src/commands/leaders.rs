@@ -6,13 +6,14 @@ use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::client::Client;
+use pgstead_api::view::{Mode, SwitchoverCheckView};
 use pgstead_api::{FailoverBody, SwitchoverBody};
 
 pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let name = &args.name;
     if args.cancel {
         let taken = client.cancel_switchover(name).await?;
-        return screen.show(&taken, |_, _| format!("the scheduled switchover of {name} is cancelled"));
+        return screen.show(&taken, |_, _| format!("the switchover of {name} is cancelled"));
     }
     if args.dry_run {
         let check = client.check_switchover(name, args.to.as_deref(), args.undo).await?;
@@ -47,11 +48,21 @@ pub async fn switchover(args: &SwitchoverArgs, client: &Client, screen: &mut Scr
     finish(client, &accepted, args.wait, screen, &format!("{name} has changed its leader")).await
 }
 
+/// The check before a real switchover or restart. Unlike a dry run, it wakes a sleeping cluster.
+pub async fn check_awake(name: &str, to: Option<&str>, client: &Client) -> Result<SwitchoverCheckView, Failure> {
+    let checked = client.check_switchover(name, to, false).await;
+    if checked.is_err() && client.cluster(name).await?.mode == Some(Mode::Asleep) {
+        client.wake_cluster(name).await?;
+        return Ok(client.check_switchover(name, to, false).await?);
+    }
+    Ok(checked?)
+}
+
 /// Warns of data that a restart of all members would empty, such as unlogged tables. If the check fails, the command continues.
 pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let Ok(check) = client.check_switchover(name, None, false).await else { return Ok(()) };
+    let Ok(check) = check_awake(name, None, client).await else { return Ok(()) };
     for finding in
-        check.findings.iter().filter(|finding| matches!(finding.code.as_str(), "unlogged_tables" | "unlogged_unknown"))
+        check.findings.iter().filter(|finding| finding.code.is_about_unlogged_rows())
     {
         writeln!(screen.err, "{}", finding.message)?;
     }
@@ -59,8 +70,12 @@ pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Scree
 }
 
 pub async fn failover(args: &FailoverArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let Some(to) = args.to.as_deref().filter(|_| !args.cancel) else {
+        let cancelled = client.cancel_failover(&args.name).await?;
+        return screen.show(&cancelled, |_, _| format!("the forced failover of {} is cancelled; no commit is given up", args.name));
+    };
     let cluster = client.cluster(&args.name).await?;
-    let check = client.check_failover(&cluster.id.to_string(), &args.to).await?;
+    let check = client.check_failover(&cluster.id.to_string(), to).await?;
     if !args.accept_data_loss {
         screen.show(&check, render::failover_check)?;
         let message = match check.allowed {

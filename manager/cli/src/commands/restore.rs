@@ -9,7 +9,7 @@ use pgstead_api::backups::{RestoreBody, RestorePurpose};
 use pgstead_api::client::Client;
 use pgstead_api::view::Health;
 use pgstead_api::{Code, SpecChange};
-use pgstead_types::backups::BackupNote;
+use pgstead_types::EventKind;
 use pgstead_types::spec::ClusterSpec;
 use std::time::Duration;
 
@@ -111,7 +111,7 @@ pub async fn run(
         // The restore has succeeded, whether or not its events can be read.
         let events = client.events(None, Some(&accepted.cluster.to_string()), Duration::ZERO).await;
         for event in events.map(|view| view.events).unwrap_or_default() {
-            if [BackupNote::OLDER_BACKUP, BackupNote::PREPARED_TRANSACTIONS].contains(&event.kind.as_str()) {
+            if matches!(event.kind, EventKind::RestoreFromOlderBackup | EventKind::RestoredPreparedTransactions) {
                 screen.warn(&event.message)?;
             }
         }

@@ -6,6 +6,7 @@ use pgstead_api::view::{
     Access, ClusterSummary, ClusterView, ConnectionView, DataState, Health, LossView, MemberObserved, MemberState,
     MemberView, Mode, Phase, RpoState, WorkingView,
 };
+use pgstead_types::FindingCode;
 use pgstead_types::record::Standing;
 use pgstead_types::spec::{Cascade, ClusterSpec, DEFAULT_PROJECT};
 
@@ -349,7 +350,7 @@ fn working(one: &WorkingView) -> String {
 
 /// The members' current steps in one line. It has no elapsed times, so the line changes only when a step advances.
 pub fn describe_steps(view: &ClusterView) -> String {
-    if let Some(finding) = view.findings.iter().find(|finding| finding.code == "restoring") {
+    if let Some(finding) = view.findings.iter().find(|finding| finding.code == FindingCode::Restoring) {
         return finding.message.clone();
     }
     let steps = view.members.iter().filter_map(|one| {

@@ -8,6 +8,7 @@ use pgstead_api::view::{
     ClusterSummary, EdgeView, FindingView, NodeServiceView, NodeView, PoolView, SnapshotView, TokenView, VolumeState,
     VolumeView,
 };
+use pgstead_types::FindingCode;
 use pgstead_types::storage::CLASS_DEFAULT;
 use serde::Serialize;
 
@@ -59,7 +60,7 @@ fn head(status: &Status) -> String {
     let seen = status.nodes.iter().filter_map(|node| node.observed.as_ref()).count();
     let reachable =
         status.nodes.iter().filter(|node| node.observed.as_ref().is_some_and(|seen| seen.reachable)).count();
-    let no_quorum = status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == "no_quorum");
+    let no_quorum = status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == FindingCode::NoQuorum);
     match status.nodes.iter().find(|node| node.controller) {
         _ if no_quorum && seen > 0 => {
             format!("{reachable} of {count} nodes reachable; NO QUORUM, so nothing is decided now")

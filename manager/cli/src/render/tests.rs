@@ -39,10 +39,10 @@ fn troubled(record: &Record) -> Observations {
     observed.nodes.get_mut(&node(3)).unwrap().reachable = false;
     observed.nodes.get_mut(&node(3)).unwrap().silent_ms = Some(190_000);
     *observed.findings = vec![
-        Finding::info("sync_set_short", "1 of 2 standbys counts in the sync set until app-3 has caught up")
+        Finding::info("sync_set_short".into(), "1 of 2 standbys counts in the sync set until app-3 has caught up")
             .on_cluster(APP),
         Finding::warning(
-            "member_rebuilding",
+            "member_rebuilding".into(),
             "its history left the cluster's at 0/1500000, so it is copied from the leader; nothing has to be done",
         )
         .on_member(member(3)),

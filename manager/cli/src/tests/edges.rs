@@ -1,7 +1,7 @@
 //! Edges in the commands for tokens and nodes.
 
 use super::deployment;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::network::edges::{EdgeSeen, EdgeStatus};
 
 #[tokio::test]
@@ -15,7 +15,7 @@ async fn a_token_for_an_edge_says_so() {
 async fn the_commands_for_nodes_list_show_and_remove_edges() {
     let all = deployment().await;
     assert!(!all.run("node list").await.out.contains("EDGE"));
-    let findings = vec![Finding::error("port_taken", "x".repeat(100_000)); 100];
+    let findings = vec![Finding::error(FindingCode::PortTaken, "x".repeat(100_000)); 100];
     let status = EdgeStatus { version: "9.9.9".into(), revision: 5, findings };
     all.fake.add_edge(1, Some(EdgeSeen { silent_ms: 100, status: status.clone() }));
     all.fake.add_edge(2, Some(EdgeSeen { silent_ms: 60_000, status }));

@@ -78,7 +78,7 @@ async fn the_command_of_every_remedy_can_be_typed() {
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/findings.md")).unwrap();
     let codes = reference.lines().filter_map(|line| Some(line.strip_prefix("| `")?.split_once('`')?.0));
     let findings =
-        codes.map(|code| Finding::warning(code, "text").on_cluster(APP).on_member(member(2)).on_node(node(2)));
+        codes.map(|code| Finding::warning(code.into(), "text").on_cluster(APP).on_member(member(2)).on_node(node(2)));
     let all = deployment().await;
     *all.fake.state().observed.as_mut().unwrap().findings = findings.collect();
     let listed = all.run("findings --output json").await.json();

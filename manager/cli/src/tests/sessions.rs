@@ -3,6 +3,7 @@
 use super::deployment;
 use pgstead_api::Backend;
 use pgstead_api::fake::{APP, node, session};
+use pgstead_types::FindingCode;
 use pgstead_types::routes::session_list::{Obstacle, SessionSeen};
 use pgstead_types::spec::gateway::PoolMode;
 
@@ -45,7 +46,7 @@ async fn a_dry_run_with_now_says_that_every_open_transaction_ends_its_session() 
 #[tokio::test]
 async fn a_restart_that_would_make_commits_wait_is_refused_and_a_running_one_can_be_cancelled() {
     let all = deployment().await;
-    all.fake.state().in_the_way = vec![pgstead_types::Finding::error("restart_waits", "app-3 is down")];
+    all.fake.state().in_the_way = vec![pgstead_types::Finding::error(FindingCode::RestartWaits, "app-3 is down")];
     for line in ["cluster restart app --dry-run", "cluster restart app --no-wait"] {
         let failure = all.run(line).await.result.unwrap_err();
         assert!(failure.exit == crate::exit::Exit::Refused && failure.message.contains("app-3 is down"), "{failure:?}");

@@ -6,7 +6,7 @@ use pgstead_api::view::Phase;
 use pgstead_types::record::event_data::Evidence;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, MemberRecord, PossibleLoss};
 use pgstead_types::report::{PostgresSeen, Upstream};
-use pgstead_types::{Epoch, Finding, Lsn, Position, Timeline, WallTime};
+use pgstead_types::{Epoch, Finding, FindingCode, Lsn, Position, Timeline, WallTime};
 
 const EPOCH: Epoch = Epoch(2);
 const END_OF_WAL: Lsn = Lsn(0x16_B374_D848);
@@ -76,7 +76,7 @@ fn report(fake: &Fake, cluster: &ClusterRecord, members: &[&MemberRecord], phase
         observed.nodes.entry(old.node).and_modify(|seen| (seen.reachable, seen.silent_ms) = (false, Some(1900)));
         observed.members.entry(old.id).and_modify(|seen| (seen.reachable, seen.age_ms) = (false, 1900));
         let message = format!("{} is not streaming: its node does not report", old.name);
-        observed.findings.push(Finding::warning("not_streaming", message).on_cluster(cluster.id).on_member(old.id));
+        observed.findings.push(Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(old.id));
     }
     let mut promoted = observed.members[&old.id].report.postgres.clone();
     if let PostgresSeen::Primary(primary) = &mut promoted {

@@ -14,8 +14,7 @@ use http::Method;
 use maud::html;
 use pgstead_api::percent::encode;
 use pgstead_api::view::{ArchiveView, ClusterView, EventsView, JobView};
-use pgstead_types::access::audit::{ACTION_BEGAN, ACTION_DONE, ACTION_FAILED};
-use pgstead_types::{BackupId, ClusterId, WallTime};
+use pgstead_types::{BackupId, ClusterId, EventKind, WallTime};
 use serde_json::{Value, json};
 
 pub(super) struct Backup;
@@ -29,7 +28,7 @@ impl Action for Backup {
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let cluster: ClusterView = visit.check(Method::GET, &format!("/v1/clusters/{}", encode(name)), None).await?;
         let mut proposal = Proposal::for_cluster(&cluster);
-        proposal.obstacle = Button::Backup.obstacle(visit.role, &cluster);
+        proposal.obstacle = Button::Backup.obstacle(visit, &cluster);
         proposal.button = "Take a backup".to_string();
         proposal.add_words(&["backup", "create", &cluster.name]);
         let repositories = &cluster.spec.repositories;
@@ -109,7 +108,7 @@ pub(super) async fn progress(
 /// The API tells a backup's progress only to a repetition of its request, and that request would start an unknown id. A link must start
 /// nothing, so the request is repeated only if the audit shows that this token has made it, and has no result yet.
 async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Part<Stage> {
-    let kinds = [ACTION_BEGAN, ACTION_DONE, ACTION_FAILED].join(",");
+    let kinds = EventKind::list(&[EventKind::ActionBegan, EventKind::ActionDone, EventKind::ActionFailed]);
     let path = paths::with_query("/v1/events", &[("cluster", name), ("kinds", &kinds), ("last", "200")]);
     let audit: EventsView = visit.get(&path).await?;
     let mark = format!(", id {id}: ");
@@ -120,8 +119,8 @@ async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Par
     };
     let is_own = last.by.as_ref().is_some_and(|by| by.token == Some(visit.who.id));
     let cluster = match last.cluster {
-        _ if last.kind == ACTION_DONE => return Ok(Stage::Succeeded(format!("Backup {id} is in the repository"))),
-        _ if last.kind == ACTION_FAILED => return Ok(Stage::Failed(last.message.clone())),
+        _ if last.kind == EventKind::ActionDone => return Ok(Stage::Succeeded(format!("Backup {id} is in the repository"))),
+        _ if last.kind == EventKind::ActionFailed => return Ok(Stage::Failed(last.message.clone())),
         Some(cluster) if is_own => cluster,
         _ => {
             return Ok(Stage::Unknown("Another token has requested this backup, and has not seen its end".to_string()));

@@ -11,24 +11,24 @@ use axum::routing::get;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
 use pgstead_api::view::{EventView, EventsView};
-use pgstead_types::WallTime;
+use pgstead_types::{EventKind, WallTime};
 
 const PAGE_SIZE: &str = "50";
 /// A sequence number beyond all events. The API reads the journal only if a request has `before`.
 const AFTER_ALL: &str = "9007199254740991";
 
 /// The choices of the filter by kind: its value, its text, and the API's kinds.
-const TOPICS: [(&str, &str, &str); 6] = [
-    ("", "All events", ""),
+const TOPICS: [(&str, &str, &[EventKind]); 6] = [
+    ("", "All events", &[]),
     (
         "leaders",
         "Changes of leader",
-        "epoch_began,leader_chosen,leader_promoted,leader_confirmed,may_have_lost,failover_forced,switchover_requested",
+        &[EventKind::EpochBegan, EventKind::LeaderChosen, EventKind::LeaderPromoted, EventKind::LeaderConfirmed, EventKind::MayHaveLost, EventKind::FailoverForced, EventKind::SwitchoverRequested],
     ),
-    ("findings", "Findings", "finding_raised,finding_cleared"),
-    ("hosts", "Hosts lost and back", "node_unreachable,node_reachable"),
-    ("backups", "Backups", "backup_ended"),
-    ("passwords", "Passwords", "password_read,password_changed"),
+    ("findings", "Findings", &[EventKind::FindingRaised, EventKind::FindingCleared]),
+    ("hosts", "Hosts lost and back", &[EventKind::NodeUnreachable, EventKind::NodeReachable]),
+    ("backups", "Backups", &[EventKind::BackupEnded]),
+    ("passwords", "Passwords", &[EventKind::PasswordRead, EventKind::PasswordChanged]),
 ];
 
 pub(crate) fn routes() -> Router<Console> {
@@ -38,11 +38,12 @@ pub(crate) fn routes() -> Router<Console> {
 async fn show(visit: Visit, asked: Asked) -> Response {
     let (cluster, by) = (asked.text("cluster"), asked.text("by"));
     let (topic, _, kinds) = TOPICS.into_iter().find(|(topic, ..)| *topic == asked.text("topic")).unwrap_or(TOPICS[0]);
+    let kinds = EventKind::list(kinds);
     let before = asked.text("before").parse::<u64>().map(|before| before.to_string()).unwrap_or_default();
     // A search may read the journal from the disk, so it gets more time, and is not repeated each second.
-    let is_search = [cluster, by, kinds, before.as_str()].iter().any(|value| !value.is_empty());
+    let is_search = [cluster, by, kinds.as_str(), before.as_str()].iter().any(|value| !value.is_empty());
     let start = if is_search && before.is_empty() { AFTER_ALL } else { before.as_str() };
-    let search = [("last", PAGE_SIZE), ("cluster", cluster), ("by", by), ("kinds", kinds), ("before", start)];
+    let search = [("last", PAGE_SIZE), ("cluster", cluster), ("by", by), ("kinds", kinds.as_str()), ("before", start)];
     let request = paths::with_query("/v1/events", &search);
     let events: Part<EventsView> =
         if is_search { visit.check(Method::GET, &request, None).await } else { visit.get(&request).await };

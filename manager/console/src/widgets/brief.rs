@@ -1,7 +1,7 @@
 //! Short forms of the audit's messages, for a glance. The page Events has the whole messages, with their ids and parameters.
 
+use pgstead_types::EventKind;
 use pgstead_api::view::EventView;
-use pgstead_types::access::audit::{ACTION_DONE, ACTION_FAILED};
 
 /// The first word of an action in the audit, and its past tense.
 const VERBS: [(&str, &str); 9] = [
@@ -20,7 +20,7 @@ const NAMELESS: [&str; 5] = ["backup", "query", "session", "snapshot", "volume"]
 
 /// An action as a sentence that begins with its token's name. `None` for any other event.
 pub(super) fn action(event: &EventView) -> Option<String> {
-    let by = event.by.as_ref().filter(|_| [ACTION_DONE, ACTION_FAILED].contains(&event.kind.as_str()))?;
+    let by = event.by.as_ref().filter(|_| [EventKind::ActionDone, EventKind::ActionFailed].contains(&event.kind))?;
     Some(format!("{} {}", by.name, deed(&event.message, event.cluster_name.as_deref())?))
 }
 

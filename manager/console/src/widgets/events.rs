@@ -6,7 +6,7 @@ use super::states::Tone;
 use super::{brief, paths, units};
 use maud::{Markup, html};
 use pgstead_api::view::EventView;
-use pgstead_types::WallTime;
+use pgstead_types::{EventKind, WallTime};
 
 /// Lists the events in the given order.
 pub(crate) fn event_list<'a>(events: impl IntoIterator<Item = &'a EventView>, now: WallTime) -> Markup {
@@ -33,9 +33,6 @@ fn with_sender(event: &EventView, text: &str) -> Markup {
 
 /// The message with a link to its cluster. The link is the first name of the cluster or a member, if the message has one.
 fn message(event: &EventView, text: &str) -> Markup {
-    // The message of a raised finding begins with its code, which the page of events shows.
-    let code = event.data.as_ref().and_then(|data| data.code.as_deref()).filter(|_| event.kind == "finding_raised");
-    let text = code.and_then(|code| text.strip_prefix(code)?.strip_prefix(": ")).unwrap_or(text);
     let Some(cluster) = event.cluster_name.as_deref() else { return prose(text) };
     let link = |name: &str| html! { a href=(paths::cluster(cluster)) { (name) } };
     match around_name(text, cluster) {
@@ -62,15 +59,15 @@ pub(crate) fn event_sign(event: &EventView) -> (Tone, Icon) {
     let toned = |tone: Tone| (tone, tone.icon());
     let data = event.data.as_ref();
     let outcome = data.and_then(|data| data.outcome.as_deref());
-    match event.kind.as_str() {
+    match event.kind {
         _ if outcome == Some("failed") || data.is_some_and(|data| data.may_have_lost == Some(true)) => toned(Tone::Bad),
-        "finding_raised" => toned(data.and_then(|data| data.severity).map_or(Tone::Warn, Tone::from)),
-        "node_unreachable" | "may_have_lost" | "failover_forced" | "quorum_recovered" => toned(Tone::Bad),
-        "durability_degraded" | "settings_reverted" => toned(Tone::Warn),
-        "node_reachable" | "finding_cleared" | "durability_restored" => toned(Tone::Good),
-        "epoch_began" | "leader_chosen" | "leader_promoted" | "leader_confirmed" => (Tone::Info, Icon::Swap),
+        EventKind::FindingRaised => toned(data.and_then(|data| data.severity).map_or(Tone::Warn, Tone::from)),
+        EventKind::NodeUnreachable | EventKind::MayHaveLost | EventKind::FailoverForced | EventKind::QuorumRecovered => toned(Tone::Bad),
+        EventKind::DurabilityDegraded | EventKind::SettingsReverted => toned(Tone::Warn),
+        EventKind::NodeReachable | EventKind::FindingCleared | EventKind::DurabilityRestored => toned(Tone::Good),
+        EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted | EventKind::LeaderConfirmed => (Tone::Info, Icon::Swap),
         _ if event.by.is_some() => (Tone::Plain, Icon::Person),
-        "backup_ended" => (Tone::Plain, Icon::Archive),
+        EventKind::BackupEnded => (Tone::Plain, Icon::Archive),
         _ if outcome == Some("succeeded") => toned(Tone::Good),
         _ => toned(Tone::Plain),
     }

@@ -34,7 +34,7 @@ pub(crate) fn finding(finding: &FindingView, now: WallTime) -> Markup {
 pub(crate) fn finding_group(group: &[&FindingView], now: WallTime) -> Markup {
     let Some((finding, others)) = group.split_first() else { return html! {} };
     let tone = Tone::from(finding.severity);
-    let title = if finding.title.is_empty() { &finding.code } else { &finding.title };
+    let title = if finding.title.is_empty() { finding.code.as_str() } else { finding.title.as_str() };
     let subject = finding.cluster.as_deref().map(paths::cluster).or_else(|| finding.node.as_deref().map(paths::host));
     let since = finding.since.as_deref().and_then(units::parse);
     html! {

@@ -11,7 +11,7 @@ use pgstead_api::view::Phase;
 use pgstead_types::access::tokens::{Role, Scope};
 use pgstead_types::record::{Command, NodeService};
 use pgstead_types::routes::session_list::Obstacle;
-use pgstead_types::{Finding, WallTime};
+use pgstead_types::{Finding, FindingCode, WallTime};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -150,11 +150,11 @@ async fn changed_options_get_their_own_dry_run_and_a_form_without_its_guards_doe
 async fn an_error_blocks_a_switchover_and_a_warning_needs_consent() {
     let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
-    fake.state().in_the_way = vec![Finding::warning("long_transaction", "a transaction has been open for 9 min")];
+    fake.state().in_the_way = vec![Finding::warning("long_transaction".into(), "a transaction has been open for 9 min")];
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
     assert_says(&form.page, &["open for 9 min", "Switch over despite the warnings", "--overrule"]);
     assert!(form.can_be_confirmed() && form.fields.iter().all(|(name, _)| name != "overrule"));
-    fake.state().in_the_way.push(Finding::error("not_streaming", "app-2 does not stream"));
+    fake.state().in_the_way.push(Finding::error(FindingCode::NotStreaming, "app-2 does not stream"));
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
     assert_says(&form.page, &["app-2 does not stream", "The dry run has found an obstacle."]);
     assert!(!form.can_be_confirmed());
@@ -170,6 +170,8 @@ async fn a_restart_names_its_order_and_a_second_one_is_refused_in_the_dry_run() 
     assert_eq!(Some(progress), fake.state().without_patience.map(|operation| format!("/ui/operations/{operation}")));
     let second = Form::open(&browser, "/ui/clusters/app/restart").await;
     assert!(!second.can_be_confirmed() && second.page.contains("restart is under way"), "{}", second.page);
+    let page = browser.get("/ui/clusters/app").await.text;
+    assert_says(&page, &["Switch over… A restart is under way.", "Restart… A restart is under way."]);
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use pgstead_types::access::tokens::{Role, Scope};
 use pgstead_types::record::event_data::Outage;
 use pgstead_types::record::{EpochReason, PossibleLoss, Record};
 use pgstead_types::report::PostgresSeen;
-use pgstead_types::{Finding, Lsn, Tick, WallTime};
+use pgstead_types::{Finding, FindingCode, Lsn, Tick, WallTime};
 use std::sync::Arc;
 
 const TABS: [&str; 8] = ["", "/queries", "/charts", "/backups", "/logs", "/settings", "/events", "/connect"];
@@ -254,7 +254,7 @@ async fn markup_in_queries_logs_findings_and_settings_stays_text() {
         .as_mut()
         .unwrap()
         .findings
-        .push(Finding::error("login_fails", "`<img src=x>` failed").on_cluster(id));
+        .push(Finding::error(FindingCode::LoginFails, "`<img src=x>` failed").on_cluster(id));
     let browser = Browser::admin(&fake).await;
     let escaped =
         [("", "&lt;img src=x&gt;"), ("/queries", "&lt;script&gt;"), ("/logs", "%&lt;b&gt;%"), ("/settings", "&lt;img")];

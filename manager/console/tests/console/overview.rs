@@ -258,7 +258,7 @@ async fn markup_in_data_and_in_addresses_stays_text() {
     Arc::make_mut(record.events.back_mut().unwrap()).message = MARKUP.into();
     record.repositories.values_mut().for_each(|repository| repository.location.url.push_str(MARKUP));
     fake.reset_to(&Arc::new(record));
-    fake.state().observed.as_mut().unwrap().findings.push(Finding::error("invented", MARKUP));
+    fake.state().observed.as_mut().unwrap().findings.push(Finding::error("invented".into(), MARKUP));
     let browser = Browser::admin(&fake).await;
     for path in PAGES.into_iter().filter(|path| !["/ui/clusters", "/ui/access"].contains(path)) {
         let page = read(&browser, path).await;

@@ -2,7 +2,7 @@
 
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::network::addresses::{AddressKind, AddressSeen, AddressState, SharedAddress};
 use pgstead_types::record::{NodeRecord, Record};
 
@@ -35,21 +35,21 @@ fn of_node(what: &str, node: &NodeRecord, seen: &AddressSeen) -> Vec<Finding> {
     let (name, reason) = (&node.name, seen.reason.as_deref().unwrap_or_default());
     let state = match seen.state {
         AddressState::Failed => {
-            Some(Finding::warning("address_failed", format!("{name} cannot hold {what}: {reason}")))
+            Some(Finding::warning(FindingCode::AddressFailed, format!("{name} cannot hold {what}: {reason}")))
         }
         AddressState::Withdrawn => {
-            Some(Finding::info("address_withdrawn", format!("{name} does not offer {what}, because {reason}")))
+            Some(Finding::info(FindingCode::AddressWithdrawn, format!("{name} does not offer {what}, because {reason}")))
         }
         AddressState::Contested => {
             let text = format!("{name} holds {what}, but {reason} too; remove the address from that machine");
-            Some(Finding::error("address_held_twice", text))
+            Some(Finding::error(FindingCode::AddressHeldTwice, text))
         }
         _ => None,
     };
     let port = seen.port_error.as_ref().map(|error| {
         let text =
             format!("{name} cannot listen on {what} at {error}; free the port, and the gateway retries automatically");
-        Finding::warning("address_port_taken", text)
+        Finding::warning(FindingCode::AddressPortTaken, text)
     });
     state.into_iter().chain(port).map(|finding| finding.on_node(node.id)).collect()
 }
@@ -63,7 +63,7 @@ fn held_twice(what: &str, shared: &SharedAddress, reports: &Reports) -> Option<F
              repair the subnet, and the later holder gives the address up",
             holders.join(" and ")
         );
-        Finding::error("address_held_twice", text)
+        Finding::error(FindingCode::AddressHeldTwice, text)
     })
 }
 
@@ -81,7 +81,7 @@ fn not_held(what: &str, reports: &Reports) -> Option<Finding> {
         }
         None => "`pgstead address list` gives the reason of each node".to_string(),
     };
-    Some(Finding::error("address_not_held", format!("no reachable node holds {what}: {why}")))
+    Some(Finding::error(FindingCode::AddressNotHeld, format!("no reachable node holds {what}: {why}")))
 }
 
 #[cfg(test)]

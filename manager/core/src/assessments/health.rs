@@ -6,7 +6,7 @@ use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::DataSeen;
-use pgstead_types::{Finding, MemberId, Tick, Trouble};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick, Trouble};
 use std::collections::BTreeSet;
 
 /// The faults that a member's node last reported for its current incarnation. The report's age is ignored, because they persist.
@@ -70,7 +70,7 @@ pub(crate) fn only_corrupted(cluster: &ClusterRecord, member: MemberId) -> Findi
         "no leader is elected: the only candidate, {name}, has pages with wrong checksums. Bring another member \
          back or, if none will return, force a failover to a healthy member"
     );
-    Finding::error("data_corruption", text).on_cluster(cluster.id).on_member(member)
+    Finding::error(FindingCode::DataCorruption, text).on_cluster(cluster.id).on_member(member)
 }
 
 /// The finding that blocks a rebuild while the leader has corrupt pages. The rebuild would copy them, and could replace the last good data.
@@ -86,7 +86,7 @@ pub(crate) fn no_good_source(
             member.name,
             switchover_advice(cluster)
         );
-        Finding::error("no_good_source", text).on_cluster(cluster.id).on_member(member.id)
+        Finding::error(FindingCode::NoGoodSource, text).on_cluster(cluster.id).on_member(member.id)
     })
 }
 
@@ -108,7 +108,7 @@ pub(crate) fn cannot_be_copied(
             member.name,
             switchover_advice(cluster)
         );
-        Finding::error("no_good_source", text).on_cluster(cluster.id).on_member(member.id)
+        Finding::error(FindingCode::NoGoodSource, text).on_cluster(cluster.id).on_member(member.id)
     })
 }
 

@@ -9,7 +9,7 @@ use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord, SyncSet};
 use pgstead_types::report::{PrimarySeen, StandbySeen, Upstream};
-use pgstead_types::{Finding, Incarnation, MemberId};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId};
 use std::collections::BTreeSet;
 
 /// The reachable standbys of `set` that were told to stream from this leader and receive nothing, including those still connecting.
@@ -47,7 +47,7 @@ pub(crate) fn loaded_sync_set<'a>(cluster: &'a ClusterRecord, primary: &'a Prima
 
 pub(crate) fn finding(cluster: &ClusterRecord, leader: MemberId) -> Finding {
     let text = "the leader runs and its standbys, which are well, cannot reach it".to_string();
-    Finding::error("cut_from_standbys", text).on_cluster(cluster.id).on_member(leader)
+    Finding::error(FindingCode::CutFromStandbys, text).on_cluster(cluster.id).on_member(leader)
 }
 
 /// Whether a failover could help: the other healthy members are enough to elect, and one of them has not led since the last confirmed

@@ -7,7 +7,7 @@ use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochReason};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
-use pgstead_types::{Finding, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 
 /// The controller's conclusion about the leader of a promoted or confirmed epoch.
 pub(crate) enum LeaderSeen<'a> {
@@ -34,7 +34,7 @@ pub(crate) fn leader_seen<'a>(
     let Some(member) = cluster.members.get(&leader) else {
         return LeaderSeen::Unsure {
             until: None,
-            finding: Finding::error("no_leader_member", "the leader is no member"),
+            finding: Finding::error(FindingCode::NoLeaderMember, "the leader is no member"),
         };
     };
     let name = &member.name;
@@ -59,7 +59,7 @@ pub(crate) fn leader_seen<'a>(
         Presence::Fresh => {}
         Presence::Doubtful { until } => {
             let finding =
-                Finding::info("leader_doubtful", format!("the node of leader {name} has not been heard for a moment"));
+                Finding::info(FindingCode::LeaderDoubtful, format!("the node of leader {name} has not been heard for a moment"));
             return LeaderSeen::Unsure { until: Some(until), finding: about(finding) };
         }
         Presence::Gone | Presence::Silent { .. } => {
@@ -73,7 +73,7 @@ pub(crate) fn leader_seen<'a>(
                     standbys.connected
                 );
                 let until = standbys.next.map(|left| observed.now + left);
-                return LeaderSeen::Unsure { until, finding: about(Finding::warning("daemon_unreachable", text)) };
+                return LeaderSeen::Unsure { until, finding: about(Finding::warning(FindingCode::DaemonUnreachable, text)) };
             }
             if standbys.disconnected == 0 {
                 let consequence = match cluster.members.len() {
@@ -81,18 +81,18 @@ pub(crate) fn leader_seen<'a>(
                     _ => "no standby is here to say whether its Postgres runs",
                 };
                 let text = format!("the node of leader {name} {what}, and {consequence}");
-                return LeaderSeen::Unsure { until: None, finding: about(Finding::error("no_witness", text)) };
+                return LeaderSeen::Unsure { until: None, finding: about(Finding::error(FindingCode::NoWitness, text)) };
             }
             let text = format!(
                 "the node of leader {name} {what}, and {} standbys hear nothing of its Postgres",
                 standbys.disconnected
             );
-            return LeaderSeen::Lost { reason, finding: about(Finding::error("leader_lost", text)) };
+            return LeaderSeen::Lost { reason, finding: about(Finding::error(FindingCode::LeaderLost, text)) };
         }
     }
     let Some(report) = observed.last(cluster, leader) else {
         let text = format!("the node of leader {name} reports no such member");
-        return LeaderSeen::Unsure { until: None, finding: about(Finding::warning("member_unreported", text)) };
+        return LeaderSeen::Unsure { until: None, finding: about(Finding::warning(FindingCode::MemberUnreported, text)) };
     };
     match &report.postgres {
         PostgresSeen::Primary(primary) if primary.epoch == Some(cluster.epoch) => {
@@ -104,14 +104,14 @@ pub(crate) fn leader_seen<'a>(
             let text = format!("the Postgres of leader {name} has ended");
             LeaderSeen::Lost {
                 reason: EpochReason::PostgresEnded,
-                finding: about(Finding::error("leader_ended", text)),
+                finding: about(Finding::error(FindingCode::LeaderEnded, text)),
             }
         }
         PostgresSeen::Unresponsive { why } if standbys.connected == 0 && standbys.disconnected > 0 => {
             let text = format!("the Postgres of leader {name} does not answer ({why}) and no standby hears from it");
             LeaderSeen::Lost {
                 reason: EpochReason::PostgresEnded,
-                finding: about(Finding::error("leader_ended", text)),
+                finding: about(Finding::error(FindingCode::LeaderEnded, text)),
             }
         }
         // WAL senders keep running while backends hang on a disk or a lock. A standby that still receives messages therefore does not
@@ -122,14 +122,14 @@ pub(crate) fn leader_seen<'a>(
             let text = format!("the Postgres of leader {name} does not answer its node: {why}");
             // Any reachable standby is enough to replace a hung leader, even a cascaded one that is no witness.
             if observed.now >= until && standbys.connected + standbys.inconclusive > 0 {
-                let finding = about(Finding::error("leader_hung", text));
+                let finding = about(Finding::error(FindingCode::LeaderHung, text));
                 return LeaderSeen::Lost { reason: EpochReason::PostgresHung, finding };
             }
             // Once the unresponsive leader's timeout has passed and no standby is in contact, only a new report can show that the leader is
             // lost. The controller then needs no timer.
             let patience = (until > observed.now).then_some(until);
             let next = standbys.next.map(|left| observed.now + left).into_iter().chain(patience).min();
-            LeaderSeen::Unsure { until: next, finding: about(Finding::warning("leader_unresponsive", text)) }
+            LeaderSeen::Unsure { until: next, finding: about(Finding::warning(FindingCode::LeaderUnresponsive, text)) }
         }
     }
 }

@@ -13,7 +13,7 @@ use crate::quorum::{Missing, electable_except};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochConfig, EpochReason, Leadership, PossibleLoss};
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen, PromiseAnswer};
-use pgstead_types::{Epoch, Finding, Incarnation, Lsn, MemberId, Position, Tick};
+use pgstead_types::{Epoch, Finding, FindingCode, Incarnation, Lsn, MemberId, Position, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -142,7 +142,7 @@ pub(crate) fn awaits_better(
         away.join(" or "),
         until.since(now).as_secs()
     );
-    Some((until, Finding::error("promise_missing", text).on_cluster(cluster.id)))
+    Some((until, Finding::error(FindingCode::PromiseMissing, text).on_cluster(cluster.id)))
 }
 
 /// Remembers an asynchronous leader's flush LSN, to measure the loss after a failover. A new controller does not have it.
@@ -197,7 +197,7 @@ pub(crate) fn awaits_stopped(cluster: &ClusterRecord, leader: Incarnation) -> Fi
          on without: `pgstead cluster failover {} --to MEMBER`",
         cluster.spec.name
     );
-    Finding::error("promise_missing", text).on_cluster(cluster.id)
+    Finding::error(FindingCode::PromiseMissing, text).on_cluster(cluster.id)
 }
 
 /// How long the election waits for an asynchronous leader whose node is reachable. Its promise is not needed, but its WAL may hold
@@ -226,7 +226,7 @@ pub(crate) fn waiting(cluster: &ClusterRecord, until: Tick, now: Tick) -> Findin
         "commits of {name} wait for nobody, so its lease must be over before another leads: {} ms more, or its guard's word that its Postgres has ended",
         until.since(now).as_millis()
     );
-    Finding::warning("lease_runs", text).on_cluster(cluster.id)
+    Finding::warning(FindingCode::LeaseRuns, text).on_cluster(cluster.id)
 }
 
 /// The time until the last reachable member stops refusing elections.
@@ -254,7 +254,7 @@ pub(crate) fn refusing(cluster: &ClusterRecord, observed: &Observed, policy: &Po
         "the leader could not hear a controller and goes on by the word of {}, who obey no election for up to {left} ms more",
         names.join(", ")
     );
-    Some(Finding::warning("refusing_elections", text).on_cluster(cluster.id))
+    Some(Finding::warning(FindingCode::RefusingElections, text).on_cluster(cluster.id))
 }
 
 /// The finding that the failover into this epoch may have lost commits. It is shown until the next epoch.
@@ -262,7 +262,7 @@ pub(crate) fn may_have_lost(cluster: &ClusterRecord) -> Option<Finding> {
     let entry = cluster.promotion()?;
     let loss = entry.possible_loss?;
     let text = format!("epoch {} began without {loss}", entry.epoch);
-    Some(Finding::warning("may_have_lost", text).on_cluster(cluster.id))
+    Some(Finding::warning(FindingCode::MayHaveLost, text).on_cluster(cluster.id))
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use pgstead_types::links::{Job, JobDone, Link, LinkSeen, LinkState, Purpose, Side};
 use pgstead_types::record::Record;
-use pgstead_types::{Bytes, Finding, Tick};
+use pgstead_types::{Bytes, Finding, FindingCode, Tick};
 use std::time::Duration;
 
 /// Postgres starts a failed worker again after 5 s. A failover of either side needs two such tries.
@@ -73,10 +73,10 @@ impl LinkStatus {
             let why = if self.last_error.is_some() { format!("{why}{logs}") } else { why.to_string() };
             all.push(match link.streams || link.state != LinkState::Promoted {
                 true => {
-                    Finding::error("link_stopped", format!("link {name} is stuck while {}: {why}", link.state.as_str()))
+                    Finding::error(FindingCode::LinkStopped, format!("link {name} is stuck while {}: {why}", link.state.as_str()))
                 }
                 false => Finding::warning(
-                    "link_fence_unchecked",
+                    FindingCode::LinkFenceUnchecked,
                     format!("link {name} cannot check the fence of {reader}: {why}"),
                 ),
             });
@@ -84,26 +84,26 @@ impl LinkStatus {
         if let Some(seen) = self.seen.as_ref().filter(|_| link.state.is_steady()) {
             if let Some(first) = seen.differences.first() {
                 let text = format!("link {name}: {first} (differences in all: {})", seen.differences.len());
-                all.push(Finding::warning("link_schema_differs", text));
+                all.push(Finding::warning(FindingCode::LinkSchemaDiffers, text));
             }
             if !seen.unfenced.is_empty() {
                 let databases = seen.unfenced.join(", ");
                 let text =
                     format!("{writer} has the writes of link {name}, but {reader} admits clients to {databases} too");
-                all.push(Finding::error("link_fence_lifted", text));
+                all.push(Finding::error(FindingCode::LinkFenceLifted, text));
             }
         }
         if let Some(verified) = link.verified.as_ref().filter(|verified| !verified.differing.is_empty()) {
             let text =
                 format!("link {name}: at {}, the rows differed in {}", verified.at, verified.differing.join(", "));
-            all.push(Finding::error("link_rows_differ", text));
+            all.push(Finding::error(FindingCode::LinkRowsDiffer, text));
         }
         if link.purpose == Purpose::Import && link.writer == Side::From && !record.has_deleted_side(link) {
             let text = format!(
                 "{reader} takes no clients, because {writer} has the writes; the import is {}",
                 link.state.as_str()
             );
-            all.push(Finding::warning("import_not_promoted", text));
+            all.push(Finding::warning(FindingCode::ImportNotPromoted, text));
         }
         let subject = link.cluster_on(if link.purpose.copies() { Side::To } else { Side::From });
         let cluster = subject.filter(|_| !record.has_deleted_side(link));

@@ -6,7 +6,7 @@ use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::software::{self, Lacking, SoftwareSeen, SoftwareUsed};
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId};
 use std::collections::BTreeSet;
 
 fn of_node(observed: &Observed, node: NodeId) -> Option<&SoftwareSeen> {
@@ -68,7 +68,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Po
             member.name,
             named(cluster, observed, member.id)?
         );
-        Some(Finding::error("software_missing", text).on_cluster(cluster.id).on_member(member.id).on_node(member.node))
+        Some(Finding::error(FindingCode::SoftwareMissing, text).on_cluster(cluster.id).on_member(member.id).on_node(member.node))
     });
     about.collect()
 }

@@ -5,7 +5,7 @@ use crate::quorum::Missing;
 use crate::timeouts::Policy;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, PromiseAnswer};
-use pgstead_types::{Finding, Incarnation, MemberId};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The promises for the current epoch, from reachable members whose incarnation is the recorded one.
@@ -80,5 +80,5 @@ pub(crate) fn missing_finding(cluster: &ClusterRecord, missing: Option<Missing>)
             )
         }
     };
-    Finding::error("promise_missing", text).on_cluster(cluster.id)
+    Finding::error(FindingCode::PromiseMissing, text).on_cluster(cluster.id)
 }

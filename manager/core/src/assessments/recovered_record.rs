@@ -8,7 +8,7 @@ use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord};
 use pgstead_types::report::DataSeen;
-use pgstead_types::{Finding, Incarnation};
+use pgstead_types::{Finding, FindingCode, Incarnation};
 use std::collections::BTreeSet;
 
 /// The finding that says what blocks an election by `promised` after a recovery of the record. `None` if the recovery blocks nothing.
@@ -46,7 +46,7 @@ pub(crate) fn waits_for(
     } else {
         return None;
     };
-    Some(Finding::error("promise_missing", text).on_cluster(cluster.id))
+    Some(Finding::error(FindingCode::PromiseMissing, text).on_cluster(cluster.id))
 }
 
 /// Whether the member was chosen to commit without a standby. The record may have lost the confirmation, so it may have the only copy of

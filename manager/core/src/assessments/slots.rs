@@ -7,7 +7,7 @@ use crate::timeouts::Policy;
 use pgstead_types::backups::SLOT_PREFIX;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::slots::{SlotKind, SlotSeen, SlotsSeen, can_copy_slots};
-use pgstead_types::{Bytes, Finding, MemberId};
+use pgstead_types::{Bytes, Finding, FindingCode, MemberId};
 
 /// A slot gets a warning at this percentage of its WAL budget. If the budget fills in a day, that leaves several hours to react.
 const NEAR_PERCENT: u64 = 70;
@@ -67,9 +67,9 @@ fn limit_findings(
              slots"
         );
         findings.push(if users >= max {
-            Finding::error("slots_full", text)
+            Finding::error(FindingCode::SlotsFull, text)
         } else {
-            Finding::warning("many_slots", text)
+            Finding::warning(FindingCode::ManySlots, text)
         });
     }
     let primary = observed.fresh(cluster, leader, policy).and_then(|report| report.as_primary());
@@ -82,7 +82,7 @@ fn limit_findings(
             "{senders} consumers stream from the leader, and the limit is {max}, not counting members \
              (max_wal_senders). More would lock members out; run fewer consumers at once"
         );
-        findings.push(Finding::warning("many_senders", text));
+        findings.push(Finding::warning(FindingCode::ManySenders, text));
     }
     findings
 }
@@ -107,7 +107,7 @@ fn member_findings(
              restarts them one by one",
             member.name, cluster.spec.name
         );
-        findings.push(Finding::warning("restart_needed", text));
+        findings.push(Finding::warning(FindingCode::RestartNeeded, text));
     }
     let has_it =
         |slot: &SlotSeen| leading.slots.iter().any(|other| other.name == slot.name && other.failover && !other.lost);
@@ -128,7 +128,7 @@ fn member_findings(
              created there, and it retains WAL and dead rows; {advice}",
             member.name
         );
-        findings.push(Finding::warning("slot_left_behind", text));
+        findings.push(Finding::warning(FindingCode::SlotLeftBehind, text));
     }
     findings
         .into_iter()
@@ -148,7 +148,7 @@ fn xmin_finding(cluster: &ClusterRecord, slot: &SlotSeen) -> Option<Finding> {
         "{whose} retains rows that were deleted over {age} transactions ago: tables bloat until its consumer goes \
          on reading or the slot is dropped"
     );
-    Some(Finding::warning("slot_keeps_rows", text))
+    Some(Finding::warning(FindingCode::SlotKeepsRows, text))
 }
 
 /// The finding for a logical slot that would not survive a failover, because at least one standby has no usable copy.
@@ -169,7 +169,7 @@ fn failover_finding(
             "{what} will not be there after a change of leader: it was made without failover => true; make it so \
              (ALTER_REPLICATION_SLOT, or ALTER SUBSCRIPTION … SET (failover)), or its consumer must start over then"
         );
-        return Some(Finding::warning("slot_not_kept", text));
+        return Some(Finding::warning(FindingCode::SlotNotKept, text));
     }
     let lacking = cluster
         .members
@@ -216,7 +216,7 @@ fn failover_finding(
             cluster.spec.name
         ));
     }
-    (!text.is_empty()).then(|| Finding::info("slot_not_copied", text))
+    (!text.is_empty()).then(|| Finding::info(FindingCode::SlotNotCopied, text))
 }
 
 /// The minor version of Postgres that copying logical slots needs, if the member runs an older one.
@@ -291,7 +291,7 @@ fn ahead_finding(slot: &SlotSeen) -> Option<Finding> {
          drop this one",
         describe(slot)
     );
-    (slot.kind == SlotKind::Logical && slot.ahead).then(|| Finding::error("consumer_ahead", text))
+    (slot.kind == SlotKind::Logical && slot.ahead).then(|| Finding::error(FindingCode::ConsumerAhead, text))
 }
 
 /// Whether the member has a usable copy of the logical slot. A cascaded standby has none: slots are copied only from the leader.
@@ -318,7 +318,7 @@ pub fn slots_just_made(
              again in a few seconds",
             made.join(", ")
         );
-        Finding::warning("slots_just_made", text).on_cluster(cluster.id).on_member(leader)
+        Finding::warning(FindingCode::SlotsJustMade, text).on_cluster(cluster.id).on_member(leader)
     })
 }
 
@@ -363,7 +363,7 @@ fn budget_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) ->
          (slot_wal_budget). Beyond that limit its WAL is removed and {outcome}, or raise slot_wal_budget if the \
          disk has space.{order}"
     );
-    Some(Finding::warning("slot_near_budget", text))
+    Some(Finding::warning(FindingCode::SlotNearBudget, text))
 }
 
 fn lost_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> Finding {
@@ -384,7 +384,7 @@ fn lost_finding(cluster: &ClusterRecord, seen: &SlotsSeen, slot: &SlotSeen) -> F
             describe(slot)
         ),
     };
-    Finding::error("slot_lost", text)
+    Finding::error(FindingCode::SlotLost, text)
 }
 
 fn describe(slot: &SlotSeen) -> String {

@@ -2,7 +2,7 @@
 
 use super::streaming::caught_up;
 use crate::observed::Observed;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::PrimarySeen;
 
@@ -43,13 +43,13 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
     let finding = if shortfall(cluster, observed, cluster.full_members()) > 0 {
         let rule = cluster.spec.spread_in_words();
         let text = format!("the members are too close to each other: {rule}; move one with `pgstead member move`");
-        Finding::error("members_too_close", text)
+        Finding::error(FindingCode::MembersTooClose, text)
     } else if counts_neighbours(cluster, observed) {
         let text = format!(
             "a standby in the leader's {survive} still counts in the sync set, until enough standbys outside of it \
              have every commit"
         );
-        Finding::warning("neighbour_counts", text)
+        Finding::warning(FindingCode::NeighbourCounts, text)
     } else {
         return None;
     };

@@ -471,6 +471,6 @@ impl World {
     }
     /// Decides, and returns the codes of the plan's findings.
     pub fn findings(&mut self) -> Vec<String> {
-        self.decide().findings.into_iter().map(|finding| finding.code).collect()
+        self.decide().findings.into_iter().map(|finding| finding.code.to_string()).collect()
     }
 }

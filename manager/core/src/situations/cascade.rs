@@ -14,7 +14,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, MemberRecord, Standing};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::survival::Place;
-use pgstead_types::{Finding, Incarnation, MemberId, NodeId, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, NodeId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A member's failed cascades are forgotten after this many times `cascade_pause` without a failure, about two hours.
@@ -173,7 +173,7 @@ pub(crate) fn not_streaming_finding(cluster: &ClusterRecord, member: &MemberReco
         Some(relay) => format!("{} does not stream from {}, which is to feed it", member.name, name(relay)),
         None => format!("{} does not stream from the leader", member.name),
     };
-    Finding::warning("not_streaming", text).on_cluster(cluster.id).on_member(member.id)
+    Finding::warning(FindingCode::NotStreaming, text).on_cluster(cluster.id).on_member(member.id)
 }
 
 /// The state of the standbys, from which relays and cascaded standbys are chosen.

@@ -7,7 +7,7 @@ use pgstead_types::record::{ACCESS, Chore, ClusterRecord, NodeRecord, Record};
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::trust::cluster::TrustStage;
 use pgstead_types::trust::seen::TrustSeen;
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::BTreeSet;
 
 /// Whether [`decide_stages`] can still have work. It reads only the record, so a deployment at rest pays nothing else.
@@ -49,7 +49,7 @@ pub fn stage_findings(record: &Record, observed: &Observed, policy: &Policy) -> 
              its clients must reconnect",
             node.name
         );
-        Finding::warning("gateway_needs_restart", text).on_node(node.id)
+        Finding::warning(FindingCode::GatewayNeedsRestart, text).on_node(node.id)
     };
     let mut findings: Vec<Finding> = nodes(record).filter(|node| is_old(node.id)).map(restart).collect();
     if !record.trust.keys_enforced {
@@ -67,7 +67,7 @@ pub fn stage_findings(record: &Record, observed: &Observed, policy: &Policy) -> 
                 cluster.spec.name,
                 names.join(", ")
             );
-            findings.push(Finding::info("certificate_shared", text).on_cluster(cluster.id));
+            findings.push(Finding::info(FindingCode::CertificateShared, text).on_cluster(cluster.id));
         }
     }
     findings

@@ -11,7 +11,7 @@ use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochReason};
 use pgstead_types::spec::OnLeaderCrash;
-use pgstead_types::{Finding, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 use std::collections::BTreeSet;
 
 /// A crashed leader is preferred at most this often within `lost_window`. After that, another member is elected.
@@ -48,7 +48,7 @@ pub(crate) fn after_loss(
             earlier.len() + 1,
             policy.lost_window.as_secs()
         );
-        findings.push(Finding::error("leaders_lost_repeatedly", text).on_cluster(cluster.id));
+        findings.push(Finding::error(FindingCode::LeadersLostRepeatedly, text).on_cluster(cluster.id));
         // After several lost leaders, the next failover is delayed, but only if the leader still runs. If it is down, the delay would be
         // downtime.
         if let (true, Some((_, last))) = (still_runs(reason), earlier.last())
@@ -105,7 +105,7 @@ pub(super) fn await_return(
             cluster.spec.name,
             zone_survival::survive_advice(cluster),
         );
-        Plan::wait(Finding::error("leader_needed", text).on_cluster(cluster.id).on_member(leader))
+        Plan::wait(Finding::error(FindingCode::LeaderNeeded, text).on_cluster(cluster.id).on_member(leader))
     };
     let until = since + policy.early_copy_after;
     match need {
@@ -161,6 +161,6 @@ pub(crate) fn replace_unhealthy(
     // If no healthy member can be elected, a new epoch would only stop a leader that still partly works.
     electable(&cluster.configs, &healthy).ok()?;
     let text = format!("leader {name} gives way to another member: {trouble}");
-    let finding = Finding::error("leader_unwell", text).on_cluster(cluster.id).on_member(leader);
+    let finding = Finding::error(FindingCode::LeaderUnwell, text).on_cluster(cluster.id).on_member(leader);
     Some(after_loss(cluster, observed, policy, memory, leader, reason, finding))
 }

@@ -6,7 +6,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Departed, MemberRecord};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
-use pgstead_types::{Finding, Tick};
+use pgstead_types::{Finding, FindingCode, Tick};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &mut Memory) -> Plan {
     // Only reports from after the deletion count. A node that has not seen it may still be creating the volume.
@@ -94,20 +94,20 @@ fn removal(
         }
         Some(report) if !cluster.lifecycle.is_deleting() && cluster.holds_abandoned_data(report) => {
             let text = format!("{} has left; its abandoned data stays on its node until you remove it", member.name);
-            Finding::warning("removal_waits", text)
+            Finding::warning(FindingCode::RemovalWaits, text)
         }
         Some(report) if cluster.departed.get(&member.id).is_some_and(|left| left.released != Some(report.session)) => {
             let text = format!(
                 "{} has left; its data stays until the leader and the others are seen to have it all in good order",
                 member.name
             );
-            Finding::info("removal_waits", text)
+            Finding::info(FindingCode::RemovalWaits, text)
         }
-        Some(_) => Finding::info("removing", format!("{} is being removed", member.name)),
+        Some(_) => Finding::info(FindingCode::Removing, format!("{} is being removed", member.name)),
         None => {
             let text =
                 format!("the volume of {} waits for its node to come back before it can be removed", member.name);
-            Finding::warning("removal_waits", text)
+            Finding::warning(FindingCode::RemovalWaits, text)
         }
     };
     Err(finding.on_cluster(cluster.id).on_member(member.id))

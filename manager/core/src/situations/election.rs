@@ -13,7 +13,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason};
 use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
-use pgstead_types::{Finding, Incarnation, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
 
 /// A leader that is to lead again after its restart gets this many times `preferred_patience` to promise.
@@ -128,11 +128,11 @@ pub(crate) fn plan(
             }
             None => "enough members have promised; waiting a moment for the others that are here".to_string(),
         };
-        return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
+        return Plan::wait(Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)).until(until);
     }
     if let Some(until) = lease::awaits_old_leader(cluster, observed, policy, &promises, since) {
         let text = "enough members have promised; the old leader, which acknowledged alone, may be back in a moment";
-        return Plan::wait(Finding::info("promises_arriving", text).on_cluster(cluster.id)).until(until);
+        return Plan::wait(Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)).until(until);
     }
     if let Some((until, finding)) = lease::awaits_better(cluster, policy, &promises, chosen, (since, observed.now))
         && observed.now < until
@@ -191,12 +191,12 @@ fn only_seeds(cluster: &ClusterRecord, promises: &Promises) -> Option<Finding> {
         "the reachable members only have data from before the fork point: bring {first} back, or delete the cluster \
          and fork again"
     );
-    Some(Finding::error("precedes_fork", text).on_cluster(cluster.id))
+    Some(Finding::error(FindingCode::PrecedesFork, text).on_cluster(cluster.id))
 }
 
 fn arriving(cluster: &ClusterRecord) -> Finding {
     let text = format!("epoch {} is open: promises are arriving", cluster.epoch);
-    Finding::info("promises_arriving", text).on_cluster(cluster.id)
+    Finding::info(FindingCode::PromisesArriving, text).on_cluster(cluster.id)
 }
 
 /// An election that has enough promises to choose a leader now, but may wait for more.

@@ -5,7 +5,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade};
 use pgstead_types::record::{Chore, ClusterRecord, Lifecycle, MemberRecord, OperationState, Record};
 use pgstead_types::report::MemberReport;
-use pgstead_types::{ClusterId, Finding, MemberId, Step, Trouble};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, Step, Trouble};
 
 /// One failed start can have a passing cause, such as a port that is still in use.
 const ATTEMPTS_MAX: u32 = 3;
@@ -164,10 +164,10 @@ pub fn minor_findings(record: &Record) -> impl Iterator<Item = Finding> {
         let (minor, name) = (&cluster.planned.minor, &cluster.spec.name);
         let finding = match minor.running() {
             Some(MinorUpgrade { phase: MinorPhase::Forking | MinorPhase::Rehearsing, to, fork_name, .. }) => {
-                Finding::info("minor_upgrade", format!("rehearsing Postgres {to} on the fork {fork_name}"))
+                Finding::info(FindingCode::MinorUpgrade, format!("rehearsing Postgres {to} on the fork {fork_name}"))
             }
             Some(upgrade) => {
-                Finding::info("minor_upgrade", format!("restarting the members with Postgres {}", upgrade.to))
+                Finding::info(FindingCode::MinorUpgrade, format!("restarting the members with Postgres {}", upgrade.to))
             }
             None => {
                 let version = cluster.pinned_version().filter(|_| minor.rehearses.is_none())?;
@@ -175,7 +175,7 @@ pub fn minor_findings(record: &Record) -> impl Iterator<Item = Finding> {
                     "members start from their host's copy of Postgres {version}, which gets no package updates; \
                      `pgstead cluster upgrade {name} --minor` moves them to the installed version"
                 );
-                Finding::warning("version_pinned", text)
+                Finding::warning(FindingCode::VersionPinned, text)
             }
         };
         Some(finding.on_cluster(cluster.id))

@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, Moving, Standing};
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{Finding, MemberId, OperationId};
+use pgstead_types::{Finding, FindingCode, MemberId, OperationId};
 use std::collections::BTreeSet;
 
 /// The progress of a cluster's moves.
@@ -75,7 +75,7 @@ pub(crate) fn progress(
         }
         moves.waiting.extend([moving.member, moving.to]);
         let text = format!("{} is to take the place of {} and has not caught up yet", to.name, from.name);
-        let finding = Finding::info("member_moving", text).on_cluster(cluster.id).on_member(moving.member);
+        let finding = Finding::info(FindingCode::MemberMoving, text).on_cluster(cluster.id).on_member(moving.member);
         moves.plan = gives_up.into_iter().fold(moves.plan.with(finding), Plan::until);
     }
     moves

@@ -12,7 +12,7 @@ use pgstead_types::record::{ClusterChange, ClusterRecord, Duty, ExtraStep, Membe
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::spec::gateway::SessionPolicy;
-use pgstead_types::{Finding, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -46,7 +46,7 @@ pub(crate) fn park_and_drain(
         let until = step.since + policy.parking_patience;
         if (is_busy || !answers.missing.is_empty()) && now < until {
             let text = "the gateways hold new transactions, and the leader stops when the open ones have ended";
-            return Plan::wait(Finding::info("switchover_parks", text).on_cluster(cluster.id)).until(until);
+            return Plan::wait(Finding::info(FindingCode::SwitchoverParks, text).on_cluster(cluster.id)).until(until);
         }
         // A gateway that answered the announcement is only late, and gets another attempt. If it has hung, it will not answer the next one.
         let is_late = previous.is_some_and(|previous| answers.missing.contains(&Some(previous.number)));
@@ -88,7 +88,7 @@ pub(crate) fn await_listeners(
     let is_done = answers.sessions.listeners == 0 && answers.missing.is_empty();
     let text = "the new leader takes the sessions with LISTEN before all others";
     (!is_done && observed.now < until)
-        .then(|| Plan::wait(Finding::info("switchover_opens", text).on_cluster(cluster.id)).until(until))
+        .then(|| Plan::wait(Finding::info(FindingCode::SwitchoverOpens, text).on_cluster(cluster.id)).until(until))
 }
 
 /// Holds back a change that would end the sessions of a healthy standby, until the gateways have moved them.
@@ -163,7 +163,7 @@ fn stopped_by(
 
 fn awaits(cluster: &ClusterRecord, subject: &str, what: &str, left: Duration) -> Finding {
     let text = format!("{subject} waits for {what}, for up to {} s more", left.as_millis().div_ceil(1000));
-    Finding::info("awaiting_sessions", text).on_cluster(cluster.id)
+    Finding::info(FindingCode::AwaitingSessions, text).on_cluster(cluster.id)
 }
 
 fn names(cluster: &ClusterRecord, members: &BTreeSet<MemberId>) -> String {

@@ -8,7 +8,7 @@ use crate::quorum::Missing;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, MemberRecord};
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 
 /// Opens the next epoch if the reachable members could elect a leader, and otherwise reports the missing promises.
 /// An election that cannot succeed would only stop standbys that may be serving a healthy leader.
@@ -67,7 +67,7 @@ pub(crate) fn switch_sync_mode(
         let text = format!(
             "commits still wait for nobody: they are to wait for {needed} standbys, and {reachable} stream and have caught up"
         );
-        return Some(Plan::wait(Finding::warning("short_of_copies", text).on_cluster(cluster.id)));
+        return Some(Plan::wait(Finding::warning(FindingCode::ShortOfCopies, text).on_cluster(cluster.id)));
     }
     let change = begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader)).change?;
     Some(Plan::change(change))
@@ -84,7 +84,7 @@ pub(crate) fn leave_set(
     why: &str,
 ) -> Plan {
     let text = format!("{} counts in the sync set and must be made anew ({why}): it leaves the set first", member.name);
-    let finding = Finding::warning("leaving_sync_set", text).on_cluster(cluster.id).on_member(member.id);
+    let finding = Finding::warning(FindingCode::LeavingSyncSet, text).on_cluster(cluster.id).on_member(member.id);
     // The new epoch also ends any switchover that waits for the broken member, and would otherwise never finish.
     begin(cluster, observed, policy, EpochReason::SyncSetChange, Some(leader)).with(finding)
 }

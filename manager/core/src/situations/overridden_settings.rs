@@ -4,7 +4,7 @@
 use crate::observed::{Connection, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, MemberRecord, SAFEGUARDS};
 use pgstead_types::settings::OverridesSeen;
 
@@ -55,7 +55,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
              has. No failover happens without {0} until enough standbys have caught up",
             leader.name
         );
-        findings.push(Finding::error("commits_at_risk", text).on_cluster(cluster.id).on_member(leader.id));
+        findings.push(Finding::error(FindingCode::CommitsAtRisk, text).on_cluster(cluster.id).on_member(leader.id));
     }
     for (member, seen) in unrecorded(cluster, observed).filter(|_| has_older_node(observed)) {
         let risk = if seen.found.commits_at_risk { ", and a failover may lose acknowledged commits" } else { "" };
@@ -65,7 +65,7 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
             seen.found.listed(),
             member.name
         );
-        findings.push(Finding::error("override_unrecorded", text).on_cluster(cluster.id).on_member(member.id));
+        findings.push(Finding::error(FindingCode::OverrideUnrecorded, text).on_cluster(cluster.id).on_member(member.id));
     }
     findings
 }

@@ -8,7 +8,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::hooks::PRE_STOP_TIME_MAX;
 use pgstead_types::record::{ClusterChange, ClusterRecord};
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 use std::time::Duration;
 
 /// The time for the announcement to reach the node, and for the node's report to come back.
@@ -37,7 +37,7 @@ pub(crate) fn wait(
         return None;
     }
     let text = format!("the planned stop of {} waits for the hook pre-stop on its node", held.name);
-    Some(Plan::wait(Finding::info("awaiting_hook", text).on_cluster(cluster.id).on_member(member)).until(until))
+    Some(Plan::wait(Finding::info(FindingCode::AwaitingHook, text).on_cluster(cluster.id).on_member(member)).until(until))
 }
 
 /// Puts off a plan that restarts or removes a standby, until the standby's hook has ended.

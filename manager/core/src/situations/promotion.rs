@@ -15,7 +15,7 @@ use pgstead_types::record::{
 };
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::spec::Durability;
-use pgstead_types::{Finding, Incarnation, MemberId, Step, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Step, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -112,7 +112,7 @@ pub(crate) fn await_promotion(
                 && let Some(until) = another_attempt_from(cluster, observed, memory)
             {
                 let text = "promotions keep failing; the delay before the next election grows each time";
-                let again = Finding::error("promotions_fail", text).on_cluster(cluster.id);
+                let again = Finding::error(FindingCode::PromotionsFail, text).on_cluster(cluster.id);
                 return Plan::wait(finding).with(again).until(until);
             }
             // A leader that was promoted has a timeline of its own, and could follow another only after a rebuild.
@@ -155,12 +155,12 @@ pub(crate) fn unconfirmed_epochs(cluster: &ClusterRecord) -> Option<Finding> {
          ended: look for members that crash or start slowly, and for broken lines{alone}",
         leaders.join(" and ")
     );
-    Some(Finding::error("epochs_unconfirmed", text).on_cluster(cluster.id))
+    Some(Finding::error(FindingCode::EpochsUnconfirmed, text).on_cluster(cluster.id))
 }
 
 fn waiting(cluster: &ClusterRecord, leader: MemberId, why: &str) -> Finding {
     let name = cluster.members.get(&leader).map_or("?", |member| member.name.as_str());
-    Finding::info("awaiting_promotion", format!("{name} is chosen for epoch {}: {why}", cluster.epoch))
+    Finding::info(FindingCode::AwaitingPromotion, format!("{name} is chosen for epoch {}: {why}", cluster.epoch))
         .on_cluster(cluster.id)
         .on_member(leader)
 }
@@ -260,7 +260,7 @@ fn awaiting_confirmation(cluster: &ClusterRecord, config: &EpochConfig, flushed:
         config.sync_set.needed,
         zone_survival::survive_advice(cluster)
     );
-    Plan::wait(Finding::info("awaiting_confirmation", text).on_cluster(cluster.id).on_member(leader))
+    Plan::wait(Finding::info(FindingCode::AwaitingConfirmation, text).on_cluster(cluster.id).on_member(leader))
 }
 
 /// Opens another epoch for the same leader if its sync set cannot confirm, because members are unreachable or need a rebuild.
@@ -338,7 +338,7 @@ fn replace_sync_set(
 fn set_away(cluster: &ClusterRecord) -> Finding {
     let text = "too few members of the sync set are reachable to confirm the epoch; other reachable members will replace \
          them soon";
-    Finding::warning("sync_set_away", text).on_cluster(cluster.id)
+    Finding::warning(FindingCode::SyncSetAway, text).on_cluster(cluster.id)
 }
 
 /// The number of standbys in the sync set that have flushed the end of recovery. Several WAL senders with one name count once.

@@ -6,7 +6,7 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, Leadership, StandbyStep};
-use pgstead_types::{Epoch, Finding};
+use pgstead_types::{Epoch, Finding, FindingCode};
 
 pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<Plan> {
     let promised = unrecorded_promise(cluster, observed, policy)?;
@@ -14,7 +14,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         "a member has promised epoch {promised}, but the record ends at {}: the next epoch will be higher than both",
         cluster.epoch
     );
-    let finding = Finding::warning("record_behind", text).on_cluster(cluster.id);
+    let finding = Finding::warning(FindingCode::RecordBehind, text).on_cluster(cluster.id);
     // While the election of a forced failover is open, the controller does not replace it with an ordinary election.
     if let Leadership::Electing { reason: EpochReason::Forced, .. } = cluster.leadership {
         return None;

@@ -10,7 +10,7 @@ use crate::Connection;
 use crate::assessments::healthy_since::{may_leave_from, trusted_from};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{caught_up, streams};
-use crate::assessments::{evacuation, health, home_regions, lease, streaming, zone_survival};
+use crate::assessments::{evacuation, health, home_regions, lease, planned_stop, streaming, zone_survival};
 use crate::memory::Memory;
 use crate::observed::{NodeSeen, Observed, Presence};
 use crate::plan::Plan;
@@ -21,7 +21,7 @@ use pgstead_types::record::{
 };
 use pgstead_types::report::{DataSeen, PostgresSeen, PrimarySeen};
 use pgstead_types::size::VolumeSize;
-use pgstead_types::{Bytes, Finding, MemberId, SnapshotId, Tick};
+use pgstead_types::{Bytes, Finding, FindingCode, MemberId, SnapshotId, Tick};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -82,11 +82,11 @@ pub(crate) fn plan(
                 None => "ask for as many --members as there are",
             }
         );
-        return moves.plan.with(Finding::warning("member_leaving", text).on_cluster(cluster.id));
+        return moves.plan.with(Finding::warning(FindingCode::MemberLeaving, text).on_cluster(cluster.id));
     };
     if observed.now < from {
         let text = "there are too many members; none leaves before the leader has been seen well for a while";
-        return moves.plan.with(Finding::info("member_leaving", text).on_cluster(cluster.id)).until(from);
+        return moves.plan.with(Finding::info(FindingCode::MemberLeaving, text).on_cluster(cluster.id)).until(from);
     }
     // Which surplus member leaves depends on which nodes are reachable, so the controller waits while any node's state is uncertain.
     let unsure = cluster.members.values().filter_map(|member| match observed.presence(member.node, policy) {
@@ -130,7 +130,7 @@ pub(crate) fn plan(
             }
             Some(why) => {
                 let text = format!("{} is leaving the cluster: {why}", member.name);
-                plan = plan.with(Finding::info("member_leaving", text).on_cluster(cluster.id).on_member(member.id));
+                plan = plan.with(Finding::info(FindingCode::MemberLeaving, text).on_cluster(cluster.id).on_member(member.id));
             }
         }
     }
@@ -161,8 +161,7 @@ pub(super) fn has_enough_copies(
         return false;
     };
     may_leave_from(cluster, observed, policy, memory).is_some_and(|from| observed.now >= from)
-        && Members::of(cluster, observed, policy, memory, primary, leader).healthy_copies(config)
-            >= wanted_copies(cluster)
+        && Members::of(cluster, observed, policy, memory, primary, leader).missing_copies(config, leader) == 0
 }
 
 /// Permits the removal of one departed member's data. The caller has seen that enough other members have it.
@@ -262,12 +261,15 @@ impl<'a> Members<'a> {
         cluster.lacks_extras() && (self.is_usable(member) || is_expected_back) && !cluster.is_moved(member.id)
     }
 
-    /// The number of remaining standbys that are full copies, and are in the sync set unless the cluster is asynchronous.
-    fn healthy_copies(&self, config: &EpochConfig) -> usize {
+    /// How many more standbys must stay as full copies before `goes` may go. They count only in the sync set, unless the cluster is
+    /// asynchronous.
+    fn missing_copies(&self, config: &EpochConfig, goes: MemberId) -> usize {
         let counts = |member: &MemberRecord| {
             lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current())
         };
-        self.staying().filter(|other| self.is_full_copy(other) && counts(other)).count()
+        let works = |other: &MemberRecord| other.standing != Standing::Leaving && self.is_full_copy(other) && counts(other);
+        let shortage = planned_stop::shortage(self.cluster, self.observed, (self.leader, goes), wanted_copies(self.cluster), &works);
+        shortage.map_or(0, |shortage| shortage.missing)
     }
 
     /// How far the cluster would fall short of the zones or regions that its spec asks for, if member `goes` left and member `stays` did
@@ -366,7 +368,8 @@ fn waits_for(view: &Members<'_>, config: &EpochConfig, member: &MemberRecord) ->
         ));
     }
     // Enough healthy standbys that stay in the cluster must have all commits.
-    let (wanted, others) = (wanted_copies(cluster), view.healthy_copies(config));
+    let wanted = wanted_copies(cluster);
+    let others = wanted - view.missing_copies(config, member.id);
     if others < wanted {
         return Some(format!(
             "{wanted} of those that stay must have been well for a while, stream and have caught up, and {others} are"

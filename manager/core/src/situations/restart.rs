@@ -10,7 +10,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, MemberRecord, Restart, Standing};
 use pgstead_types::report::{MemberReport, PrimarySeen};
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 
 pub(crate) fn plan(
     cluster: &ClusterRecord,
@@ -54,7 +54,7 @@ pub(crate) fn plan(
             }),
             (false, false) => {
                 let text = format!("restart: waiting for {} to stream again", member.name);
-                Plan::wait(Finding::info("restart_waits", text).on_cluster(cluster.id).on_member(current))
+                Plan::wait(Finding::info(FindingCode::RestartWaits, text).on_cluster(cluster.id).on_member(current))
                     .until(deadline)
             }
         };
@@ -65,7 +65,7 @@ pub(crate) fn plan(
     let lowers = if goes_first { lowers(cluster, observed, policy, leader) } else { Some(false) };
     if lowers.is_none() && !late {
         let text = "restart: waiting for the leader to report its settings";
-        return Plan::wait(Finding::info("restart_waits", text).on_cluster(cluster.id).on_member(leader))
+        return Plan::wait(Finding::info(FindingCode::RestartWaits, text).on_cluster(cluster.id).on_member(leader))
             .until(deadline);
     }
     if lowers == Some(true) {
@@ -132,7 +132,7 @@ pub(crate) fn plan(
         Some(target) if !counts(target) && !late => wait_for(cluster, &target.name, late, deadline),
         Some(target) if !late && slots::waits_for_copies(cluster, observed, policy, leader, target.id) => {
             let text = format!("restart: waiting for {}'s copies of logical slots before it leads", target.name);
-            Plan::wait(Finding::info("restart_waits", text).on_cluster(cluster.id)).until(deadline)
+            Plan::wait(Finding::info(FindingCode::RestartWaits, text).on_cluster(cluster.id)).until(deadline)
         }
         Some(target)
             if !late
@@ -171,5 +171,5 @@ fn wait_for(cluster: &ClusterRecord, whom: &str, late: bool, deadline: pgstead_t
         return Plan::change(ClusterChange::EndRestart { failure: Some(format!("{whom} does not stream")) });
     }
     let text = format!("restart: waiting for {whom} to stream before the next member goes down");
-    Plan::wait(Finding::info("restart_waits", text).on_cluster(cluster.id)).until(deadline)
+    Plan::wait(Finding::info(FindingCode::RestartWaits, text).on_cluster(cluster.id)).until(deadline)
 }

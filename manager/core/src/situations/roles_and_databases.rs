@@ -5,7 +5,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::objects::{HOST_ACCESS_ROLES, ObjectsSeen};
 use pgstead_types::record::{ClusterChange, ClusterRecord, SAFEGUARDS};
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 
 /// The leader's report about roles and databases, if it is based on the current revision of the record.
 fn seen<'a>(
@@ -32,7 +32,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
     let name = &cluster.spec.name;
     if !seen.refused.is_empty() {
         let text = format!("Postgres refuses what the spec asks for: {}", seen.refused.join("; "));
-        plan.findings.push(Finding::warning("objects_refused", text).on_cluster(cluster.id));
+        plan.findings.push(Finding::warning(FindingCode::ObjectsRefused, text).on_cluster(cluster.id));
     }
     // While a cluster is changing over, some of its members may still be outside a container.
     let is_confined = cluster.spec.is_isolated() && cluster.previous_environment().is_none();
@@ -43,7 +43,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
             Vec::from_iter(seen.host_access.iter().map(String::as_str)).join(", "),
             HOST_ACCESS_ROLES.join(", ")
         );
-        plan.findings.push(Finding::warning("role_reaches_host", text).on_cluster(cluster.id));
+        plan.findings.push(Finding::warning(FindingCode::RoleReachesHost, text).on_cluster(cluster.id));
     }
     for role in &seen.other_passwords {
         let text = format!(
@@ -52,7 +52,7 @@ pub(crate) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
              generates a new one",
             pgstead_types::text::shell_word(role)
         );
-        plan.findings.push(Finding::warning("password_changed_by_sql", text).on_cluster(cluster.id));
+        plan.findings.push(Finding::warning(FindingCode::PasswordChangedBySql, text).on_cluster(cluster.id));
     }
     plan
 }

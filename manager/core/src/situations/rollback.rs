@@ -7,7 +7,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{Aside, ClusterChange, ClusterRecord, Leadership, Record};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, SetBy};
 use pgstead_types::sleep::SleepStep;
-use pgstead_types::{ClusterId, Finding};
+use pgstead_types::{ClusterId, Finding, FindingCode};
 use std::time::Duration;
 
 /// The longest time for which the old cluster holds its clients during a rollback. After that, the rollback is abandoned.
@@ -41,7 +41,7 @@ pub fn decide_rollback(
     let wait = |on: &ClusterRecord, why: String| {
         let (name, taken) = (&replacement.spec.name, &of.spec.name);
         let text = format!("{name} is waiting to replace {taken}: {why}");
-        Some(RollbackStep::Wait(Finding::info("place_not_taken_yet", text).on_cluster(on.id)))
+        Some(RollbackStep::Wait(Finding::info(FindingCode::PlaceNotTakenYet, text).on_cluster(on.id)))
     };
     if let Err(why) = is_complete(replacement, observed, policy) {
         return wait(replacement, why);
@@ -119,11 +119,7 @@ pub fn check_accepts_no_clients(
     };
     let unreported = || {
         let leader = cluster.members.get(&leader).map_or("its leader", |member| member.name.as_str());
-        format!(
-            "{leader} has not said yet that it accepts no clients; if it is lost, fail over to another member \
-             (`pgstead cluster failover {name} --to MEMBER`), or cancel the rollback (`pgstead cluster rollback {name} \
-             --cancel`)"
-        )
+        format!("{leader} has not said yet that it accepts no clients")
     };
     let report = observed.fresh(cluster, leader, policy).ok_or_else(unreported)?;
     let primary = report.as_primary().filter(|primary| primary.epoch == Some(cluster.epoch)).ok_or_else(unreported)?;

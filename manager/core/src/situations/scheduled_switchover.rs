@@ -5,7 +5,7 @@ use super::switchover_check::{Overrule, check_switchover};
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterChange, ClusterRecord, ScheduledSwitchover};
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) fn plan(
         let left = u64::try_from(scheduled.not_before.0.saturating_sub(observed.wall.0)).unwrap_or_default();
         let until = observed.now + Duration::from_millis(left).min(RECHECK_INTERVAL);
         let text = format!("a switchover is scheduled for {}", scheduled.not_before);
-        return Plan::wait(Finding::info("switchover_scheduled", text).on_cluster(cluster.id)).until(until);
+        return Plan::wait(Finding::info(FindingCode::SwitchoverScheduled, text).on_cluster(cluster.id)).until(until);
     }
     if observed.wall >= scheduled.not_after {
         return Plan::default(); // The latest start has passed; `missed` records that.
@@ -39,7 +39,7 @@ pub(crate) fn plan(
                 scheduled.not_after,
                 reasons(&check.findings)
             );
-            let finding = Finding::warning("scheduled_switchover_blocked", text).on_cluster(cluster.id);
+            let finding = Finding::warning(FindingCode::ScheduledSwitchoverBlocked, text).on_cluster(cluster.id);
             Plan::wait(finding).until(observed.now + RECHECK_INTERVAL)
         }
     }

@@ -8,7 +8,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, Unproven};
 use pgstead_types::report::{MemberReport, StandbySeen};
 use pgstead_types::settings::{self, SettingsSeen};
-use pgstead_types::{Finding, MemberId, OperationId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, OperationId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -89,7 +89,7 @@ fn refused(member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
         member.name,
         seen.refused.as_ref()?
     );
-    Some(Finding::error("settings_refused", text))
+    Some(Finding::error(FindingCode::SettingsRefused, text))
 }
 
 fn outdated(cluster: &ClusterRecord, member: &MemberRecord, seen: &SettingsSeen) -> Option<Finding> {
@@ -98,7 +98,7 @@ fn outdated(cluster: &ClusterRecord, member: &MemberRecord, seen: &SettingsSeen)
         "{} runs Postgres {}, and its host has {} installed; `pgstead cluster restart {}` restarts the members one by one",
         member.name, versions.running, versions.installed, cluster.spec.name
     );
-    Some(Finding::info("restart_needed", text))
+    Some(Finding::info(FindingCode::RestartNeeded, text))
 }
 
 /// The finding for `recovery_min_apply_delay`. The API refuses this setting, but a stored spec may have it.
@@ -109,7 +109,7 @@ fn delayed(cluster: &ClusterRecord) -> Option<Finding> {
         settings::apply_delay(&cluster.spec.settings)?,
         cluster.spec.name
     );
-    Some(Finding::error("replay_delayed", text).on_cluster(cluster.id))
+    Some(Finding::error(FindingCode::ReplayDelayed, text).on_cluster(cluster.id))
 }
 
 /// A member's fresh report about its Postgres settings. `None` if its node has not yet seen the last change of the settings.
@@ -139,7 +139,7 @@ fn waiting(cluster: &ClusterRecord, reports: &[(&MemberRecord, Option<&SettingsS
         None => format!("`pgstead cluster restart {}` restarts the members one by one", cluster.spec.name),
     };
     let text = format!("changes to {} take effect after a restart of {}; {when}", names.join(", "), members.join(", "));
-    Some(Finding::info("restart_needed", text).on_cluster(cluster.id))
+    Some(Finding::info(FindingCode::RestartNeeded, text).on_cluster(cluster.id))
 }
 
 /// Whether every reachable member has loaded the changed settings. A member that is down reads them when it starts.
@@ -175,22 +175,22 @@ pub(crate) fn planned_restart(
     let Some(window) = cluster.spec.window().ok().flatten() else {
         let text = "a restart is waiting for a maintenance window, but the cluster does not have one any more; set one, or \
              cancel the restart with `pgstead cluster restart --cancel`";
-        return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id));
+        return Plan::wait(Finding::warning(FindingCode::RestartPlanned, text).on_cluster(cluster.id));
     };
     let (from, _) = window.next(observed.wall);
     if observed.wall >= from && cluster.members_surplus() > 0 {
         let text = "the maintenance window is open; the restart begins when the members that are leaving have left";
-        return Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again);
+        return Plan::wait(Finding::info(FindingCode::RestartPlanned, text).on_cluster(cluster.id)).until(again);
     }
     if observed.wall >= from {
         let Some(why) = obstacle_to_restart(cluster, observed, policy) else {
             return Plan::change(ClusterChange::BeginPlannedRestart { operation });
         };
         let text = format!("the maintenance window is open, but the restart does not begin: {why}");
-        return Plan::wait(Finding::warning("restart_planned", text).on_cluster(cluster.id)).until(again);
+        return Plan::wait(Finding::warning(FindingCode::RestartPlanned, text).on_cluster(cluster.id)).until(again);
     }
     let text = format!("every member is restarted in the maintenance window that begins at {from}");
-    Plan::wait(Finding::info("restart_planned", text).on_cluster(cluster.id)).until(again)
+    Plan::wait(Finding::info(FindingCode::RestartPlanned, text).on_cluster(cluster.id)).until(again)
 }
 
 #[cfg(test)]

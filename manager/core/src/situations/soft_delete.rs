@@ -5,7 +5,7 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Deleted, MemberRecord};
 use pgstead_types::report::PostgresSeen;
 
@@ -31,7 +31,7 @@ pub(crate) fn plan(
              `pgstead cluster undelete {name}` gives it back, `pgstead cluster delete {name} --now` removes it without waiting",
             deleted.until
         );
-        plan = plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+        plan = plan.with(Finding::info(FindingCode::Deleted, text).on_cluster(cluster.id));
         if plan.settled() && cluster.members.values().all(stopped) {
             plan.ended = Some((operation, None));
         }
@@ -43,12 +43,12 @@ pub(crate) fn plan(
             "{name} may have commits that the recovered record does not know, so it is kept without a time limit; \
              `pgstead cluster delete {name} --now` removes it"
         );
-        return plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+        return plan.with(Finding::info(FindingCode::Deleted, text).on_cluster(cluster.id));
     }
     let text =
         format!("{name} is deleted and kept until {}; `pgstead cluster undelete {name}` gives it back", deleted.until);
     if !cluster.is_kept_by_upgrade() {
-        plan = plan.with(Finding::info("deleted", text).on_cluster(cluster.id));
+        plan = plan.with(Finding::info(FindingCode::Deleted, text).on_cluster(cluster.id));
     }
     let seen = memory.deleted.filter(|(removal, _)| *removal == deleted.removal);
     let (_, since) = *memory.deleted.insert(seen.unwrap_or((deleted.removal, observed.now)));

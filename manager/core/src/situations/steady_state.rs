@@ -20,7 +20,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, PrimarySeen};
 use pgstead_types::spec::{Cascade, Durability};
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 use std::collections::BTreeMap;
 
 pub(crate) fn plan(
@@ -205,12 +205,12 @@ fn maintain_standbys(
                 let text = format!("{} was made anew lately and is no better ({why}); it waits a while", member.name);
                 plan = plan
                     .until(from)
-                    .with(Finding::error("rebuilt_in_vain", text).on_cluster(cluster.id).on_member(member.id));
+                    .with(Finding::error(FindingCode::RebuiltInVain, text).on_cluster(cluster.id).on_member(member.id));
                 continue;
             }
             if in_set && can_do_without(cluster, primary, config, member) {
                 let text = format!("{} must be made anew ({why}) and leaves the sync set first", member.name);
-                let finding = Finding::warning("leaving_sync_set", text);
+                let finding = Finding::warning(FindingCode::LeavingSyncSet, text);
                 plan.findings.push(finding.on_cluster(cluster.id).on_member(member.id));
                 continue;
             }
@@ -228,7 +228,7 @@ fn maintain_standbys(
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
             let is_new_extra = cluster.is_extra(member.id) && member.standing == Standing::Joining;
             plan.findings.push(match is_new_extra && observed.fresh(cluster, member.id, policy).is_some() {
-                true => Finding::info("catching_up", format!("{} is being copied as an extra standby", member.name))
+                true => Finding::info(FindingCode::CatchingUp, format!("{} is being copied as an extra standby", member.name))
                     .on_cluster(cluster.id)
                     .on_member(member.id),
                 false => cascade::not_streaming_finding(cluster, member),
@@ -240,7 +240,7 @@ fn maintain_standbys(
         {
             let text =
                 format!("{} is streaming but does not count in the sync set yet: it is catching up", member.name);
-            plan.findings.push(Finding::info("catching_up", text).on_cluster(cluster.id).on_member(member.id));
+            plan.findings.push(Finding::info(FindingCode::CatchingUp, text).on_cluster(cluster.id).on_member(member.id));
         }
     }
     let feeding = cascade::plan(cluster, observed, policy, memory, &cascaded);
@@ -278,7 +278,7 @@ fn duplicate_senders(cluster: &ClusterRecord, primary: &PrimarySeen) -> Vec<Find
     doubled
         .map(|(name, count)| {
             let text = format!("{count} WAL senders use the name {name}; only one can be that member");
-            Finding::error("doubled_sender", text).on_cluster(cluster.id)
+            Finding::error(FindingCode::DoubledSender, text).on_cluster(cluster.id)
         })
         .collect()
 }

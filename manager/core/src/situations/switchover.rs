@@ -2,6 +2,7 @@
 //! election then prefers the target. Any failure on the way also ends in that election, so there is nothing to undo.
 
 use super::{move_sessions, new_epoch, pre_stop};
+use crate::assessments::planned_stop::{AfterSwitchover, after_switchover};
 use crate::assessments::streaming::streams;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
@@ -9,7 +10,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, StandbyStep, Switchover};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen};
-use pgstead_types::{Bytes, Finding, MemberId, Position};
+use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Position};
 
 /// The largest lag at which a switchover proceeds. A target that is further behind must catch up first, or clients would wait for it.
 pub(crate) const LAG_MAX: Bytes = Bytes(16 << 20);
@@ -37,7 +38,7 @@ pub(crate) fn plan(
             && primary.is_some_and(|primary| primary.access != ClientAccess::Open);
         if opens && observed.now < until {
             let text = format!("{} leads and lets clients in", name(leader));
-            return Plan::wait(Finding::info("switchover_opens", text).on_cluster(cluster.id)).until(until);
+            return Plan::wait(Finding::info(FindingCode::SwitchoverOpens, text).on_cluster(cluster.id)).until(until);
         }
         if !opens && let Some(plan) = move_sessions::await_listeners(cluster, observed, policy, memory) {
             return plan;
@@ -67,7 +68,14 @@ pub(crate) fn plan(
         None => Some("it does not stream from the leader".to_string()),
         Some(_) if !streams(primary, target) => Some("it is catching up".to_string()),
         Some(lag) if lag > LAG_MAX => Some(format!("it is {lag} behind")),
-        Some(_) => changes_sync_set(cluster),
+        // A standby may have been lost since the request was checked.
+        Some(_) => changes_sync_set(cluster).or_else(|| {
+            let needed = cluster.config()?.loaded().needed.min(cluster.spec.needed());
+            match after_switchover(cluster, observed, policy, target, needed.into()) {
+                AfterSwitchover::Wait(why) => Some(why),
+                AfterSwitchover::GoOn | AfterSwitchover::NeedOldLeader(_) => None,
+            }
+        }),
     };
     let checkpointed =
         observed.last(cluster, leader).is_some_and(|report| report.checkpointed == Some(switchover.operation));
@@ -87,7 +95,7 @@ pub(crate) fn plan(
         blocked => {
             let why = blocked.unwrap_or_else(|| "the leader writes a checkpoint".to_string());
             let text = format!("switchover to {} waits: {why}", target.name);
-            Plan::wait(Finding::info("switchover_waits", text).on_cluster(cluster.id)).until(deadline)
+            Plan::wait(Finding::info(FindingCode::SwitchoverWaits, text).on_cluster(cluster.id)).until(deadline)
         }
     }
 }
@@ -144,7 +152,7 @@ fn drain(
         return plan;
     }
     let text = "the leader stops cleanly and sends the rest of its log";
-    let plan = Plan::wait(Finding::info("switchover_drains", text).on_cluster(cluster.id)).until(deadline);
+    let plan = Plan::wait(Finding::info(FindingCode::SwitchoverDrains, text).on_cluster(cluster.id)).until(deadline);
     match presence {
         Presence::Doubtful { until } => plan.until(until),
         _ => plan,

@@ -1,6 +1,7 @@
 //! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
 use super::switchover::LAG_MAX;
+use crate::assessments::planned_stop::{AfterSwitchover, after_switchover};
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
 use crate::assessments::{home_regions, lease, missing_software, slots, streaming};
@@ -8,7 +9,7 @@ use crate::observed::Observed;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberRecord, Request, Standing};
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{Bytes, Finding, Incarnation, MemberId, Severity, Trouble};
+use pgstead_types::{Bytes, Finding, FindingCode, Incarnation, MemberId, Severity, Trouble};
 use std::collections::BTreeSet;
 
 /// The source and target of a possible switchover, and the findings that block it.
@@ -30,7 +31,7 @@ impl SwitchoverCheck {
 
     /// Whether all obstacles may clear within seconds, so that it is worth checking again soon.
     pub fn may_pass(&self, overrule: Overrule) -> bool {
-        self.blockers(overrule).all(|finding| TRANSIENT_CODES.contains(&finding.code.as_str()))
+        self.blockers(overrule).all(|finding| TRANSIENT_CODES.contains(&finding.code))
     }
 
     fn blockers(&self, overrule: Overrule) -> impl Iterator<Item = &Finding> {
@@ -43,20 +44,20 @@ impl SwitchoverCheck {
 }
 
 /// The findings that often clear within seconds, for example when a standby has just begun to stream or a report is in transit.
-const TRANSIENT_CODES: [&str; 13] = [
-    "leader_not_seen",
-    "no_leader",
-    "no_spare",
-    "no_target",
-    "sessions_unknown",
-    "slots_just_made",
-    "target_away",
-    "target_busy",
-    "target_does_not_count",
-    "target_lags",
-    "target_not_streaming",
-    "target_replay_lags",
-    "too_few_members",
+const TRANSIENT_CODES: &[FindingCode] = &[
+    FindingCode::LeaderNotSeen,
+    FindingCode::NoLeader,
+    FindingCode::NoSpare,
+    FindingCode::NoTarget,
+    FindingCode::SessionsUnknown,
+    FindingCode::SlotsJustMade,
+    FindingCode::TargetAway,
+    FindingCode::TargetBusy,
+    FindingCode::TargetDoesNotCount,
+    FindingCode::TargetLags,
+    FindingCode::TargetNotStreaming,
+    FindingCode::TargetReplayLags,
+    FindingCode::TooFewMembers,
 ];
 
 /// The findings that the operator has chosen to ignore.
@@ -130,33 +131,33 @@ pub fn check_switchover(
         findings: Vec::new(),
     };
     let findings = &mut check.findings;
-    let mut block = |code: &str, text: String| findings.push(Finding::error(code, text).on_cluster(cluster.id));
+    let mut block = |code: FindingCode, text: String| findings.push(Finding::error(code, text).on_cluster(cluster.id));
     match cluster.check_free(Request::ChangeLeader) {
         Ok(()) => {}
-        Err(why) if cluster.lifecycle != Lifecycle::Active => block("being_deleted", why.to_string()),
-        Err(why) => block("other_operation", why.to_string()),
+        Err(why) if cluster.lifecycle != Lifecycle::Active => block(FindingCode::BeingDeleted, why.to_string()),
+        Err(why) => block(FindingCode::OtherOperation, why.to_string()),
     }
     if cluster.creating.is_some() {
-        block("other_operation", "the cluster is still being created".into());
+        block(FindingCode::OtherOperation, "the cluster is still being created".into());
     }
     match &cluster.leadership {
         Leadership::Confirmed { .. } => {}
         Leadership::Following { .. } | Leadership::Sealed { .. } => {
-            block("no_leader", "the cluster serves only reads and has no leader; pgstead chooses its head".into());
+            block(FindingCode::NoLeader, "the cluster serves only reads and has no leader; pgstead chooses its head".into());
         }
-        _ => block("no_leader", "the cluster has no confirmed leader now; it is already changing its leader".into()),
+        _ => block(FindingCode::NoLeader, "the cluster has no confirmed leader now; it is already changing its leader".into()),
     }
     let primary = leading(cluster, observed, policy);
     if let (Some(leader), None) = (check.from, primary) {
         let name = name(cluster, leader);
         block(
-            "leader_not_seen",
+            FindingCode::LeaderNotSeen,
             format!("the leader {name} is not known to be running, so it cannot be stopped cleanly"),
         );
     }
     if let (1, Some(leader)) = (cluster.members.len(), check.from) {
         let text = format!("{} is the only member, so there is no standby to take over", name(cluster, leader));
-        block("leads_already", text);
+        block(FindingCode::LeadsAlready, text);
         return check;
     }
     let Some(member) = check.to.and_then(|to| cluster.members.get(&to)) else {
@@ -164,19 +165,19 @@ pub fn check_switchover(
             Some(to) => format!("{to} is no member of the cluster"),
             None => "no standby streams from the leader, so none could take over".into(),
         };
-        block("no_target", text);
+        block(FindingCode::NoTarget, text);
         return check;
     };
     if check.from == Some(member.id) {
-        block("leads_already", format!("{} leads already", member.name));
+        block(FindingCode::LeadsAlready, format!("{} leads already", member.name));
         return check;
     }
     if cluster.is_extra(member.id) {
         let duty = cluster.duty(member.id).in_words();
-        block("target_is_extra", format!("{} is a {duty}, and does not lead; choose a full member", member.name));
+        block(FindingCode::TargetIsExtra, format!("{} is a {duty}, and does not lead; choose a full member", member.name));
     }
     if member.standing == Standing::Leaving {
-        block("target_leaves", format!("{} is leaving the cluster; choose another one", member.name));
+        block(FindingCode::TargetLeaves, format!("{} is leaving the cluster; choose another one", member.name));
     }
     target(cluster, observed, policy, member, primary, &mut check);
     promises(cluster, observed, policy, member, &mut check);
@@ -199,12 +200,12 @@ fn target(
     let about = |finding: Finding| finding.on_cluster(cluster.id).on_member(member.id).on_node(member.node);
     let Some(report) = observed.fresh(cluster, member.id, policy) else {
         let text = format!("the node of {} does not answer", member.name);
-        check.findings.push(about(Finding::error("target_away", text)));
+        check.findings.push(about(Finding::error(FindingCode::TargetAway, text)));
         return;
     };
     if report.troubles.iter().any(|trouble| matches!(trouble, Trouble::PoolFull { .. })) {
         let text = format!("the pool that {} is on has little room left, so it would not be elected", member.name);
-        check.findings.push(about(Finding::error("target_on_full_pool", text)));
+        check.findings.push(about(Finding::error(FindingCode::TargetOnFullPool, text)));
     }
     if let Some(primary) = primary {
         check.lag = lag(primary, member).or_else(|| cascaded_lag(cluster, observed, policy, primary, member));
@@ -213,28 +214,28 @@ fn target(
                 let source = cluster.relay_of(member.id).map(|relay| name(cluster, relay));
                 let text =
                     format!("{} does not stream from {}", member.name, source.as_deref().unwrap_or("the leader"));
-                check.findings.push(about(Finding::error("target_not_streaming", text)));
+                check.findings.push(about(Finding::error(FindingCode::TargetNotStreaming, text)));
             }
             Some(_) if cluster.relay_of(member.id).is_none() && !streams(primary, member) => {
                 let text = format!("{} is catching up and does not stream yet", member.name);
-                check.findings.push(about(Finding::error("target_not_streaming", text)));
+                check.findings.push(about(Finding::error(FindingCode::TargetNotStreaming, text)));
             }
             Some(lag) if lag > LAG_MAX => {
                 let text = format!("{} is {lag} behind; more than {LAG_MAX} would keep clients waiting", member.name);
-                check.findings.push(about(Finding::error("target_lags", text)));
+                check.findings.push(about(Finding::error(FindingCode::TargetLags, text)));
             }
             Some(_) => {}
         }
     }
     if let Some(bytes) = unreplayed(cluster, observed, policy, member.id).filter(|bytes| *bytes > LAG_MAX) {
         let text = format!("{} has {bytes} of WAL to replay, and clients would wait until it has done so", member.name);
-        check.findings.push(about(Finding::warning("target_replay_lags", text)));
+        check.findings.push(about(Finding::warning(FindingCode::TargetReplayLags, text)));
     }
     if let Some(relay) = cluster.relay_of(member.id) {
         // Any planned operation reconnects a cascaded standby to the leader. It joins the sync set before the leader stops.
         let text =
             format!("{} streams from {} and is first reconnected to the leader", member.name, name(cluster, relay));
-        check.findings.push(about(Finding::info("target_is_fed", text)));
+        check.findings.push(about(Finding::info(FindingCode::TargetIsFed, text)));
     } else if !cluster.config().is_some_and(|config| {
         // An asynchronous cluster has no sync set to join. Its leader stops cleanly, so the target receives all WAL.
         config.asynchronous
@@ -242,7 +243,7 @@ fn target(
             || observed.neighbours(cluster, config.leader.member).contains(&member.id)
     }) {
         let text = format!("{} does not count in the sync set yet", member.name);
-        check.findings.push(about(Finding::warning("target_does_not_count", text)));
+        check.findings.push(about(Finding::warning(FindingCode::TargetDoesNotCount, text)));
     }
     let lacking = slots::lacking(cluster, observed, policy, member.id);
     if !lacking.is_empty() {
@@ -252,7 +253,7 @@ fn target(
             member.name,
             lacking.join(", ")
         );
-        check.findings.push(about(Finding::warning("target_lacks_slots", text)));
+        check.findings.push(about(Finding::warning(FindingCode::TargetLacksSlots, text)));
     }
     if let Some(lacking) = missing_software::named(cluster, observed, member.id) {
         let text = format!(
@@ -260,11 +261,11 @@ fn target(
              fail after the switchover",
             member.name
         );
-        check.findings.push(about(Finding::warning("target_lacks_software", text)));
+        check.findings.push(about(Finding::warning(FindingCode::TargetLacksSoftware, text)));
     }
     if let Some(working) = &report.working {
         let text = format!("{} is busy: {}", member.name, working.step);
-        check.findings.push(about(Finding::warning("target_busy", text)));
+        check.findings.push(about(Finding::warning(FindingCode::TargetBusy, text)));
     }
     // Warnings and errors from the target's own node block the switchover too. Informational findings do not.
     let of_leader = cluster.leadership.leader().and_then(|leader| observed.last(cluster, leader));
@@ -275,10 +276,10 @@ fn target(
 
 /// Whether a finding from the target's node makes it a worse leader than the present one, whose findings are `of_leader`.
 fn speaks_against_target(finding: &Finding, of_leader: &[Finding]) -> bool {
-    match finding.code.as_str() {
+    match finding.code {
         // Findings about the spec's memory and CPU limits do not keep a switchover's target from leading.
-        "memory_limit_not_applied" | "memory_exhausted" | "cpu_limit_not_applied" => false,
-        "collation_changed" => !of_leader.iter().any(|other| other.code == finding.code),
+        FindingCode::MemoryLimitNotApplied | FindingCode::MemoryExhausted | FindingCode::CpuLimitNotApplied => false,
+        FindingCode::CollationChanged => !of_leader.iter().any(|other| other.code == finding.code),
         _ => finding.severity >= Severity::Warning,
     }
 }
@@ -293,18 +294,9 @@ fn promises(
     check: &mut SwitchoverCheck,
 ) {
     let reachable = could_promise(cluster, observed, policy);
-    let neighbours = observed.neighbours(cluster, member.id);
-    let after = reachable
-        .iter()
-        .filter(|incarnation| incarnation.member != member.id && !neighbours.contains(&incarnation.member))
-        .count();
-    let needed = usize::from(cluster.spec.needed());
-    if after < needed {
-        let text = format!(
-            "with {} as leader, a commit needs {needed} standbys, but only {after} are reachable: writes would wait",
-            member.name
-        );
-        check.findings.push(Finding::error("too_few_members", text).on_cluster(cluster.id));
+    let after = after_switchover(cluster, observed, policy, member, cluster.spec.needed().into());
+    if let AfterSwitchover::Wait(text) = after {
+        check.findings.push(Finding::error(FindingCode::TooFewMembers, text).on_cluster(cluster.id));
         return;
     }
     let without: BTreeSet<Incarnation> =
@@ -314,8 +306,11 @@ fn promises(
         let alone = cluster.full_members().count() <= 2;
         // A cluster of two can never elect a leader if the old one is lost during a switchover. The finding then only informs, or it would
         // block every switchover.
-        let finding = if alone { Finding::info("no_spare", text) } else { Finding::warning("no_spare", text) };
+        let finding = if alone { Finding::info(FindingCode::NoSpare, text) } else { Finding::warning(FindingCode::NoSpare, text) };
         check.findings.push(finding.on_cluster(cluster.id));
+    } else if let AfterSwitchover::NeedOldLeader(down) = after {
+        let text = format!("{} is down, so commits would wait until the old leader has started again", down.name);
+        check.findings.push(Finding::warning(FindingCode::NoSpare, text).on_cluster(cluster.id));
     }
 }
 
@@ -400,7 +395,7 @@ mod tests {
     #[test]
     fn warnings_from_the_targets_node_block_a_switchover() {
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0)).report("b", |report| {
-            report.findings = vec![Finding::warning("disk_fills", "x"), Finding::info("note", "y")];
+            report.findings = vec![Finding::warning("disk_fills".into(), "x"), Finding::info("note".into(), "y")];
         });
         let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
         assert_eq!(codes(&check), ["disk_fills"]);
@@ -411,7 +406,7 @@ mod tests {
     fn a_memory_limit_blocks_nothing_and_a_collation_only_if_the_leader_is_free_of_it() {
         let warnings = || {
             ["memory_limit_not_applied", "memory_exhausted", "collation_changed"]
-                .map(|code| Finding::warning(code, "x"))
+                .map(|code| Finding::warning(code.into(), "x"))
         };
         let world = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
         let world = world.report("b", |report| report.findings = warnings().into());

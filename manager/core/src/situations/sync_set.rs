@@ -15,7 +15,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochConfig, MemberRecord, SetChange, Standing, SyncSet};
 use pgstead_types::report::{PrimarySeen, SetBy};
 use pgstead_types::spec::Durability;
-use pgstead_types::{Finding, Incarnation, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
 
 /// Whether commits may continue with fewer standbys than the spec asks for. This needs durability `available` and a healthy leader.
@@ -90,13 +90,13 @@ pub(crate) fn plan(
                 .into(),
             needed => format!("commits are acknowledged with {needed} of {wanted} standbys, until more return"),
         };
-        plan.findings.push(Finding::error("degraded", text).on_cluster(cluster.id).on_member(leader));
+        plan.findings.push(Finding::error(FindingCode::Degraded, text).on_cluster(cluster.id).on_member(leader));
     } else if config.sync_set.needed < wanted {
         let text = format!(
             "commits are acknowledged with {} of {wanted} standbys, until more have caught up",
             config.sync_set.needed
         );
-        plan.findings.push(Finding::warning("short_of_copies", text).on_cluster(cluster.id));
+        plan.findings.push(Finding::warning(FindingCode::ShortOfCopies, text).on_cluster(cluster.id));
     }
     plan
 }
@@ -112,7 +112,7 @@ fn settle(
     mut plan: Plan,
 ) -> Plan {
     let wait = |why: &str| {
-        Finding::info("sync_set_changing", format!("the sync set is being changed: {why}")).on_cluster(cluster.id)
+        Finding::info(FindingCode::SyncSetChanging, format!("the sync set is being changed: {why}")).on_cluster(cluster.id)
     };
     let target = &change.set;
     // A matching sync set in the leader's report counts only under the revision of this change. An older report may show the same set from

@@ -1,17 +1,18 @@
 //! Switchovers and forced failovers that an operator requests. Each is checked against the controller's view, and started by one proposal.
 
 use super::node_backend::NodeBackend;
-use crate::network::peers::{Lane, PeerAddress};
+use crate::network::calls::Call;
 use pgstead_api::backend::{Accepted, FailoverChecked, Rejected, SwitchoverAsked, SwitchoverChecked};
 use pgstead_core::{Overrule, SwitchoverCheck, check_forced, check_switchover, slots_just_made};
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, ScheduledSwitchover};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, SessionsSeen};
-use pgstead_types::{ClusterId, Finding, MemberId, OperationId, Severity, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, OperationId, Severity, Tick, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
 
 /// The time limit for the leader's node to report its client sessions.
 const SESSIONS_TIMEOUT: Duration = Duration::from_secs(4);
+pub const SESSIONS: Call<(), SessionsSeen> = Call::new("/internal/members/{member}/sessions", SESSIONS_TIMEOUT);
 /// How long a switchover waits for an obstacle that may pass, such as a standby that has just begun to stream or a late report.
 /// It is well below the client's timeout.
 const OBSTACLE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -26,7 +27,7 @@ pub(crate) enum AskedBy {
 
 impl NodeBackend {
     /// Returns the controller's view, with its clocks set to now.
-    pub(super) fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
+    pub(crate) fn observed_now(&self) -> Result<pgstead_core::Observed, Rejected> {
         let mut observed = self.controller.view().ok_or(Rejected::NotController)?.observed.clone();
         observed.now = Tick::now();
         observed.wall = WallTime::now();
@@ -71,16 +72,8 @@ impl NodeBackend {
         if leader.node == self.consensus.node() {
             return self.instances.sessions(leader.id).await;
         }
-        let record = self.consensus.record();
-        let node = record.nodes.get(&leader.node).ok_or("its node is not in the record")?;
-        let address = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
-        let path = format!("/internal/members/{}/sessions", leader.id);
-        let answer = self.peers.post_json(&address, Lane::Api, &path, Vec::new(), SESSIONS_TIMEOUT).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if !answer.status().is_success() {
-            return Err(String::from_utf8_lossy(answer.body()).into_owned());
-        }
-        serde_json::from_slice(answer.body()).map_err(|error| error.to_string())
+        let to = self.address_of(leader.node).map_err(|why| why.to_string())?;
+        self.peers.ask(&to, SESSIONS.of(leader.id), &()).await.map_err(|why| why.to_string())
     }
 
     pub(crate) async fn checked_switchover(
@@ -116,19 +109,6 @@ impl NodeBackend {
             false => ClusterChange::RequestSwitchover { operation, to },
         };
         self.change(cluster, revision, change).await?;
-        Ok(Accepted { operation, cluster })
-    }
-
-    pub(crate) async fn take_back_switchover(
-        &self,
-        cluster: ClusterId,
-        revision: Option<u64>,
-    ) -> Result<Accepted, Rejected> {
-        let scheduled = self.cluster(cluster)?.planned.scheduled;
-        let operation = scheduled.map(|scheduled| scheduled.operation).ok_or_else(|| Rejected::Conflict {
-            why: "no switchover is scheduled; one that has already started ends automatically".into(),
-        })?;
-        self.change(cluster, revision, ClusterChange::CancelSwitchover { operation }).await?;
         Ok(Accepted { operation, cluster })
     }
 
@@ -180,7 +160,7 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
         Ok(seen) => seen,
         Err(why) => {
             let text = format!("the leader's sessions could not be checked: {why}");
-            return vec![Finding::warning("sessions_unknown", text)];
+            return vec![Finding::warning(FindingCode::SessionsUnknown, text)];
         }
     };
     let mut findings = Vec::new();
@@ -192,7 +172,7 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
             LONG_TRANSACTION_MS / 1000,
             seen.oldest_ms / 1000
         );
-        findings.push(Finding::warning("long_transactions", text));
+        findings.push(Finding::warning(FindingCode::LongTransactions, text));
     }
     if seen.prepared > 0 {
         let text = format!(
@@ -200,7 +180,7 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
             seen.prepared,
             seen.prepared_names.join(", ")
         );
-        findings.push(Finding::warning("prepared_transactions", text));
+        findings.push(Finding::warning(FindingCode::PreparedTransactions, text));
     }
     if seen.unlogged_tables > 0 {
         let text = format!(
@@ -208,21 +188,21 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
              save what is needed, or make them ordinary ones first (`ALTER TABLE … SET LOGGED`)",
             seen.unlogged_tables, seen.unlogged_rows
         );
-        findings.push(Finding::info("unlogged_tables", text));
+        findings.push(Finding::info(FindingCode::UnloggedTables, text));
     }
     if seen.unchecked_databases > 0 {
         let text = format!(
             "{} databases could not be checked for unlogged tables in time; any such table will be empty afterwards",
             seen.unchecked_databases
         );
-        findings.push(Finding::info("unlogged_unknown", text));
+        findings.push(Finding::info(FindingCode::UnloggedUnknown, text));
     }
     if !seen.async_commits.is_empty() {
         let text = format!(
             "synchronous_commit is weaker than `on` for {}: a switchover keeps their commits, but a failover can lose the last ones",
             seen.async_commits.join(", ")
         );
-        findings.push(Finding::info("async_commits", text));
+        findings.push(Finding::info(FindingCode::AsyncCommits, text));
     }
     findings
 }

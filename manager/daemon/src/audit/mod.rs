@@ -7,8 +7,8 @@ mod keep_journal;
 mod outbox;
 mod read_for_clients;
 
-pub use deliver::DEFERRED_PATH;
-pub use keep_journal::JOURNAL_PATH;
+pub use deliver::DELIVER;
+pub use keep_journal::READ_JOURNAL;
 
 use crate::network::peers::Peers;
 use crate::stop_signal::stopped;
@@ -17,9 +17,9 @@ use journal::Journal;
 use keep_journal::{Keeper, Unwritten};
 use outbox::Outbox;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_types::access::audit::{DeferredEvent, PASSWORD_READ};
+use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::record::EventRecord;
-use pgstead_types::{AccessTokenId, Tick, WallTime};
+use pgstead_types::{AccessTokenId, EventKind, Tick, WallTime};
 use read_for_clients::ClientReads;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -128,7 +128,7 @@ impl Audit {
         let mut last = BTreeMap::new();
         let mut take = |event: &EventRecord| {
             let token = event.by.as_ref().and_then(|by| by.token).filter(|token| tokens.contains(token));
-            if token.is_some() && event.kind == PASSWORD_READ {
+            if token.is_some() && event.kind == EventKind::PasswordRead {
                 last.insert((token, event.cluster, event.message.clone()), event.clone());
             }
         };

@@ -1,8 +1,8 @@
 //! The events that this node has yet to bring into the record, such as password reads. A file keeps them across restarts.
 
 use crate::host::files::{ensure_dir, read_json, write_json};
-use pgstead_types::Tick;
-use pgstead_types::access::audit::{DeferredEvent, QUIET_MS, REQUEST_REFUSED};
+use pgstead_types::{EventKind, Tick};
+use pgstead_types::access::audit::{DeferredEvent, QUIET_MS};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -79,7 +79,7 @@ impl Outbox {
                 && event.repeats(held.at, &held.kind, &held.message, held.cluster, &held.by)
         };
         let mut alike: Vec<&mut Recent> = state.recent.iter_mut().filter(|held| says_it(&held.event)).collect();
-        if event.kind == REQUEST_REFUSED {
+        if event.kind == EventKind::RequestRefused {
             let of_route = alike.iter().position(|held| held.event.request_line() == event.request_line());
             if let Some(place) = of_route.or((alike.len() >= ROUTES_MAX).then(|| alike.len() - 1)) {
                 alike[place].more += 1;
@@ -172,7 +172,7 @@ mod tests {
         let by = Requester { name: "ci".into(), token: None, address: None, request_id: String::new() };
         let read = DeferredEvent::password_read(WallTime(0), ClusterId::from_u128(1), "app", by);
         let refuse = |line: &str| {
-            let (kind, message) = (REQUEST_REFUSED.to_string(), format!("{line} was refused: it needs an owner"));
+            let (kind, message) = (EventKind::RequestRefused, format!("{line} was refused: it needs an owner"));
             outbox.add(DeferredEvent { kind, message, ..read.clone() }, Tick::default())
         };
         assert_eq!(["GET /logs", "DELETE /cart", "GET /logs", "GET /logs"].map(refuse), [true, true, false, false]);

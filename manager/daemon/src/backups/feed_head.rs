@@ -5,7 +5,7 @@ use pgstead_backups::{Ahead, Archive, Catalog, Continuity, Ending, Progress, Rep
 use pgstead_types::backups::Moment;
 use pgstead_types::record::{RepositoryRecord, RepositorySource};
 use pgstead_types::report::following::SourceProblem;
-use pgstead_types::{Finding, Lsn, Position, Tick, WallTime};
+use pgstead_types::{Finding, FindingCode, Lsn, Position, Tick, WallTime};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -137,20 +137,20 @@ impl News {
             Some(Ending::RolledBack { by }) => ("was replaced in a rollback or its undo", by),
             Some(Ending::Demoted { successor, .. }) => {
                 let text = format!("the source {name} was demoted for {successor}, and writes no more WAL");
-                return Some(Finding::warning("source_silent", text));
+                return Some(Finding::warning(FindingCode::SourceSilent, text));
             }
             None => {
                 let last = self.alive.filter(|at| Moment::from(WallTime::now()).since(*at) > SILENT_AFTER)?;
                 let text = format!(
                     "the source {name} has sent nothing to repository {repository} since {last}; check the source"
                 );
-                return Some(Finding::warning("source_silent", text));
+                return Some(Finding::warning(FindingCode::SourceSilent, text));
             }
         };
         let text = format!(
             "the source {name} {what}, so this cluster gets none of the commits since then. Create a new standby cluster \
              with --follow-repository {repository}/{by}"
         );
-        Some(Finding::error("source_replaced", text))
+        Some(Finding::error(FindingCode::SourceReplaced, text))
     }
 }

@@ -8,7 +8,7 @@ use pgstead_replication::instance::WalOnDisk;
 use pgstead_types::backups::Moment;
 use pgstead_types::record::{ClusterRecord, Record, RepositoryRecord, Successor};
 use pgstead_types::upgrades::{Conversion, UpgradeStage};
-use pgstead_types::{ClusterId, Epoch, Finding, MemberId, Position, Timeline, WallTime};
+use pgstead_types::{ClusterId, Epoch, Finding, FindingCode, MemberId, Position, Timeline, WallTime};
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
@@ -104,7 +104,7 @@ impl Handover {
                     "repository {name} may lack the last WAL before an upgrade or demotion, or the upgrade's delta: {why:#}. \
                      Run `pgstead repository check {name}`, and take a backup"
                 );
-                let finding = Finding::error("handover_not_stored", text).on_cluster(self.cluster).on_member(member);
+                let finding = Finding::error(FindingCode::HandoverNotStored, text).on_cluster(self.cluster).on_member(member);
                 backups.handover_findings.send_modify(|all| drop(all.insert(key.clone(), finding)));
             }
             tokio::time::sleep(PAUSE * (1 << (failures - 1))).await;

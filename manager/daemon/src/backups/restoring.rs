@@ -11,7 +11,7 @@ use pgstead_replication::instance::Replayed;
 use pgstead_types::backups::{BackupNote, BackupsSeen, OlderBackup, RestoreEnd};
 use pgstead_types::record::{ClusterRecord, RepositoryRecord, Restored};
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
-use pgstead_types::{ClusterId, Finding, Tick};
+use pgstead_types::{ClusterId, Finding, FindingCode, Tick};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -83,7 +83,7 @@ impl Restores {
                     "reporting the result".to_string()
                 }
             };
-            findings.push(Finding::info("restoring", text).on_cluster(*cluster));
+            findings.push(Finding::info(FindingCode::Restoring, text).on_cluster(*cluster));
         }
         seen
     }

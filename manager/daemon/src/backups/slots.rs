@@ -3,7 +3,7 @@
 use super::peer_requests::Call;
 use super::state::Backups;
 use pgstead_replication::InstanceError;
-use pgstead_types::{ClusterId, Finding, Lsn, MemberId, RepositoryId};
+use pgstead_types::{ClusterId, Finding, FindingCode, Lsn, MemberId, RepositoryId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -46,5 +46,5 @@ fn refusal(error: &anyhow::Error) -> Option<Finding> {
     const LIMIT_EXCEEDED: &str = "53400";
     let state = error.downcast_ref::<InstanceError>()?.sql_state()?;
     let text = "all replication slots of this member are in use, so it keeps no WAL for a repository, and the backups may get a gap. Drop a slot that is not needed";
-    (state == LIMIT_EXCEEDED).then(|| Finding::warning("repository_slot_missing", text))
+    (state == LIMIT_EXCEEDED).then(|| Finding::warning(FindingCode::RepositorySlotMissing, text))
 }

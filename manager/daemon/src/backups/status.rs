@@ -7,7 +7,7 @@ use pgstead_backups::{Backup, Catalog};
 use pgstead_core::Observed;
 use pgstead_types::backups::{ArchiveSeen, BackupsSeen};
 use pgstead_types::record::Record;
-use pgstead_types::{ClusterId, Finding, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, Tick, WallTime};
 use std::time::Duration;
 
 /// Unsent WAL becomes a finding after this time. It spans several rounds of sending, so that one slow request raises none.
@@ -30,7 +30,7 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         let text = format!(
             "repository {name} lacks the newest WAL: {why}. Members keep that WAL up to slot_wal_budget. Run `pgstead repository check {name}`"
         );
-        tell(Finding::error("wal_late", text));
+        tell(Finding::error(FindingCode::WalLate, text));
     }
     let mut restorable = summary.restorable;
     let is_stopped_by_tablespace = summary.tablespace.is_some() || summary.ends_at_tablespace;
@@ -46,10 +46,10 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
                  backup cannot be restored; that backup starts automatically",
                 range.until
             );
-            tell(Finding::error("wal_gap", text));
+            tell(Finding::error(FindingCode::WalGap, text));
         }
         None => tell(Finding::warning(
-            "no_backup_yet",
+            FindingCode::NoBackupYet,
             format!("no complete backup is known in repository {name}; one starts automatically"),
         )),
     }
@@ -62,13 +62,13 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             "repository {name} can restore no point in time after a CREATE TABLESPACE, and backups fail while a \
              tablespace exists. {advice}; a new backup then starts automatically"
         );
-        tell(Finding::error("tablespace", text));
+        tell(Finding::error(FindingCode::Tablespace, text));
     }
     if let Ok(cluster) = keeper.nodes.cluster(keeper.cluster) {
         for member in cluster.members.values() {
             if let Some(why) = summary.damaged_members.get(&member.current()) {
                 let text = format!("a backup of {} has failed: {why}", member.name);
-                tell(Finding::error("member_damaged", text).on_member(member.id));
+                tell(Finding::error(FindingCode::MemberDamaged, text).on_member(member.id));
             }
         }
     }
@@ -77,11 +77,11 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
             "{file} has a page with a wrong checksum, which a crash can leave in a visibility map. No rows are lost, and \
              the backup in repository {name} is complete. Run VACUUM (DISABLE_PAGE_SKIPPING) on that table"
         );
-        tell(Finding::warning("torn_visibility_map", text));
+        tell(Finding::warning(FindingCode::TornVisibilityMap, text));
     }
     if let Some((from, to)) = summary.gap {
         tell(Finding::warning(
-            "wal_gap",
+            FindingCode::WalGap,
             format!("repository {name} lacks the WAL between {from} and {to}; later points in time can be restored"),
         ));
     }
@@ -94,18 +94,18 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         && last.distance(WallTime::now().into()) > 2 * interval
     {
         tell(Finding::warning(
-            "backup_late",
+            FindingCode::BackupLate,
             format!(
                 "the last backup in repository {name} is from {last}; `pgstead backup create` takes one, or says why it cannot"
             ),
         ));
     }
     if let Some(why) = &summary.backup_failure {
-        tell(Finding::error("backup_failed", format!("repository {name}: {why}. It is tried again automatically")));
+        tell(Finding::error(FindingCode::BackupFailed, format!("repository {name}: {why}. It is tried again automatically")));
     }
     if let Some(what) = &summary.damage {
         tell(Finding::error(
-            "backup_damaged",
+            FindingCode::BackupDamaged,
             format!(
                 "repository {name} is damaged ({what}). Check the store; `pgstead backup list` shows what can be restored"
             ),
@@ -115,21 +115,21 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         let text = format!(
             "{object} in repository {name} is missing or damaged. It holds the key that a restore needs after the loss of all hosts. Run `pgstead repository repair {name}`"
         );
-        tell(Finding::error("repository_key_damaged", text));
+        tell(Finding::error(FindingCode::RepositoryKeyDamaged, text));
     } else if keeper.repository.encrypted && keeper.repository.wrapped_key.is_none() {
         let text = format!(
             "pgstead cannot tell whether the recovery key still opens repository {name}. When every host is upgraded, run `pgstead repository repair {name} --recovery-key-file FILE` once"
         );
-        tell(Finding::info("recovery_key_unchecked", text));
+        tell(Finding::info(FindingCode::RecoveryKeyUnchecked, text));
     }
     if let Some(page) = &summary.unlogged_change {
         let text = format!(
             "{page} has changed without a WAL record that names it. Earlier backups in repository {name} may lack such changes; new ones read every page. Check earlier ones with `pgstead backup drill --backup`"
         );
-        tell(Finding::warning("unlogged_change", text));
+        tell(Finding::warning(FindingCode::UnloggedChange, text));
     }
     if let Some(why) = &summary.upkeep_failure {
-        tell(Finding::warning("upkeep_failed", format!("repository {name}: {why}")));
+        tell(Finding::warning(FindingCode::UpkeepFailed, format!("repository {name}: {why}")));
     }
     ArchiveSeen {
         cluster: keeper.cluster,

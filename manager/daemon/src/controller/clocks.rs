@@ -3,7 +3,7 @@
 use crate::pki::validity::disagree;
 use pgstead_core::{Connection, Observed};
 use pgstead_types::record::Record;
-use pgstead_types::{Finding, NodeId, Tick, WallTime};
+use pgstead_types::{Finding, FindingCode, NodeId, Tick, WallTime};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ impl Clocks {
                 name(node),
                 difference(*time, reference)
             );
-            Some(Finding::warning("clock_wrong", text).on_node(*node))
+            Some(Finding::warning(FindingCode::ClockWrong, text).on_node(*node))
         };
         self.0.iter().filter_map(of).collect()
     }

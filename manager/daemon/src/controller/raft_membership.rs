@@ -9,7 +9,7 @@ use pgstead_consensus::{Consensus, MembershipError, RaftAddress, TokioRuntime};
 use pgstead_core::{voters_to_survive, wanted_voters};
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::survival::Survive;
-use pgstead_types::{Finding, NodeId, Tick};
+use pgstead_types::{Finding, FindingCode, NodeId, Tick};
 use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -39,7 +39,7 @@ pub fn catching_up(node: &NodeRecord) -> Finding {
         "{} becomes a voter when it has caught up with the record. Until then, the record tolerates fewer node failures",
         node.name
     );
-    Finding::info("not_voting_yet", text).on_node(node.id)
+    Finding::info(FindingCode::NotVotingYet, text).on_node(node.id)
 }
 
 /// The finding of an unreachable node that should vote and does not.
@@ -49,11 +49,11 @@ pub fn absent(record: &Record, node: &NodeRecord) -> Finding {
     let mut recoveries = record.clusters.values().filter_map(|cluster| cluster.recovered.as_ref());
     let finding = match recoveries.any(|recovered| recovered.lost.contains(&node.id)) {
         true => Finding::warning(
-            "node_declared_lost",
+            FindingCode::NodeDeclaredLost,
             format!("{name} was declared lost when the record was recovered, and has no vote; {removal}"),
         ),
         false => Finding::info(
-            "not_voting_yet",
+            FindingCode::NotVotingYet,
             format!(
                 "{name} should be a voter but is unreachable, so the record tolerates fewer node failures. Start its \
                  daemon. If the host is lost for good, {removal}"

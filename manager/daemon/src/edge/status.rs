@@ -6,7 +6,7 @@ use crate::network::lines::LineWatch;
 use pgstead_api::servers::authority;
 use pgstead_types::network::edges::EdgeStatus;
 use pgstead_types::network::lines::LineState;
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::time::Duration;
 
 /// As often as the pings that carry the status.
@@ -51,7 +51,7 @@ impl Status {
         if self.count_reachable_nodes() == 0 {
             return Err("this edge reaches no node".into());
         }
-        if let Some(finding) = self.gateway.findings().into_iter().find(|finding| finding.code == "port_taken") {
+        if let Some(finding) = self.gateway.findings().into_iter().find(|finding| finding.code == FindingCode::PortTaken) {
             return Err(finding.message);
         }
         self.gateway.process().map(drop).ok_or_else(|| "this edge's gateway does not run".into())
@@ -68,6 +68,6 @@ impl Status {
             "this edge runs as {now}, but certificates and DNS have it as {before}. Run `pgstead token create --edge`, stop the edge's \
              daemon, and run `pgstead node join` there"
         );
-        (before != now).then(|| Finding::warning("edge_moved", text))
+        (before != now).then(|| Finding::warning(FindingCode::EdgeMoved, text))
     }
 }

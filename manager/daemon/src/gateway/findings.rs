@@ -2,7 +2,7 @@
 
 use super::table::{Known, ProcessTable};
 use pgstead_gateway::processes::{ComputedNames, HiddenState, Stage};
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::BTreeSet;
 
 pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
@@ -14,9 +14,9 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
             "the gateway cannot listen on {}: {}; free the port, and the gateway retries automatically",
             error.address, error.why
         );
-        findings.insert(Finding::error("port_taken", text));
+        findings.insert(Finding::error(FindingCode::PortTaken, text));
     }
-    findings.extend(table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning("dns_not_served", text)));
+    findings.extend(table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning(FindingCode::DnsNotServed, text)));
     findings.extend(table.in_stage(Stage::Retired).map(|(process, known)| retiring(process.pid, known)));
     for status in table.0.values().filter_map(|known| known.status.as_ref()) {
         findings.extend(status.hidden_state.iter().map(hidden_state));
@@ -28,10 +28,10 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
 fn retiring(pid: i32, known: &Known) -> Finding {
     let text = format!("an earlier gateway process (pid {pid}) serves its clients until they disconnect");
     match known.status.as_ref().and_then(|status| status.errors.first()) {
-        None => Finding::info("gateway_retiring", text),
+        None => Finding::info(FindingCode::GatewayRetiring, text),
         Some(error) => {
             let text = format!("{text}, but it cannot use the routes: {}. End that process", error.why);
-            Finding::warning("gateway_retiring", text)
+            Finding::warning(FindingCode::GatewayRetiring, text)
         }
     }
 }
@@ -42,7 +42,7 @@ fn hidden_state(HiddenState { cluster, role, database }: &HiddenState) -> Findin
          client may have seen it. The gateway now checks this pool after every transaction, which is slower. Look for dynamic SQL \
          that runs SET or takes locks, or give the role pool = \"session\""
     );
-    Finding::warning("hidden_session_state", text).on_cluster(*cluster)
+    Finding::warning(FindingCode::HiddenSessionState, text).on_cluster(*cluster)
 }
 
 fn computed_names(ComputedNames { cluster, database, routines }: &ComputedNames) -> Finding {
@@ -51,7 +51,7 @@ fn computed_names(ComputedNames { cluster, database, routines }: &ComputedNames)
          List those names in gateway.custom_settings",
         routines.join(", ").escape_debug()
     );
-    Finding::warning("computed_setting_names", text).on_cluster(*cluster)
+    Finding::warning(FindingCode::ComputedSettingNames, text).on_cluster(*cluster)
 }
 
 #[cfg(test)]

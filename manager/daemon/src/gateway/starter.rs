@@ -8,7 +8,7 @@ use crate::host::files::{DirectoryLock, Layout};
 use crate::tasks;
 use pgstead_gateway::processes::{Slot, Stage};
 use pgstead_replication::proc::ProcessId;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
@@ -76,7 +76,7 @@ impl Starter<'_> {
             if timeout(wait, table.wait_for(|table| table.serving().is_some())).await.is_ok() {
                 self.health
                     .start_finding
-                    .send_if_modified(|held| held.take_if(|one| one.code == "gateway_down").is_some());
+                    .send_if_modified(|held| held.take_if(|one| one.code == FindingCode::GatewayDown).is_some());
                 let _ = table.wait_for(|table| table.serving().is_none()).await;
                 wait = RECONNECT_TIME;
                 continue;
@@ -88,7 +88,7 @@ impl Starter<'_> {
             }
             if let Err(error) = command::spawn_gateway(self.layout, self.config) {
                 let text = format!("this node's gateway cannot be started: {error}");
-                self.health.start_finding.send_replace(Some(Finding::error("gateway_down", text)));
+                self.health.start_finding.send_replace(Some(Finding::error(FindingCode::GatewayDown, text)));
                 tracing::error!(%error, "cannot start the gateway");
             }
             wait = CONNECT_TIME;
@@ -105,14 +105,14 @@ impl Starter<'_> {
                 Upgrade::None => {
                     self.health
                         .start_finding
-                        .send_if_modified(|held| held.take_if(|one| one.code != "gateway_down").is_some());
+                        .send_if_modified(|held| held.take_if(|one| one.code != FindingCode::GatewayDown).is_some());
                 }
                 Upgrade::WaitFor(pid) => {
                     let text = format!(
                         "the gateway is not replaced yet, because {RETIRED_MAX} earlier gateway processes still have clients. \
                          Make those clients reconnect, or end the oldest process (pid {pid})"
                     );
-                    self.health.start_finding.send_replace(Some(Finding::warning("gateway_upgrade_waits", text)));
+                    self.health.start_finding.send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeWaits, text)));
                 }
                 Upgrade::TakeOver(slot) => {
                     if let Err(why) = self.take_over(slot).await {
@@ -122,7 +122,7 @@ impl Starter<'_> {
                              see {}",
                             self.layout.gateway().join("gateway.log").display()
                         );
-                        self.health.start_finding.send_replace(Some(Finding::warning("gateway_upgrade_failed", text)));
+                        self.health.start_finding.send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeFailed, text)));
                         let _ = timeout(pause, table.wait_for(|table| decide(table) == Upgrade::None)).await;
                         pause = (pause * 2).min(RETRY_MAX);
                     }

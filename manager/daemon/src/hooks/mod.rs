@@ -13,8 +13,8 @@ use files::HookFile;
 use input::{Hook, Input};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::hooks::HooksSeen;
-use pgstead_types::record::Record;
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId, Tick};
+use pgstead_types::record::{CONSOLE, Record};
+use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId, Tick};
 use process::Failure;
 use schedule::Schedule;
 use std::collections::{BTreeMap, BTreeSet};
@@ -71,17 +71,17 @@ impl Hooks {
         for (hook, file) in &state.files {
             if let HookFile::Refused { why } = file {
                 let text = format!("the hook {} is not run: {why}", self.directory.join(hook.file_name()).display());
-                findings.push(Finding::warning("hook_refused", text).on_node(self.node));
+                findings.push(Finding::warning(FindingCode::HookRefused, text).on_node(self.node));
             }
         }
         state.failures.retain(|(hook, member), failed| {
             let is_member = record.clusters.get(&failed.cluster).is_some_and(|held| held.members.contains_key(member));
-            let finding = Finding::warning("hook_failed", failed.text.clone()).on_node(self.node);
+            let finding = Finding::warning(FindingCode::HookFailed, failed.text.clone()).on_node(self.node);
             findings.push(if is_member { finding.on_cluster(failed.cluster).on_member(*member) } else { finding });
             (is_member && *hook == Hook::RoleChange) || now.since(failed.at) < FAILURE_SHOWN
         });
         // An older controller would ignore the field, and an older voter would stop at the announcement.
-        let has_pre_stop = record.knows_console() && state.files.get(&Hook::PreStop).is_some_and(HookFile::is_usable);
+        let has_pre_stop = record.has_format(CONSOLE) && state.files.get(&Hook::PreStop).is_some_and(HookFile::is_usable);
         HooksSeen { has_pre_stop, ended: state.ended_stops.clone() }
     }
 

@@ -8,7 +8,7 @@ use crate::tasks;
 use pgstead_images::{Digest, Progress, Received, Store};
 use pgstead_types::images::ContainersSeen;
 use pgstead_types::record::Record;
-use pgstead_types::{Finding, NodeId, Tick};
+use pgstead_types::{Finding, FindingCode, NodeId, Tick};
 use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -117,7 +117,7 @@ impl Images {
         let failed = record.images.values().filter_map(|image| Some((&image.name, failures.get(&image.digest)?)));
         let text =
             |(name, why)| format!("this node cannot fetch image {name}, so no member can run from it here: {why}");
-        failed.map(|failed| Finding::warning("image_not_fetched", text(failed)).on_node(node)).collect()
+        failed.map(|failed| Finding::warning(FindingCode::ImageNotFetched, text(failed)).on_node(node)).collect()
     }
 
     pub(super) fn count_received(&self, received: Received) {

@@ -8,7 +8,7 @@ use crate::stop_signal::stopped;
 use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::AnyInstance;
-use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick};
+use pgstead_types::{Bytes, ClusterId, Finding, FindingCode, MemberId, Tick};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -56,14 +56,14 @@ impl MemoryStatus {
             scopes.iter().filter_map(|(scope, why)| Some(format!("to {scope}: {}", why.as_ref()?))).collect();
         if !missing.is_empty() {
             let message = format!("the memory limit of {member} ({limit}) is not applied {}", missing.join("; nor "));
-            findings.push(Finding::warning("memory_limit_not_applied", message));
+            findings.push(Finding::warning(FindingCode::MemoryLimitNotApplied, message));
         }
         if state.exhausted_at.is_some_and(|at| now.since(at) < REPORTED_FOR) {
             let message = format!(
                 "{member} needed more than its memory limit ({limit}) within the last 10 minutes; pgstead then lifts the limit \
                  and terminates the largest sessions. Raise --memory, or lower work_mem or the number of connections"
             );
-            findings.push(Finding::warning("memory_exhausted", message));
+            findings.push(Finding::warning(FindingCode::MemoryExhausted, message));
         }
         findings
     }
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     fn codes(status: &MemoryStatus, now: Tick) -> Vec<String> {
-        status.findings("app-1", now).into_iter().map(|finding| finding.code).collect()
+        status.findings("app-1", now).into_iter().map(|finding| finding.code.to_string()).collect()
     }
 
     #[test]

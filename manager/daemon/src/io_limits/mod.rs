@@ -27,7 +27,7 @@ use pgstead_replication::cgroup;
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::io_limits::IoLimits;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Finding, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -141,12 +141,12 @@ impl Limiter {
         let limits = spec.io_limits;
         let of_io = self.failed.io.as_ref().filter(|_| !limits.is_none()).map(|why| {
             Finding::warning(
-                "io_limits_not_applied",
+                FindingCode::IoLimitsNotApplied,
                 format!("the limits of {name} ({limits}) are not applied, and its Postgres runs on as before: {why}"),
             )
         });
         let of_cpu = self.failed.share.as_ref().zip(spec.cpu_limit).map(|(why, limit)| {
-            Finding::warning("cpu_limit_not_applied", format!("{name} runs without its cpu_limit ({limit}): {why}"))
+            Finding::warning(FindingCode::CpuLimitNotApplied, format!("{name} runs without its cpu_limit ({limit}): {why}"))
         });
         of_io.into_iter().chain(of_cpu).collect()
     }

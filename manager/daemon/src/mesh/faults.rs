@@ -1,7 +1,7 @@
 //! The faults of tunnels, and their findings. A finding names both ends.
 
 use pgstead_types::record::Record;
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Fault {
@@ -30,7 +30,7 @@ impl Fault {
         let own = name(me);
         let finding = match self {
             Self::NoPath(peer) => Finding::warning(
-                "mesh_tunnel_down",
+                FindingCode::MeshTunnelDown,
                 format!(
                     "{own} has no tunnel to {}, so their traffic stays outside the mesh. Check that both daemons run, and that UDP \
                      reaches their endpoints ({}, {})",
@@ -40,7 +40,7 @@ impl Fault {
                 ),
             ),
             Self::TcpBlocked(peer) => Finding::warning(
-                "mesh_tcp_blocked",
+                FindingCode::MeshTcpBlocked,
                 format!(
                     "{own} reaches {} through the mesh with probes, but not with TCP. Let the firewalls of both hosts accept \
                      pgstead's ports on the devices pgstead*",
@@ -48,7 +48,7 @@ impl Fault {
                 ),
             ),
             Self::DropsLargePackets(peer) => Finding::warning(
-                "mesh_mtu_too_large",
+                FindingCode::MeshMtuTooLarge,
                 format!(
                     "between {own} and {}, small packets get through the mesh, and those of {} bytes do not. That path is not used \
                      while there is another. Run `pgstead mesh enable --mtu BYTES` with a lower value",
@@ -57,7 +57,7 @@ impl Fault {
                 ),
             ),
             Self::Relayed { peer, relay } => Finding::warning(
-                "mesh_relayed",
+                FindingCode::MeshRelayed,
                 format!(
                     "the direct path between {own} and {} is broken, so their traffic goes through {}. It returns when the path has \
                      been healthy for 5 s. Check the line, and that UDP reaches the endpoints ({}, {})",
@@ -73,7 +73,7 @@ impl Fault {
                      pgstead* to the same device; Docker forbids that by default",
                     name(relay)
                 );
-                return Finding::warning("mesh_relay_blocked", text).on_node(relay);
+                return Finding::warning(FindingCode::MeshRelayBlocked, text).on_node(relay);
             }
         };
         finding.on_node(me)

@@ -10,7 +10,7 @@ use crate::host::files::Layout;
 use futures::future::join_all;
 use pgstead_types::network::mesh::{MeshState, Tunnel};
 use pgstead_types::record::Record;
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -135,7 +135,7 @@ impl Mesh {
         match seen.troubles.values().next() {
             Some(why) => {
                 let text = format!("{} cannot take part in the mesh: {why}", node.name);
-                vec![Finding::warning("mesh_unusable", text).on_node(self.me)]
+                vec![Finding::warning(FindingCode::MeshUnusable, text).on_node(self.me)]
             }
             None => seen.faults.iter().map(|fault| fault.finding(record, self.me)).collect(),
         }

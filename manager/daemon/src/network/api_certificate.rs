@@ -7,7 +7,7 @@ use crate::pki::validity::SigningClock;
 use crate::tasks;
 use pgstead_types::trust::cluster::Remaining;
 use pgstead_types::trust::server_name::is_covered;
-use pgstead_types::{Finding, NodeId, Secret, WallTime};
+use pgstead_types::{Finding, FindingCode, NodeId, Secret, WallTime};
 use rustls::ServerConfig;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
@@ -132,18 +132,18 @@ impl Watched {
                 None => "The node presents only its own certificate",
             };
             let text = format!("the API's certificate in {file} cannot be loaded: {why}. {meanwhile}");
-            Finding::warning("api_certificate_unusable", text)
+            Finding::warning(FindingCode::ApiCertificateUnusable, text)
         });
         let ends = state.good.as_ref().and_then(|good| {
             let until = good.certificate.not_after;
             match good.certificate.remaining(now) {
                 Remaining::Enough => None,
                 Remaining::Little => Some(Finding::warning(
-                    "api_certificate_expiring",
+                    FindingCode::ApiCertificateExpiring,
                     format!("the API's certificate expires at {until}; write a renewed one to {file}"),
                 )),
                 Remaining::Expired => Some(Finding::error(
-                    "api_certificate_expired",
+                    FindingCode::ApiCertificateExpired,
                     format!(
                         "the API's certificate expired at {until}, so clients refuse it; write a renewed one to {file}"
                     ),
@@ -209,7 +209,7 @@ mod tests {
     }
 
     fn codes(watched: &Watched, now: WallTime) -> Vec<String> {
-        watched.findings(now).into_iter().map(|finding| finding.code).collect()
+        watched.findings(now).into_iter().map(|finding| finding.code.to_string()).collect()
     }
 
     #[test]

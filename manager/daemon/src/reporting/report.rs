@@ -20,7 +20,7 @@ use pgstead_types::record::Record;
 use pgstead_types::report::NodeReport;
 use pgstead_types::report::update::awaits_positions;
 use pgstead_types::timing::TimingConfig;
-use pgstead_types::{Finding, NodeId, Tick};
+use pgstead_types::{Finding, FindingCode, NodeId, Tick};
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -107,12 +107,12 @@ impl Reporter {
         let mut findings = Vec::new();
         if self.gateway.process().is_some_and(command::runs_another_build) {
             let text = format!("the gateway of this node {before}, until it is restarted");
-            findings.push(Finding::info("gateway_of_older_build", text).on_node(self.consensus.node()));
+            findings.push(Finding::info(FindingCode::GatewayOfOlderBuild, text).on_node(self.consensus.node()));
         }
         for (cluster, member) in record.clusters_on(self.consensus.node()) {
             if self.instances.guard(member.id).await.is_some_and(command::runs_another_build) {
                 let text = format!("the guard of {} {before}, until it is restarted", member.name);
-                findings.push(Finding::info("guard_of_older_build", text).on_cluster(cluster.id).on_member(member.id));
+                findings.push(Finding::info(FindingCode::GuardOfOlderBuild, text).on_cluster(cluster.id).on_member(member.id));
             }
         }
         findings

@@ -2,7 +2,7 @@
 
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::report::MemberReport;
-use pgstead_types::{Bytes, Finding, Lsn, MemberId, NodeId, Tick};
+use pgstead_types::{Bytes, Finding, FindingCode, Lsn, MemberId, NodeId, Tick};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -94,7 +94,7 @@ fn describe(
         delay.as_secs(),
         far.name
     );
-    Some(Finding::warning("line_too_thin", text).on_cluster(cluster.id))
+    Some(Finding::warning(FindingCode::LineTooThin, text).on_cluster(cluster.id))
 }
 
 #[cfg(test)]

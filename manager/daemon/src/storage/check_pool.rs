@@ -11,7 +11,7 @@ use pgstead_types::report::PostgresSeen;
 use pgstead_types::storage::{
     ORPHANS_MAX, Orphan, PoolSeen, PoolState, SNAPSHOTS_REPORTED_MAX, SnapshotSeen, StorageSeen,
 };
-use pgstead_types::{Bytes, Finding, SnapshotId, Tick, Trouble, VolumeId, WallTime};
+use pgstead_types::{Bytes, Finding, FindingCode, SnapshotId, Tick, Trouble, VolumeId, WallTime};
 use pgstead_volumes::{Capability, PoolReport, Support, VolumeError};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -66,14 +66,14 @@ impl Storage {
         let keys = seen.keys.findings(&self.pool);
         let failed = seen.failed.map(|why| {
             Finding::error(
-                "pool_unreadable",
+                FindingCode::PoolUnreadable,
                 format!("the pool {} cannot be looked at, so its free space is unknown: {why}", self.pool),
             )
         });
         let copying = seen.copying.map(Copying::finding);
         let not_taken = seen.not_taken.into_iter().map(|(cluster, member, why)| {
             let text = format!("a scheduled snapshot is due but was not taken: {why}; it is retried every minute");
-            Finding::warning("snapshot_not_taken", text).on_cluster(cluster).on_member(member)
+            Finding::warning(FindingCode::SnapshotNotTaken, text).on_cluster(cluster).on_member(member)
         });
         found
             .chain(failed)

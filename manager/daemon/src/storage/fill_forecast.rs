@@ -1,7 +1,7 @@
 //! Forecasts the day on which a pool will be full, from the growth of its last three days.
 
 use pgstead_types::autoscale::Trend;
-use pgstead_types::{Bytes, Finding, Tick, WallTime};
+use pgstead_types::{Bytes, Finding, FindingCode, Tick, WallTime};
 use std::time::Duration;
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -34,7 +34,7 @@ impl FillForecast {
         let text = format!(
             "the pool {pool} grows by {daily} a day, and will be full on {day} at that rate; add a disk, or remove unneeded data"
         );
-        Some(Finding::warning("pool_fills_soon", text))
+        Some(Finding::warning(FindingCode::PoolFillsSoon, text))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The findings about a pool's free space, its health, and its orphaned volumes.
 
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::storage::{OrphanState, PoolSeen, PoolState, StorageSeen};
 
 pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
@@ -12,11 +12,11 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
     let pool = match state {
         PoolState::Fine => None,
         PoolState::NearlyFull { why } => Some(Finding::warning(
-            "pool_nearly_full",
+            FindingCode::PoolNearlyFull,
             format!("the pool {name} accepts no new volumes: {why}; add disks to it, or remove unneeded data"),
         )),
         PoolState::Full { why } => Some(Finding::error(
-            "pool_full",
+            FindingCode::PoolFull,
             format!(
                 "the pool {name} has little room left: {why}. Leaders on it have handed over, or accept no writes \
                  until there is room. Remove snapshots, forks and deleted clusters that are still kept, or add a \
@@ -24,7 +24,7 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
             ),
         )),
         PoolState::Brimming { why } => Some(Finding::error(
-            "pool_full",
+            FindingCode::PoolFull,
             format!(
                 "all writes to the pool {name} are about to fail: {why}. Clusters whose leader is on it accept no \
                  clients until there is room. Act now: remove snapshots, forks and deleted clusters that are still \
@@ -32,12 +32,12 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
             ),
         )),
         PoolState::Unwell { why } => {
-            Some(Finding::error("pool_unwell", format!("the pool {name} is unhealthy: {why}; check its disks")))
+            Some(Finding::error(FindingCode::PoolUnwell, format!("the pool {name} is unhealthy: {why}; check its disks")))
         }
     };
     let orphans = seen.orphans.iter().filter_map(|orphan| match &orphan.state {
         OrphanState::Whole { cluster, member, .. } => Some(Finding::warning(
-            "orphaned_volume",
+            FindingCode::OrphanedVolume,
             format!(
                 "volume {0} at {1} belonged to member {member} of cluster {cluster}, which is not recorded on this \
                  node. It may hold data that exists nowhere else. To inspect it while that cluster is there, take a \
@@ -47,7 +47,7 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
             ),
         )),
         OrphanState::Unreadable { why } => Some(Finding::warning(
-            "unreadable_volume",
+            FindingCode::UnreadableVolume,
             format!(
                 "volume {} at {} cannot be read ({why}) and belongs to no member; inspect it on the host",
                 orphan.id, orphan.path

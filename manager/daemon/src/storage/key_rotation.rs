@@ -1,7 +1,7 @@
 //! The schedule and the findings of key rotation for a pool's encrypted volumes. It runs every minute, and continues until no volume is
 //! left.
 
-use pgstead_types::{Finding, Tick};
+use pgstead_types::{Finding, FindingCode, Tick};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -41,10 +41,10 @@ impl Keys {
 
     pub fn findings(&self, pool: &str) -> Vec<Finding> {
         let Seen { encrypted, newest, pending, fails, locked, failed, headers_fail, not_needed } = &self.seen;
-        let locked = locked.iter().map(|why| Finding::error("volume_locked", why.clone()));
+        let locked = locked.iter().map(|why| Finding::error(FindingCode::VolumeLocked, why.clone()));
         let failed = failed.as_ref().map(|why| {
             let text = format!("key maintenance for the pool {pool} failed: {why}; it is retried every minute");
-            Finding::warning("key_rotation_fails", text)
+            Finding::warning(FindingCode::KeyRotationFails, text)
         });
         let number = newest.unwrap_or_default();
         let fails_text = (!fails.is_empty()).then(|| {
@@ -52,20 +52,20 @@ impl Keys {
                 "{pending} of {encrypted} volumes and snapshots in the pool {pool} cannot be given key {number}: {}",
                 fails.join("; ")
             );
-            Finding::warning("key_rotation_fails", text)
+            Finding::warning(FindingCode::KeyRotationFails, text)
         });
         let headers = headers_fail.as_ref().map(|why| {
             let text = format!(
                 "not all headers of encrypted volumes in the pool {pool} are backed up: {why}; it is retried every \
                  minute"
             );
-            Finding::warning("headers_not_saved", text)
+            Finding::warning(FindingCode::HeadersNotSaved, text)
         });
         let goes_on = (*pending > 0 && fails.is_empty()).then(|| {
             let text = format!(
                 "{pending} of {encrypted} volumes and snapshots in the pool {pool} are yet to be given key {number}"
             );
-            Finding::info("key_rotation", text)
+            Finding::info(FindingCode::KeyRotation, text)
         });
         let files: Vec<String> = not_needed.iter().map(|path| path.display().to_string()).collect();
         let not_needed = (!files.is_empty()).then(|| {
@@ -74,7 +74,7 @@ impl Keys {
                  the pool's disks",
                 files.join(", ")
             );
-            Finding::info("key_not_needed", text)
+            Finding::info(FindingCode::KeyNotNeeded, text)
         });
         locked.chain(failed).chain(fails_text).chain(headers).chain(goes_on).chain(not_needed).collect()
     }
@@ -85,7 +85,7 @@ mod tests {
     use super::*;
 
     fn codes(seen: Seen) -> Vec<String> {
-        Keys { tried: None, seen }.findings("nvme").into_iter().map(|finding| finding.code).collect()
+        Keys { tried: None, seen }.findings("nvme").into_iter().map(|finding| finding.code.to_string()).collect()
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! and discards it if nothing has changed.
 
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{Bytes, Finding, SnapshotId, Tick, VolumeId};
+use pgstead_types::{Bytes, Finding, FindingCode, SnapshotId, Tick, VolumeId};
 use pgstead_volumes::Inventory;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -70,7 +70,7 @@ impl Backups {
             "what the pool {pool} stores as metadata has not been backed up for an hour or more: {why}; it is \
              retried every 5 minutes"
         );
-        Some(Finding::warning("pool_not_backed_up", text))
+        Some(Finding::warning(FindingCode::PoolNotBackedUp, text))
     }
 }
 

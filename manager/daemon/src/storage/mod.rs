@@ -23,7 +23,7 @@ use metadata_backups::Backups;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::report::{ClientAccess, PostgresSeen};
 use pgstead_types::storage::{PoolSeen, PoolState, StorageSeen};
-use pgstead_types::{ClusterId, DeploymentId, Finding, MemberId, SnapshotId, Tick, Trouble, VolumeId};
+use pgstead_types::{ClusterId, DeploymentId, Finding, FindingCode, MemberId, SnapshotId, Tick, Trouble, VolumeId};
 use pgstead_volumes::VolumeDriver;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -147,7 +147,7 @@ impl Copying {
     pub fn finding(self) -> Finding {
         let text =
             format!("its data is being copied, because its storage cannot take a snapshot at once: {} %", self.percent);
-        Finding::info("copying", text).on_cluster(self.cluster).on_member(self.member)
+        Finding::info(FindingCode::Copying, text).on_cluster(self.cluster).on_member(self.member)
     }
 }
 
@@ -255,7 +255,7 @@ mod tests {
         let codes: Vec<String> =
             findings(&StorageSeen { pool, others: Vec::new(), orphans: all, snapshots: Vec::new() })
                 .into_iter()
-                .map(|finding| finding.code)
+                .map(|finding| finding.code.to_string())
                 .collect();
         assert_eq!(codes, ["pool_full", "unreadable_volume", "orphaned_volume"]);
     }

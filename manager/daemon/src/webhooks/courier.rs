@@ -10,7 +10,7 @@ use pgstead_api::view::EventView;
 use pgstead_types::record::Record;
 use pgstead_types::webhooks::findings::WebhookState;
 use pgstead_types::webhooks::recorded::{Failing, Progress, Webhook};
-use pgstead_types::{WallTime, WebhookId};
+use pgstead_types::{FindingCode, WallTime, WebhookId};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -139,7 +139,7 @@ impl Courier {
 
     /// A webhook is not told of a `webhook_failing` that it had a part in. With a slow receiver, each such message would cause the next.
     fn is_about_own_failure(&self, event: &EventView) -> bool {
-        let Some(data) = event.data.as_ref().filter(|data| data.code.as_deref() == Some("webhook_failing")) else {
+        let Some(data) = event.data.as_ref().filter(|data| data.code == Some(FindingCode::WebhookFailing)) else {
             return false;
         };
         let since = data.since.as_deref().and_then(|since| WallTime::parse(since).ok());

@@ -22,7 +22,7 @@ impl Message {
     }
 
     pub(super) fn of_event(deployment: DeploymentId, event: &EventView) -> Self {
-        Self::new(deployment, &event.sequence.to_string(), &event.kind, &event.at, &json!(event))
+        Self::new(deployment, &event.sequence.to_string(), event.kind.as_str(), &event.at, &json!(event))
     }
 
     /// Says that `missed` of the events between `after` and `before` are no longer kept.

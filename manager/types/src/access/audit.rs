@@ -1,6 +1,7 @@
 //! The audit: who asked for a change, and the events about requests that change nothing in the record.
 
 use super::changed_value::ChangedValue;
+use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::time::WallTime;
 use crate::trust::lock_out::Fingerprint;
@@ -8,23 +9,6 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 
 pub use super::retries::RetryKey;
-
-/// The kind of the event that says that a password was given out.
-pub const PASSWORD_READ: &str = "password_read";
-/// The kind of the event that says that a server log was read. It needs the format version [`crate::record::RIGHTS`].
-pub const LOG_READ: &str = "log_read";
-/// The kind of the event that says that the texts of queries were read. It needs the same version.
-pub const QUERIES_READ: &str = "queries_read";
-/// The kind of the event that says that an exposed token has supplied a password.
-pub const PASSWORD_EXPOSED: &str = "password_exposed";
-/// The kind of the event that says that a known token was refused.
-pub const REQUEST_REFUSED: &str = "request_refused";
-/// The kind of the event that precedes an action outside the record, such as dropping a database.
-pub const ACTION_BEGAN: &str = "action_began";
-/// The kind of the event that says that an action has succeeded.
-pub const ACTION_DONE: &str = "action_done";
-/// The kind of the event that says that an action has failed, or that its outcome is unknown.
-pub const ACTION_FAILED: &str = "action_failed";
 
 /// Password reads and refusals make one event in this time. Otherwise a script in a loop would flood the Raft log and the journal.
 pub const QUIET_MS: u64 = 60_000;
@@ -47,7 +31,7 @@ pub struct Requester {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeferredEvent {
     pub at: WallTime,
-    pub kind: String,
+    pub kind: EventKind,
     pub message: String,
     pub cluster: Option<ClusterId>,
     pub by: Requester,
@@ -59,12 +43,12 @@ pub struct DeferredEvent {
 impl DeferredEvent {
     pub fn password_read(at: WallTime, cluster: ClusterId, role: &str, by: Requester) -> Self {
         let message = format!("the password of role {role} was read");
-        Self { at, kind: PASSWORD_READ.into(), message, cluster: Some(cluster), by, exposes: None }
+        Self { at, kind: EventKind::PasswordRead, message, cluster: Some(cluster), by, exposes: None }
     }
 
     pub fn password_exposed(at: WallTime, cluster: ClusterId, role: &str, by: Requester, mark: Fingerprint) -> Self {
         let message = format!("an exposed token supplied the password of role {role}");
-        Self { at, kind: PASSWORD_EXPOSED.into(), message, cluster: Some(cluster), by, exposes: Some(mark) }
+        Self { at, kind: EventKind::PasswordExposed, message, cluster: Some(cluster), by, exposes: Some(mark) }
     }
 
     /// The method and the path of a refused request.
@@ -73,14 +57,14 @@ impl DeferredEvent {
     }
 
     /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.
-    pub fn repeats(&self, at: WallTime, kind: &str, message: &str, cluster: Option<ClusterId>, by: &Requester) -> bool {
-        let is_alike = kind == self.kind && cluster == self.cluster && by.token == self.by.token;
+    pub fn repeats(&self, at: WallTime, kind: &EventKind, message: &str, cluster: Option<ClusterId>, by: &Requester) -> bool {
+        let is_alike = *kind == self.kind && cluster == self.cluster && by.token == self.by.token;
         let is_near = at.0.abs_diff(self.at.0) < QUIET_MS;
         is_alike
             && match kind {
-                REQUEST_REFUSED => is_near,
-                PASSWORD_READ => is_near && message == self.message,
-                LOG_READ | QUERIES_READ => at.0.abs_diff(self.at.0) < POLLS_QUIET_MS && message == self.message,
+                EventKind::RequestRefused => is_near,
+                EventKind::PasswordRead => is_near && message == self.message,
+                EventKind::LogRead | EventKind::QueriesRead => at.0.abs_diff(self.at.0) < POLLS_QUIET_MS && message == self.message,
                 _ => at == self.at && message == self.message,
             }
     }
@@ -91,7 +75,7 @@ impl DeferredEvent {
 #[serde(rename_all = "snake_case", tag = "change")]
 pub enum AuditChange {
     /// Adds an event about an action outside the record.
-    Note { kind: String, message: String, cluster: Option<ClusterId> },
+    Note { kind: EventKind, message: String, cluster: Option<ClusterId> },
     /// Adds an event about the rights that a command has granted in Postgres. It needs the format version [`crate::record::RIGHTS`].
     Granted { cluster: ClusterId, changes: Vec<ChangedValue> },
     /// Adds the events that have waited on a node's disk. Repetitions are left out, so a node may deliver an event twice.

@@ -1,6 +1,7 @@
 //! The finding for access tokens that expire soon.
 
 use super::tokens::{AccessToken, Scope, Tokens};
+use crate::codes::FindingCode;
 use crate::finding::Finding;
 use crate::ids::ClusterId;
 use crate::time::WallTime;
@@ -39,7 +40,7 @@ fn expiring(token: &AccessToken, now: WallTime) -> Option<Finding> {
     );
     // A token that was made for a few days is expected to expire.
     Some(match end <= token.created_at.plus(NOTICE) {
-        true => Finding::info("token_expiring", text),
-        false => Finding::warning("token_expiring", text),
+        true => Finding::info(FindingCode::TokenExpiring, text),
+        false => Finding::warning(FindingCode::TokenExpiring, text),
     })
 }

@@ -1,6 +1,7 @@
 //! Facts about a restore or a deletion that the operator must be told. Each becomes an event.
 
 use super::Moment;
+use crate::codes::EventKind;
 use crate::{BackupId, Bytes};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -27,16 +28,12 @@ pub struct OlderBackup {
 }
 
 impl BackupNote {
-    pub const OLDER_BACKUP: &str = "restore_from_older_backup";
-    pub const PREPARED_TRANSACTIONS: &str = "restored_prepared_transactions";
-    pub const NOT_BACKED_UP: &str = "deleted_with_incomplete_backup";
-
     /// The `kind` of the event that tells the operator this fact about a restore or a deletion.
-    pub fn kind(&self) -> &'static str {
+    pub fn kind(&self) -> EventKind {
         match self {
-            Self::OlderBackup { .. } => Self::OLDER_BACKUP,
-            Self::PreparedTransactions { .. } => Self::PREPARED_TRANSACTIONS,
-            Self::NotBackedUp { .. } => Self::NOT_BACKED_UP,
+            Self::OlderBackup { .. } => EventKind::RestoreFromOlderBackup,
+            Self::PreparedTransactions { .. } => EventKind::RestoredPreparedTransactions,
+            Self::NotBackedUp { .. } => EventKind::DeletedWithIncompleteBackup,
         }
     }
 }

@@ -1,5 +1,6 @@
 //! Lasting health problems of a member, which its node detects over several probes.
 
+use crate::codes::FindingCode;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -49,15 +50,15 @@ impl Trouble {
         }
     }
     /// The stable code of the finding that reports this health problem of a member.
-    pub fn code(&self) -> &'static str {
+    pub fn code(&self) -> FindingCode {
         match self {
-            Trouble::StreamRefused { .. } => "stream_refused",
-            Trouble::RecoveryStuck { .. } => "recovery_stuck",
-            Trouble::CrashLoop { .. } => "crash_loop",
-            Trouble::Hung { .. } => "postgres_hung",
-            Trouble::Corrupted { .. } => "data_corruption",
-            Trouble::Unwritable { .. } => "storage_unwritable",
-            Trouble::PoolFull { .. } => "on_full_pool",
+            Trouble::StreamRefused { .. } => FindingCode::StreamRefused,
+            Trouble::RecoveryStuck { .. } => FindingCode::RecoveryStuck,
+            Trouble::CrashLoop { .. } => FindingCode::CrashLoop,
+            Trouble::Hung { .. } => FindingCode::PostgresHung,
+            Trouble::Corrupted { .. } => FindingCode::DataCorruption,
+            Trouble::Unwritable { .. } => FindingCode::StorageUnwritable,
+            Trouble::PoolFull { .. } => FindingCode::OnFullPool,
         }
     }
 }

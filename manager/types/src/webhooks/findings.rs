@@ -1,6 +1,7 @@
 //! The findings about webhooks. They follow from the record alone, so a new controller has them at once.
 
 use super::recorded::Webhook;
+use crate::codes::FindingCode;
 use crate::access::tokens::Tokens;
 use crate::finding::Finding;
 use crate::time::WallTime;
@@ -47,20 +48,20 @@ pub fn finding(webhook: &Webhook, tokens: &Tokens, now: WallTime) -> Option<Find
         WebhookState::Failing => {
             let failing = webhook.progress.failing.as_ref().filter(|failing| failing.is_lasting(now))?;
             let text = format!("webhook {name} has delivered nothing since {}: {}", failing.since, failing.why);
-            Some(Finding::warning("webhook_failing", text))
+            Some(Finding::warning(FindingCode::WebhookFailing, text))
         }
         WebhookState::Disabled => {
             let text = format!(
                 "webhook {name} is disabled, because its receiver answered 410. `pgstead webhook replay {name}` enables it again"
             );
-            Some(Finding::warning("webhook_stopped", text))
+            Some(Finding::warning(FindingCode::WebhookStopped, text))
         }
         WebhookState::Expired => {
             let token = tokens.by_id.get(&webhook.token).map_or("?", |token| token.name.as_str());
             let text = format!(
                 "webhook {name} sends nothing, because its token has expired. It continues after `pgstead access rotate {token}`"
             );
-            Some(Finding::warning("webhook_stopped", text))
+            Some(Finding::warning(FindingCode::WebhookStopped, text))
         }
     }
 }

@@ -7,7 +7,7 @@ use pgstead_types::network::lines::{LineMatrix, LineSeen, LineState};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::report::{DataIdentity, DataSeen, MemberReport, PostgresSeen, SenderSeen, Upstream};
 use pgstead_types::storage::{PoolState, StorageSeen};
-use pgstead_types::{Bytes, Finding, Lsn, NodeId, Position};
+use pgstead_types::{Bytes, Finding, FindingCode, Lsn, NodeId, Position};
 
 const FLUSHED: Lsn = Lsn(0x16_B374_D848);
 const USED_PERCENT: [u64; 6] = [52, 58, 61, 47, 44, 35];
@@ -29,7 +29,7 @@ pub(super) fn of(fleet: &Fleet, record: &Record) -> Observations {
         if is_nearly_full {
             storage.pool.state = PoolState::NearlyFull { why: "83 % of its space is used".into() };
             let message = format!("pool nvme of db{host} takes no new volumes: 83 % of its space is used");
-            observed.findings.push(Finding::warning("pool_nearly_full", message).on_node(id));
+            observed.findings.push(Finding::warning(FindingCode::PoolNearlyFull, message).on_node(id));
         }
         observed.storage.insert(id, storage);
     }
@@ -47,12 +47,12 @@ pub(super) fn of(fleet: &Fleet, record: &Record) -> Observations {
                 let message = format!("{} is not streaming: its node does not report", held.name);
                 observed
                     .findings
-                    .push(Finding::warning("not_streaming", message).on_cluster(cluster.id).on_member(held.id));
+                    .push(Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(held.id));
             }
         }
         if fleet.state == FleetState::Trouble && cluster.spec.name == "analytics" {
             let message = "the restore test is due and cannot begin: no pool has room for the copy";
-            observed.findings.push(Finding::warning("drill_late", message).on_cluster(cluster.id));
+            observed.findings.push(Finding::warning(FindingCode::DrillLate, message).on_cluster(cluster.id));
         }
     }
     observed

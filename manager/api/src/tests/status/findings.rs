@@ -5,7 +5,7 @@ use crate::backend::Backend;
 use crate::fake::{Fake, FleetState};
 use crate::tests::{get, router};
 use crate::view::{FindingView, FindingsView};
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use std::sync::Arc;
 
 async fn listed(fake: &Arc<Fake>, parameters: &str) -> FindingsView {
@@ -47,9 +47,9 @@ async fn the_list_has_every_finding_of_every_cluster_and_node_once() {
     let auth = record.cluster_named("auth").unwrap();
     let leader = auth.leader().unwrap().id;
     observe(&fake, |observed| {
-        let of_member = Finding::info("guard_of_older_build", "harmless").on_member(leader);
+        let of_member = Finding::info(FindingCode::GuardOfOlderBuild, "harmless").on_member(leader);
         observed.members.get_mut(&leader).unwrap().report.findings.push(of_member.clone());
-        observed.findings.extend([of_member, Finding::warning("token_expiring", "ci expires")]);
+        observed.findings.extend([of_member, Finding::warning(FindingCode::TokenExpiring, "ci expires")]);
     });
     let all = listed(&fake, "").await.items;
     let clusters = record.clusters.keys().map(|id| format!("/v1/clusters/{id}"));

@@ -70,7 +70,7 @@ async fn a_cluster_of_one_member_is_told_of_no_standby() {
     for code in ["no_witness", "promise_missing", "leader_unresponsive"] {
         let fake = fleet(5, 6, FleetState::Trouble);
         let id = fake.record().cluster_named("orders").unwrap().id;
-        observe(&fake, |observed| observed.findings.push(Finding::error(code, "text").on_cluster(id)));
+        observe(&fake, |observed| observed.findings.push(Finding::error(code.into(), "text").on_cluster(id)));
         assert!(!finding(&fake, code).await.0.contains("only member"));
         shrink(&fake, "orders");
         let (title, remedy) = finding(&fake, code).await;

@@ -12,7 +12,7 @@ use crate::view::{Condition, Impact, Level, LineStateView, StatusClusterView, St
 use pgstead_types::access::tokens::{Role, Scope};
 use pgstead_types::record::{Command, NodeService};
 use pgstead_types::report::PostgresSeen;
-use pgstead_types::{Finding, WallTime};
+use pgstead_types::{Finding, FindingCode, WallTime};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -147,7 +147,7 @@ async fn a_cluster_without_writes_comes_first_and_a_deleted_one_does_not_count()
     let named = |name| record.cluster_named(name).unwrap();
     fake.delete_cluster(named("analytics").id, Some(Duration::from_secs(60)), None).await.unwrap();
     observe(&fake, |observed| {
-        observed.findings.push(Finding::error("backup_failed", "no space").on_cluster(named("auth").id));
+        observed.findings.push(Finding::error(FindingCode::BackupFailed, "no space").on_cluster(named("auth").id));
         let leader = observed.members.get_mut(&named("search").leader().unwrap().id).unwrap();
         leader.report.postgres = PostgresSeen::Down { clean: None };
     });

@@ -5,11 +5,9 @@ use crate::caller::Caller;
 use crate::view::{FindingView, World, edge, finding};
 use pgstead_types::network::edges::EdgeSeen;
 use pgstead_types::record::{ClusterRecord, NodeRecord, NodeService};
-use pgstead_types::{ClusterId, Finding, NodeId, Severity};
+use pgstead_types::{ClusterId, Finding, FindingCode, NodeId, Severity};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-
-const NODE_UNREACHABLE: &str = "node_unreachable";
 
 /// The tokens that may see a finding.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,11 +81,11 @@ fn unreachable(world: &World<'_>, node: &NodeRecord) -> Option<Finding> {
     let text = format!("node {} has not reported to the controller since {since}", node.name);
     let finding = match node.service {
         NodeService::LockedOut => return None,
-        NodeService::Open => Finding::error("node_unreachable", text),
+        NodeService::Open => Finding::error(FindingCode::NodeUnreachable, text),
         NodeService::Cordoned => {
-            Finding::warning("node_unreachable", format!("{text}; it is cordoned, so its members are not replaced"))
+            Finding::warning(FindingCode::NodeUnreachable, format!("{text}; it is cordoned, so its members are not replaced"))
         }
-        NodeService::Draining => Finding::warning("node_unreachable", format!("{text}; it is being drained")),
+        NodeService::Draining => Finding::warning(FindingCode::NodeUnreachable, format!("{text}; it is being drained")),
     };
     Some(finding.on_node(node.id))
 }
@@ -120,7 +118,7 @@ impl Listed {
 
     pub(super) fn view(&self, world: &World<'_>) -> FindingView {
         let mut view = FindingView::new(world, &self.finding);
-        if let Some(node) = self.finding.node.filter(|_| self.finding.code == NODE_UNREACHABLE) {
+        if let Some(node) = self.finding.node.filter(|_| self.finding.code == FindingCode::NodeUnreachable) {
             view.since = unreachable_since(world, node).map(|since| since.to_string());
         }
         view

@@ -3,7 +3,7 @@
 use super::answer::LeaderChangeView;
 use crate::view::world::member_name;
 use pgstead_types::record::{ClusterRecord, EpochReason, Record};
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::{ClusterId, EventKind, WallTime};
 use std::collections::BTreeMap;
 
 /// One or more elections, up to a confirmation.
@@ -24,8 +24,8 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
     let mut last = BTreeMap::new();
     for event in &record.events {
         let Some(cluster) = event.cluster else { continue };
-        match event.kind.as_str() {
-            "epoch_began" => {
+        match event.kind {
+            EventKind::EpochBegan => {
                 let (reason, outage) = event.data.as_ref().map(|data| (data.reason, data.outage)).unwrap_or_default();
                 let (began, is_start_known) = (outage.start(event.at), outage.last_served_at.is_some());
                 let first = LeaderChange {
@@ -40,10 +40,10 @@ pub(super) fn last_changes(record: &Record) -> BTreeMap<ClusterId, LeaderChange>
                 // A switchover can end as a failover, in a later epoch.
                 open.entry(cluster).or_insert(first).failover |= reason.is_some_and(is_failover);
             }
-            "may_have_lost" | "data_retired" => {
+            EventKind::MayHaveLost | EventKind::DataRetired => {
                 open.entry(cluster).and_modify(|change| change.may_have_lost = true);
             }
-            "leader_confirmed" => {
+            EventKind::LeaderConfirmed => {
                 // After a recovery of the quorum, only this field tells that the election has proved nothing.
                 if event.data.as_ref().is_some_and(|data| data.may_have_lost == Some(true)) {
                     open.entry(cluster).and_modify(|change| change.may_have_lost = true);

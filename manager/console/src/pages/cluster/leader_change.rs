@@ -4,7 +4,7 @@
 
 use crate::widgets::units::{self, HOUR_MS};
 use pgstead_api::view::{EventDataView, EventView};
-use pgstead_types::WallTime;
+use pgstead_types::{EventKind, WallTime};
 use pgstead_types::record::event_data::Outage;
 
 pub(super) const KINDS: &str = "epoch_began,may_have_lost,leader_chosen,leader_promoted,leader_confirmed";
@@ -57,12 +57,12 @@ pub(super) enum Loss {
 
 impl Loss {
     /// A possible loss is never taken back.
-    fn with(self, kind: &str, data: &EventDataView) -> Self {
-        match (self, data.may_have_lost.or((kind == "may_have_lost").then_some(true))) {
+    fn with(self, kind: &EventKind, data: &EventDataView) -> Self {
+        match (self, data.may_have_lost.or((*kind == EventKind::MayHaveLost).then_some(true))) {
             (Self::Possible(bytes), _) => Self::Possible(bytes.max(data.lost_bytes)),
             (_, Some(true)) => Self::Possible(data.lost_bytes),
             (_, Some(false)) => Self::None,
-            (_, None) if kind == "epoch_began" => Self::Unknown,
+            (_, None) if *kind == EventKind::EpochBegan => Self::Unknown,
             (known, None) => known,
         }
     }
@@ -74,10 +74,10 @@ pub(super) fn changes(events: &[EventView]) -> Vec<LeaderChange> {
     for event in events {
         let Some(at) = units::parse(&event.at) else { continue };
         let step = Step { at, message: event.message.clone(), data: event.data.clone().unwrap_or_default() };
-        let kind = event.kind.as_str();
-        let open = all.last_mut().filter(|change| change.confirmed.is_none() || kind == "may_have_lost");
+        let kind = &event.kind;
+        let open = all.last_mut().filter(|change| change.confirmed.is_none() || *kind == EventKind::MayHaveLost);
         let Some(change) = open else {
-            if kind == "epoch_began" {
+            if *kind == EventKind::EpochBegan {
                 let (retries, loss) = (Vec::new(), Loss::Unknown);
                 all.push(LeaderChange { began: step, retries, chosen: None, promoted: None, confirmed: None, loss });
             }
@@ -85,13 +85,13 @@ pub(super) fn changes(events: &[EventView]) -> Vec<LeaderChange> {
         };
         change.loss = change.loss.with(kind, &step.data);
         match kind {
-            "epoch_began" => {
+            EventKind::EpochBegan => {
                 (change.chosen, change.promoted) = (None, None);
                 change.retries.push(step);
             }
-            "leader_chosen" => change.chosen = Some(step),
-            "leader_promoted" => change.promoted = Some(step),
-            "leader_confirmed" => change.confirmed = Some(step),
+            EventKind::LeaderChosen => change.chosen = Some(step),
+            EventKind::LeaderPromoted => change.promoted = Some(step),
+            EventKind::LeaderConfirmed => change.confirmed = Some(step),
             _ => {}
         }
     }

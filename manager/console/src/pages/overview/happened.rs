@@ -4,13 +4,12 @@ use crate::visit::Part;
 use crate::widgets::{Card, brief_event_list, empty, more};
 use maud::{Markup, html};
 use pgstead_api::view::{EventView, EventsView};
-use pgstead_types::WallTime;
-use pgstead_types::access::audit::REQUEST_REFUSED;
+use pgstead_types::{EventKind, FindingCode, WallTime};
 use std::cmp::Reverse;
 
 const EVENTS_MAX: usize = 6;
 /// These are steps of a change that has an event of its own. They are shown only if there is room.
-const STEPS: [&str; 5] = ["leader_chosen", "leader_promoted", "sync_set_changed", "sync_set_grew", "sync_set_shrank"];
+const STEPS: &[EventKind] = &[EventKind::LeaderChosen, EventKind::LeaderPromoted, EventKind::SyncSetChanged, EventKind::SyncSetGrew, EventKind::SyncSetShrank];
 
 pub(super) fn card(events: &Part<EventsView>, now: WallTime) -> Markup {
     Card::new("What happened").aside(more("/ui/events", "All events")).body(match events {
@@ -27,10 +26,10 @@ pub(super) fn card(events: &Part<EventsView>, now: WallTime) -> Markup {
 fn notable(events: &[EventView]) -> Vec<&EventView> {
     let mut shown: Vec<_> = events.iter().filter(|event| !is_skipped(event, events)).collect();
     // A client in a loop can be refused without end, so refusals get one line, and only if there is room.
-    let is_refusal = |event: &EventView| event.kind == REQUEST_REFUSED;
+    let is_refusal = |event: &EventView| event.kind == EventKind::RequestRefused;
     let last_refusal = events.iter().filter(|event| is_refusal(event)).map(|event| event.sequence).max();
     shown.retain(|event| !is_refusal(event) || Some(event.sequence) == last_refusal);
-    shown.sort_by_key(|event| (STEPS.contains(&event.kind.as_str()), is_refusal(event), Reverse(event.sequence)));
+    shown.sort_by_key(|event| (STEPS.contains(&event.kind), is_refusal(event), Reverse(event.sequence)));
     shown.truncate(EVENTS_MAX);
     shown.sort_by_key(|event| Reverse(event.sequence));
     shown
@@ -38,12 +37,12 @@ fn notable(events: &[EventView]) -> Vec<&EventView> {
 
 /// An action has a second event with its result. A host's absence is recorded both as a finding and as an event of the host.
 fn is_skipped(event: &EventView, all: &[EventView]) -> bool {
-    let is_absence = event.data.as_ref().is_some_and(|data| data.code.as_deref() == Some("node_unreachable"));
-    let has_twin = |kind: &str| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
-    match event.kind.as_str() {
-        "action_began" | "password_read" | "log_read" | "queries_read" => true,
-        "finding_raised" => has_twin("node_unreachable"),
-        "finding_cleared" => has_twin("node_reachable"),
+    let is_absence = event.data.as_ref().is_some_and(|data| data.code == Some(FindingCode::NodeUnreachable));
+    let has_twin = |kind: EventKind| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
+    match event.kind {
+        EventKind::ActionBegan | EventKind::PasswordRead | EventKind::LogRead | EventKind::QueriesRead => true,
+        EventKind::FindingRaised => has_twin(EventKind::NodeUnreachable),
+        EventKind::FindingCleared => has_twin(EventKind::NodeReachable),
         _ => false,
     }
 }
@@ -57,7 +56,7 @@ mod tests {
     #[test]
     fn refusals_take_one_line_at_most_and_name_their_route_once() {
         let event = |sequence: u64, others: u64| {
-            let kind = if sequence < others { "cluster_created" } else { REQUEST_REFUSED };
+            let kind = if sequence < others { EventKind::ClusterCreated } else { EventKind::RequestRefused };
             let message = "POST /v1/clusters was refused: POST /v1/clusters needs the role owner";
             let event = json!({ "sequence": sequence, "at": "", "kind": kind, "message": message });
             serde_json::from_value::<EventView>(event).unwrap()

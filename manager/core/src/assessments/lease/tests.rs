@@ -286,7 +286,7 @@ fn an_undelete_waits_for_the_last_asynchronous_leader() {
     // The operator may force a failover without the old leader. A leader that has lost its data is not waited for.
     let check = |world: &World| {
         let found = crate::check_forced(&world.record, &world.observed, &world.policy, member("b"));
-        found.refused.into_iter().map(|finding| finding.code).collect::<Vec<_>>()
+        found.refused.into_iter().map(|finding| finding.code.to_string()).collect::<Vec<_>>()
     };
     assert_eq!(check(&others(undeleted())), Vec::<String>::new());
     let mut lost = others(undeleted().returned("a").lost_data("a"));

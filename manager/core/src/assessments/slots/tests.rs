@@ -30,8 +30,8 @@ fn with(slots: Vec<SlotSeen>) -> World {
 }
 
 fn slot_findings(world: &mut World) -> Vec<(String, String)> {
-    let findings = world.decide().findings.into_iter().filter(|finding| finding.code.starts_with("slot"));
-    findings.map(|finding| (finding.code, finding.message)).collect()
+    let findings = world.decide().findings.into_iter().filter(|finding| finding.code.as_str().starts_with("slot"));
+    findings.map(|finding| (finding.code.to_string(), finding.message)).collect()
 }
 
 #[test]

@@ -14,7 +14,7 @@ use crate::observed::Observed;
 use pgstead_types::autoscale::{Explanation, Posted, ScalingStep, Verdict};
 use pgstead_types::record::notices::Notice;
 use pgstead_types::record::{ClusterRecord, Record};
-use pgstead_types::{ClusterId, Finding, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, Tick, WallTime};
 use room::Room;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -89,9 +89,9 @@ fn findings(cluster: &ClusterRecord, watch: &Watch, now: Tick) -> impl Iterator<
         (!reasons.is_empty()).then(|| reasons.join("; "))
     };
     let no_room = reasons(Verdict::NoRoom)
-        .map(|why| Finding::warning("autoscale_no_room", format!("the cluster cannot grow with its load ({why})")));
+        .map(|why| Finding::warning(FindingCode::AutoscaleNoRoom, format!("the cluster cannot grow with its load ({why})")));
     let unmeasured = reasons(Verdict::Unmeasured).filter(|_| watch.is_long_unmeasured(now)).map(|why| {
-        Finding::warning("autoscale_unmeasured", format!("the cluster keeps its size whatever its load ({why})"))
+        Finding::warning(FindingCode::AutoscaleUnmeasured, format!("the cluster keeps its size whatever its load ({why})"))
     });
     no_room.into_iter().chain(unmeasured).map(|finding| finding.on_cluster(cluster.id))
 }

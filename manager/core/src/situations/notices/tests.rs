@@ -47,7 +47,7 @@ impl Run {
             let (first, count) = (self.record.next_event, notices.len());
             self.record.apply(&Command::Notices { at: self.observed.wall, notices }).unwrap();
             let new = self.record.events.iter().rev().take_while(|event| event.sequence >= first);
-            let new: Vec<String> = new.map(|event| event.kind.clone()).collect();
+            let new: Vec<String> = new.map(|event| event.kind.to_string()).collect();
             assert!(new.len() == count && count <= BATCH_MAX, "every notice makes one event: {count}, {new:?}");
             kinds.extend(new);
         }
@@ -56,7 +56,7 @@ impl Run {
 }
 
 fn full(severity: Severity) -> [Finding; 1] {
-    [Finding::new(severity, "volume_full", "the volume is full").on_member(member("b"))]
+    [Finding::new(severity, "volume_full".into(), "the volume is full").on_member(member("b"))]
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_pause_of_the_controller_restarts_the_timers() {
 #[test]
 fn more_findings_than_the_record_holds_are_raised_in_batches_with_errors_first() {
     let mut run = Run::new();
-    let mut findings: Vec<_> = (0..OPEN_FINDINGS_MAX).map(|n| Finding::warning(&format!("code_{n}"), "")).collect();
+    let mut findings: Vec<_> = (0..OPEN_FINDINGS_MAX).map(|n| Finding::warning(format!("code_{n}").as_str().into(), "")).collect();
     findings.extend(full(Severity::Error));
     assert_eq!(run.pass(35, &findings).len(), OPEN_FINDINGS_MAX);
     assert!(run.record.notices.since(&full(Severity::Error)[0]).is_some());

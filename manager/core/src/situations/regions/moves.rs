@@ -7,7 +7,7 @@ use crate::assessments::health;
 use crate::assessments::home_regions::{is_outside, misplaced, preference, region_of};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::{MembersIn, members_in_as_text};
 
@@ -51,17 +51,17 @@ pub(super) fn plan(
     let finding = match (refused, blocked) {
         (Some((RegionStep::Move(member), why)), _) => {
             let name = cluster.members.get(&member).map_or("?", |member| member.name.as_str());
-            Finding::warning("members_not_moved", format!("{counts}. {name} cannot move: {why}"))
+            Finding::warning(FindingCode::MembersNotMoved, format!("{counts}. {name} cannot move: {why}"))
         }
         (Some((_, why)), _) => Finding::warning(
-            "members_not_moved",
+            FindingCode::MembersNotMoved,
             format!("{counts}. The leader {} cannot hand over: {why}", leader.name),
         ),
         (None, Some(why)) if steps.is_empty() => Finding::info(
-            "members_not_moved",
+            FindingCode::MembersNotMoved,
             format!("{counts}. The leader {} waits to hand over: {why}", leader.name),
         ),
-        (None, _) => Finding::info("members_misplaced", format!("{counts}. They move one at a time")),
+        (None, _) => Finding::info(FindingCode::MembersMisplaced, format!("{counts}. They move one at a time")),
     };
     RegionPlan { step, findings: vec![finding] }
 }

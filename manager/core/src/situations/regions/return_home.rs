@@ -9,7 +9,7 @@ use crate::observed::Observed;
 use crate::situations::switchover_check::check_switchover;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
-use pgstead_types::{Finding, Severity, Tick};
+use pgstead_types::{Finding, FindingCode, Severity, Tick};
 use std::time::Duration;
 
 pub(super) fn plan(
@@ -30,7 +30,7 @@ pub(super) fn plan(
     let away = format!("the leader {} is in {region}, not in {better}", leader.name);
     let waits = |why: String| RegionPlan {
         step: None,
-        findings: vec![Finding::info("leader_not_home", format!("{away}. {why}"))],
+        findings: vec![Finding::info(FindingCode::LeaderNotHome, format!("{away}. {why}"))],
     };
     if cluster.planned.home.suspended {
         let (name, all) = (&spec.name, spec.leader_regions.join(","));
@@ -43,7 +43,7 @@ pub(super) fn plan(
     at_home.sort_by_key(|member| (rank(member), memory.streams_since(member.id)));
     let Some(first) = at_home.first() else {
         let text = format!("{away}. No member is there; add one with --members-in, or with `pgstead member move`");
-        return RegionPlan { step: None, findings: vec![Finding::warning("leader_not_home", text)] };
+        return RegionPlan { step: None, findings: vec![Finding::warning(FindingCode::LeaderNotHome, text)] };
     };
     let wait = cluster.planned.home.wait(policy.home_after, observed.wall);
     let mut ready = at_home.iter().filter_map(|member| {
@@ -80,8 +80,8 @@ pub(super) fn plan(
     }
     let step = RegionStep::ReturnHome(target.id);
     let refused =
-        memory.refusal(step).map(|why| Finding::warning("leader_not_home", format!("{away}. It cannot return: {why}")));
-    let begins = || Finding::info("leader_not_home", format!("{away}. It returns to {} now", target.name));
+        memory.refusal(step).map(|why| Finding::warning(FindingCode::LeaderNotHome, format!("{away}. It cannot return: {why}")));
+    let begins = || Finding::info(FindingCode::LeaderNotHome, format!("{away}. It returns to {} now", target.name));
     RegionPlan {
         step: memory.may_try(step, observed.now).then_some(step),
         findings: vec![refused.unwrap_or_else(begins)],

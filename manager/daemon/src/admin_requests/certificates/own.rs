@@ -9,7 +9,7 @@ use pgstead_api::view::CertificateView;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::text::shortened;
 use pgstead_types::trust::cluster::{OwnCertificate, Remaining};
-use pgstead_types::{Finding, WallTime};
+use pgstead_types::{Finding, FindingCode, WallTime};
 use std::net::IpAddr;
 
 fn invalid(why: String) -> Rejected {
@@ -95,11 +95,11 @@ pub fn findings(record: &Record, now: WallTime) -> Vec<Finding> {
         let finding = match certificate.remaining(now) {
             Remaining::Enough => return None,
             Remaining::Little => Finding::warning(
-                "certificate_expiring",
+                FindingCode::CertificateExpiring,
                 format!("your certificate for cluster {name} expires at {until}; {renew}"),
             ),
             Remaining::Expired => Finding::error(
-                "certificate_expired",
+                FindingCode::CertificateExpired,
                 format!(
                     "your certificate for cluster {name} expired at {until}, so clients that use its names refuse to \
                      connect; {renew}. Replication and strings with the nodes' hosts are not affected"
@@ -161,7 +161,7 @@ mod tests {
         let (mut record, mut cluster) = with_names(&["db.example.com"]);
         cluster.secrets.trust.certificate = set(&["db.example.com"], "db.example.com", false).ok();
         record.clusters.insert(cluster.id, cluster);
-        let code = |at: &str| findings(&record, WallTime::parse(at).unwrap()).pop().map(|finding| finding.code);
+        let code = |at: &str| findings(&record, WallTime::parse(at).unwrap()).pop().map(|finding| finding.code.to_string());
         assert_eq!(code("2027-03-13T23:59:59Z"), None);
         assert_eq!(code("2027-03-14T00:00:00Z").as_deref(), Some("certificate_expiring"));
         assert_eq!(code("2027-04-01T00:00:01Z").as_deref(), Some("certificate_expired"));

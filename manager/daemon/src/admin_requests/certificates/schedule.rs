@@ -5,7 +5,7 @@ use crate::pki::summary::Summary;
 use pgstead_api::certificates::CaStep;
 use pgstead_types::record::Record;
 use pgstead_types::trust::authority::{Authorities, RotationPhase};
-use pgstead_types::{ClusterId, Finding, NodeId, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, NodeId, WallTime};
 
 const DAY_MS: i64 = 24 * 3600 * 1000;
 /// A CA lasts 10 years, so its successor is announced after 8. Clients then have two years to get the bundle.
@@ -74,14 +74,14 @@ fn find(record: &Record, cluster: Option<ClusterId>, held: Authorities<'_>, now:
     if left < 0 {
         let text =
             format!("{ca} expired at {until}, so clients refuse its certificates; `{status}` shows the next step");
-        return Some(Finding::error("ca_expired", text));
+        return Some(Finding::error(FindingCode::CaExpired, text));
     }
     if left < WARN_DAYS_LEFT {
         let text = format!(
             "{ca} expires at {until}, and pgstead switches to its successor {SWITCH_DAYS_LEFT} days before; give every \
              client the bundle from `{status} --pem` before that"
         );
-        return Some(Finding::warning("ca_expiring", text));
+        return Some(Finding::warning(FindingCode::CaExpiring, text));
     }
     let text = match held.rotation().map(|rotation| rotation.phase) {
         Some(RotationPhase::Announced) => {
@@ -99,11 +99,11 @@ fn find(record: &Record, cluster: Option<ClusterId>, held: Authorities<'_>, now:
                  it once with `{}`",
                 command("rotate")
             );
-            return Some(Finding::info("ca_of_older_build", text));
+            return Some(Finding::info(FindingCode::CaOfOlderBuild, text));
         }
         None => return None,
     };
-    Some(Finding::info("ca_rotating", text))
+    Some(Finding::info(FindingCode::CaRotating, text))
 }
 
 #[cfg(test)]
@@ -125,7 +125,7 @@ mod tests {
 
     fn codes(record: &Record, count: i64) -> Vec<String> {
         let all = findings(record, &CaDates::default(), NodeId::default(), day(count));
-        all.into_iter().filter(|finding| finding.cluster.is_none()).map(|finding| finding.code).collect()
+        all.into_iter().filter(|finding| finding.cluster.is_none()).map(|finding| finding.code.to_string()).collect()
     }
 
     #[test]

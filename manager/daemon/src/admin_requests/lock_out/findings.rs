@@ -1,7 +1,7 @@
 //! The findings after a lock-out: the secrets that are still exposed, and the locked-out nodes that still have members.
 
 use pgstead_types::record::Record;
-use pgstead_types::{ClusterId, Finding, NodeId, WallTime};
+use pgstead_types::{ClusterId, Finding, FindingCode, NodeId, WallTime};
 use std::collections::BTreeMap;
 
 /// The most findings for one cluster, and for the deployment. A cluster can have a thousand passwords.
@@ -10,8 +10,8 @@ const SHOWN_MAX: usize = 20;
 /// The deployment's own entries appear on the `controller`'s node, because every finding belongs to a node or a cluster.
 pub fn findings(record: &Record, controller: NodeId, now: WallTime) -> Vec<Finding> {
     let exposed = |cluster: Option<ClusterId>, text: String| match cluster {
-        Some(cluster) => Finding::warning("secret_exposed", text).on_cluster(cluster),
-        None => Finding::warning("secret_exposed", text).on_node(controller),
+        Some(cluster) => Finding::warning(FindingCode::SecretExposed, text).on_cluster(cluster),
+        None => Finding::warning(FindingCode::SecretExposed, text).on_node(controller),
     };
     let (mut findings, mut counts) = (Vec::new(), BTreeMap::<Option<ClusterId>, usize>::new());
     for entry in record.exposed(now) {
@@ -31,7 +31,7 @@ pub fn findings(record: &Record, controller: NodeId, now: WallTime) -> Vec<Findi
             node.name,
             record.clusters_on(node.id).count()
         );
-        findings.push(Finding::warning("node_locked_out", text).on_node(node.id));
+        findings.push(Finding::warning(FindingCode::NodeLockedOut, text).on_node(node.id));
     }
     findings
 }

@@ -4,7 +4,7 @@ use crate::member::is_steady;
 use crate::member::periodic::{Periodic, Turn};
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::CollationScan;
-use pgstead_types::{Finding, Tick};
+use pgstead_types::{Finding, FindingCode, Tick};
 use std::time::Duration;
 
 /// How often the databases' default collations are checked. The check is one query on a connection that is already open.
@@ -51,6 +51,6 @@ impl CollationWatch {
              {named}{more}. Queries there may miss rows. Give all hosts the same version. If the leader has this finding then, \
              run REINDEX DATABASE, and ALTER DATABASE or ALTER COLLATION with REFRESH, as docs/operate/collations.md describes"
         );
-        Some(Finding::warning("collation_changed", message))
+        Some(Finding::warning(FindingCode::CollationChanged, message))
     }
 }

@@ -2,7 +2,7 @@
 
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::ClientConnections;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 
@@ -36,7 +36,7 @@ impl ConnectionSlotWatch {
              limit: pgstead cluster update {cluster} --set max_connections={} --restart now",
             most.saturating_mul(2)
         );
-        Some(Finding::warning("connections_full", text))
+        Some(Finding::warning(FindingCode::ConnectionsFull, text))
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::member_state::durable_notes::{FalseSender, Notes};
 use pgstead_replication::AnyInstance;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::{Epoch, Finding};
+use pgstead_types::{Epoch, Finding, FindingCode};
 
 /// Saves the first false WAL sender of each epoch in the member's notes. The sender has already been terminated.
 pub async fn note(instance: &AnyInstance, notes: &mut Notes, epoch: Epoch) {
@@ -30,7 +30,7 @@ pub fn finding(notes: &Notes, cluster: &ClusterRecord, member: &str) -> Option<F
          the consumers' password can cause this: find out who did, and change the password (turn \
          logical_replication off and on). A switchover secures the existing commits"
     );
-    Some(Finding::error("false_sender", text))
+    Some(Finding::error(FindingCode::FalseSender, text))
 }
 
 #[cfg(test)]

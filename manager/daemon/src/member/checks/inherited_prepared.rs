@@ -2,7 +2,7 @@
 
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::PreparedTransaction;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
@@ -37,6 +37,6 @@ impl InheritedPrepared {
             found.len(),
             names.join(", ")
         );
-        Some(Finding::warning("inherited_prepared_transactions", text))
+        Some(Finding::warning(FindingCode::InheritedPreparedTransactions, text))
     }
 }

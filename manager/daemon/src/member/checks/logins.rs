@@ -6,7 +6,7 @@ use pgstead_replication::instance::LoginResult;
 use pgstead_types::report::ClientAccess;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::{Client, Verdict};
-use pgstead_types::{Finding, Tick};
+use pgstead_types::{Finding, FindingCode, Tick};
 use std::time::Duration;
 
 /// How often a test login is made. Each costs the leader a process, a TLS handshake and a SCRAM exchange.
@@ -55,7 +55,7 @@ impl LoginWatch {
             cluster.spec.database,
             self.failure.as_ref()?
         );
-        Some(Finding::error("login_fails", text).on_cluster(cluster.id).on_member(seen.member))
+        Some(Finding::error(FindingCode::LoginFails, text).on_cluster(cluster.id).on_member(seen.member))
     }
 
     /// Starts a test login as the owner. If the owner is refused, the superuser tests the database, because applications may use other

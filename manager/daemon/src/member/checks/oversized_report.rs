@@ -38,7 +38,7 @@ mod tests {
         let mut report = usual.clone();
         bound(&mut report);
         assert_eq!(report, usual);
-        report.findings.push(Finding::warning("client_rule", "x".repeat(REPORT_BYTES_MAX)));
+        report.findings.push(Finding::warning("client_rule".into(), "x".repeat(REPORT_BYTES_MAX)));
         report.kept = (0..200_000).collect();
         bound(&mut report);
         assert!(matches!(report.postgres, PostgresSeen::Unresponsive { .. }) && report.promised == usual.promised);

@@ -1,7 +1,7 @@
 //! Reports symbolic links in a member's directories that the daemon has refused to follow.
 
 use pgstead_replication::AnyInstance;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 
 /// The finding about symbolic links in a member's directories names at most this many, so that it fits on one line.
 const NAMED_MAX: usize = 3;
@@ -16,5 +16,5 @@ pub fn finding(instance: &AnyInstance, member: &str) -> Option<Finding> {
          original back, and find out who made it",
         named.join(", ")
     );
-    (!links.is_empty()).then(|| Finding::error("link_refused", message))
+    (!links.is_empty()).then(|| Finding::error(FindingCode::LinkRefused, message))
 }

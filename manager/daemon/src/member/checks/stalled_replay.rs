@@ -2,7 +2,7 @@
 //! leader's, Postgres has stopped replaying for good, and the standby is restarted. Any other cause gets a finding.
 
 use crate::member::periodic::{Periodic, Turn};
-use pgstead_types::{Finding, Lsn, Tick};
+use pgstead_types::{Finding, FindingCode, Lsn, Tick};
 use std::time::Duration;
 
 /// After a standby has replayed none of its pending WAL for this long, Postgres is asked for the cause. A query on the standby may hold up
@@ -54,7 +54,7 @@ impl ReplayWatch {
             "{} receives WAL but does not replay it, so its clients read old data: {why}",
             cluster.members.get(&seen.member)?.name
         );
-        Some(Finding::warning("replay_stalled", text).on_cluster(cluster.id).on_member(seen.member))
+        Some(Finding::warning(FindingCode::ReplayStalled, text).on_cluster(cluster.id).on_member(seen.member))
     }
 
     fn why_stalled(&self, replayed: Lsn, now: Tick) -> Option<&'static str> {

@@ -1,7 +1,7 @@
 //! Protects and reports a member's abandoned data: a data directory that returned after it was declared lost.
 
 use pgstead_replication::InstanceConfig;
-use pgstead_types::Finding;
+use pgstead_types::{Finding, FindingCode};
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -24,7 +24,7 @@ fn describe(paths: &[String], name: &str, is_in_vm: bool) -> Option<Finding> {
         "abandoned data of {name} is kept in {}{place}: remove it when it is no longer needed",
         paths.join(" and ")
     );
-    (!paths.is_empty()).then(|| Finding::info("data_kept", text))
+    (!paths.is_empty()).then(|| Finding::info(FindingCode::DataKept, text))
 }
 
 #[cfg(test)]

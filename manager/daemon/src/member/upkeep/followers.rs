@@ -2,21 +2,21 @@
 
 use crate::member::context::NodeContext;
 use crate::member::periodic::{Periodic, Turn};
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::calls::Call;
+use crate::network::peers::{PeerAddress, Peers};
 use pgstead_replication::{AnyInstance, InstanceError};
 use pgstead_types::followers::{FollowersSeen, slot_of, streams_of};
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::report::ClientAccess;
-use pgstead_types::{Finding, Lsn, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, Lsn, MemberId, Tick};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-pub const PATH: &str = "/internal/followers";
+pub const LIST: Call<MemberId, FollowersSeen> = Call::new("/internal/followers", Duration::from_secs(3));
 /// Members keep up to this much more WAL than a follower needs.
 const ADVANCE_EVERY: Duration = Duration::from_secs(5);
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(3);
 /// A follower reconnects well within this time after a failover or its own restart.
 const DISCONNECTED_AFTER: Duration = Duration::from_secs(60);
 
@@ -26,10 +26,7 @@ pub async fn observe(peers: &Peers, record: &Record, cluster: &ClusterRecord) ->
     for member in cluster.members.values() {
         let Some(node) = record.nodes.get(&member.node) else { continue };
         let (peers, to, id) = (peers.clone(), PeerAddress::from(node), member.id);
-        asked.spawn(async move {
-            let answer = peers.post_json(&to, Lane::Api, PATH, serde_json::to_vec(&id).ok()?, ANSWER_TIME_MAX).await;
-            Some((id, serde_json::from_slice::<FollowersSeen>(answer.ok()?.body()).ok()?))
-        });
+        asked.spawn(async move { Some((id, peers.ask(&to, LIST, &id).await.ok()?)) });
     }
     asked.join_all().await.into_iter().flatten().collect()
 }
@@ -68,7 +65,7 @@ impl FollowerWatch {
             let text = format!(
                 "no side takes writes: the cluster is demoted, and its successor {to} is still a standby; promote it"
             );
-            return vec![Finding::warning("successor_not_promoted", text).on_cluster(cluster.id)];
+            return vec![Finding::warning(FindingCode::SuccessorNotPromoted, text).on_cluster(cluster.id)];
         }
         if seen.as_primary().is_none() {
             self.idle_since.clear();
@@ -130,7 +127,7 @@ fn disconnected(cluster: &ClusterRecord, follower: &str) -> Finding {
         slot_of(follower),
         cluster.spec.name
     );
-    Finding::warning("follower_disconnected", text).on_cluster(cluster.id)
+    Finding::warning(FindingCode::FollowerDisconnected, text).on_cluster(cluster.id)
 }
 
 /// It appears when a new CA is announced, so that the operator can act before that CA signs.
@@ -142,5 +139,5 @@ fn lacking_ca(cluster: &ClusterRecord) -> Option<Finding> {
         "the follower {name} lacks the cluster's new CA, and cannot reconnect once that CA signs. Add another follower, give \
          its files to that server, and remove {name}"
     );
-    Some(Finding::warning("follower_lacks_ca", text).on_cluster(cluster.id))
+    Some(Finding::warning(FindingCode::FollowerLacksCa, text).on_cluster(cluster.id))
 }

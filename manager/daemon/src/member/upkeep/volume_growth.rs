@@ -9,7 +9,7 @@ use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::autoscale::Trend;
 use pgstead_types::record::MemberRecord;
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::{Bytes, ClusterId, Finding, MemberId, Tick, VolumeId};
+use pgstead_types::{Bytes, ClusterId, Finding, FindingCode, MemberId, Tick, VolumeId};
 use pgstead_volumes::{Extension, Part, Refusal, Support, Volume};
 use rustix::fs::StatVfs;
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ impl Seen {
         };
         if let Some(why) = &self.failed {
             return Some(Finding::error(
-                "volume_not_grown",
+                FindingCode::VolumeNotGrown,
                 format!("the {volume} of {name} failed to grow to more than {size}: {why}; it is retried every 30 s"),
             ));
         }
@@ -106,7 +106,7 @@ impl Seen {
             (Part::Data, None) => "it does not grow automatically (there is no volume_limit)".to_string(),
         };
         Some(Finding::warning(
-            "volume_nearly_full",
+            FindingCode::VolumeNearlyFull,
             format!(
                 "the {volume} of {name} has {free} of {size} left, and {how}; enlarge it with `pgstead cluster \
                  update`"
@@ -134,7 +134,7 @@ pub fn no_wal(
         }
     };
     Some(Finding::info(
-        "no_wal_volume",
+        FindingCode::NoWalVolume,
         format!(
             "the WAL of {name} should have its own volume (wal_volume_size = {asked}), and is with the data \
              instead: {why}"
@@ -409,7 +409,7 @@ mod tests {
         growth.opened(Some(&volume(None)), true);
         let code = |growth: &Growth, spec: &ClusterSpec, free: u64| {
             growth.change(Part::Data, |seen| seen.free = Some(Bytes(free * GIB)));
-            growth.findings(spec, &member).pop().map(|finding| finding.code)
+            growth.findings(spec, &member).pop().map(|finding| finding.code.to_string())
         };
         assert_eq!(code(&growth, &spec(None, None), 50), None);
         assert_eq!(code(&growth, &spec(None, None), 5).as_deref(), Some("volume_nearly_full"));

@@ -5,7 +5,7 @@
 use super::line::OUTAGES_COUNT_FOR;
 use pgstead_types::network::directory::{Directory, DirectoryCluster};
 use pgstead_types::network::lines::{LineMatrix, LineSeen, LineState};
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A line flaps if it has gone down this often within [`OUTAGES_COUNT_FOR`].
@@ -91,34 +91,34 @@ fn describe(directory: &Directory, fault: Fault, regions: [&str; 2], ends: &Ends
     let line = format!("the line between {one} and {other}");
     match fault {
         Fault::Broken => Finding::warning(
-            "line_broken",
+            FindingCode::LineBroken,
             format!(
                 "{line} is broken: both ends are running, but they do not reach each other. Check the routes and \
                  firewalls between them; `pgstead network --nodes` shows all lines"
             ),
         ),
         Fault::OneWay => Finding::warning(
-            "line_one_way",
+            FindingCode::LineOneWay,
             format!(
                 "{line} works in one direction only: {one} cannot open connections to {other}. Check the firewall in \
                  front of the second, and `host` in its node.toml"
             ),
         ),
         Fault::DropsLargePackets => Finding::warning(
-            "line_drops_large_packets",
+            FindingCode::LineDropsLargePackets,
             format!(
                 "{line} carries small packets, but drops large ones. WAL and copies stop on it. Lower the hosts' MTU, or let the \
                  tunnel between them clamp the TCP segment size"
             ),
         ),
         Fault::Lossy => Finding::info(
-            "line_lossy",
+            FindingCode::LineLossy,
             format!(
                 "{line} loses or delays packets. Commits, copies and rewinds that cross it are slow; `pgstead network` shows the share"
             ),
         ),
         Fault::Flapping => Finding::warning(
-            "line_flapping",
+            FindingCode::LineFlapping,
             format!(
                 "{line} went down at least {FLAPS_FROM} times in the last {} minutes. Each outage may end sessions and \
                  delay commits. Check the network between them, and whether one of the hosts keeps restarting",

@@ -2,7 +2,7 @@
 
 use pgstead_types::record::Record;
 use pgstead_types::timing::TimingConfig;
-use pgstead_types::{Finding, NodeId};
+use pgstead_types::{Finding, FindingCode, NodeId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ pub fn too_far(
     let known = round_trips.iter().filter_map(|(node, took)| Some((&record.nodes.get(node)?.name, *took)));
     let (other, took) = known.max_by_key(|(_, took)| *took)?;
     let (why, name) = (timing.check_round_trip(took).err()?, &record.nodes.get(&me)?.name);
-    Some(Finding::warning("node_too_far", format!("{name} is too far from {other}: {why}")).on_node(me))
+    Some(Finding::warning(FindingCode::NodeTooFar, format!("{name} is too far from {other}: {why}")).on_node(me))
 }
 
 #[cfg(test)]

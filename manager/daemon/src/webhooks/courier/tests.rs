@@ -8,7 +8,7 @@ use pgstead_types::access::tokens::{AccessChange, FOUNDING, Presented, Role, Sco
 use pgstead_types::record::Command;
 use pgstead_types::record::notices::{FindingKey, Notice};
 use pgstead_types::webhooks::recorded::{NewWebhook, WebhookChange};
-use pgstead_types::{ClusterId, Finding, Secret};
+use pgstead_types::{ClusterId, Finding, FindingCode, Secret};
 use serde_json::Value;
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -144,7 +144,7 @@ fn events_that_are_no_longer_kept_are_told_as_missed() {
 fn a_webhook_is_told_of_failing_webhooks_only_if_it_has_not_failed_itself() {
     let mut rig = Rig::new(Scope::Deployment, &[]);
     let raise_and_clear = |rig: &Rig, since: i64| {
-        let finding = Finding::warning("webhook_failing", "");
+        let finding = Finding::warning(FindingCode::WebhookFailing, "");
         let cleared = Notice::FindingCleared { key: FindingKey::of(&finding) };
         let notices = vec![Notice::FindingRaised { finding, since: WallTime(since) }, cleared];
         rig.fake.apply(&Command::Notices { at: WallTime(since), notices }).unwrap();

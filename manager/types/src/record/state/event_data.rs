@@ -2,6 +2,7 @@
 //! They are part of the replicated record: a build may fill a further field only under a new format version.
 
 use super::leadership::EpochReason;
+use crate::codes::FindingCode;
 use crate::access::changed_value::ChangedValue;
 use crate::finding::Severity;
 use crate::ids::{BackupId, MemberId, OperationId};
@@ -50,7 +51,7 @@ pub struct EventData {
     pub lost: Option<Bytes>,
     /// A finding's code.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub code: Option<String>,
+    pub code: Option<FindingCode>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub severity: Option<Severity>,
     /// When a finding, or a node's absence, began.

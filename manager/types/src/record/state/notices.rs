@@ -1,6 +1,7 @@
 //! Notices: observations that the controller records as events. They are findings, nodes that stop or resume reporting, and backups.
 //! The record keeps the open ones, so that a new controller repeats and forgets none. No decision reads them.
 
+use crate::codes::FindingCode;
 use crate::backups::BackupEnd;
 use crate::finding::{Finding, Severity};
 use crate::ids::{ClusterId, MemberId, NodeId};
@@ -9,22 +10,16 @@ use crate::time::WallTime;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub const FINDING_RAISED: &str = "finding_raised";
-pub const FINDING_CLEARED: &str = "finding_cleared";
-pub const NODE_UNREACHABLE: &str = "node_unreachable";
-pub const NODE_REACHABLE: &str = "node_reachable";
-pub const BACKUP_ENDED: &str = "backup_ended";
-
 /// Limits the open findings to about 400 kB of the record. A further finding gets its event when another one is cleared.
 pub const OPEN_FINDINGS_MAX: usize = 2000;
 
 /// These findings are about the deployment, and name the controller's node only to be shown with a node.
-const SHOWN_WITH_CONTROLLER: [&str; 3] = ["ca_expired", "ca_expiring", "secret_exposed"];
+const SHOWN_WITH_CONTROLLER: &[FindingCode] = &[FindingCode::CaExpired, FindingCode::CaExpiring, FindingCode::SecretExposed];
 
 /// What makes two findings the same one. The message is left out, because it often has a figure that changes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]
 pub struct FindingKey {
-    pub code: String,
+    pub code: FindingCode,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster: Option<ClusterId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -35,7 +30,7 @@ pub struct FindingKey {
 
 impl FindingKey {
     pub fn of(finding: &Finding) -> Self {
-        let node = finding.node.filter(|_| !SHOWN_WITH_CONTROLLER.contains(&finding.code.as_str()));
+        let node = finding.node.filter(|_| !SHOWN_WITH_CONTROLLER.contains(&finding.code));
         Self { code: finding.code.clone(), cluster: finding.cluster, member: finding.member, node }
     }
 }

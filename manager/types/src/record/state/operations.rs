@@ -1,6 +1,7 @@
 //! Operations that people can wait for, and events that they can read later.
 
 use super::event_data::EventData;
+use crate::codes::EventKind;
 use crate::access::audit::Requester;
 use crate::ids::{ClusterId, NodeId, OperationId};
 use crate::time::WallTime;
@@ -34,6 +35,9 @@ pub enum OperationKind {
     UndeleteCluster,
 }
 
+/// The failure of every operation that an operator has cancelled. Released builds know no other end than success and failure.
+pub const CANCELLED: &str = "it was cancelled";
+
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "state")]
 pub enum OperationState {
@@ -42,14 +46,19 @@ pub enum OperationState {
     Failed { at: WallTime, why: String },
 }
 
+impl OperationState {
+    pub fn is_cancelled(&self) -> bool {
+        matches!(self, Self::Failed { why, .. } if why == CANCELLED)
+    }
+}
+
 /// An entry in the deployment's event history, which operators and programs can follow.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct EventRecord {
     /// The event's sequence number. A reader resumes after the last number that it has seen.
     pub sequence: u64,
     pub at: WallTime,
-    /// The type of event in snake case, such as `epoch_began` or `leader_confirmed`.
-    pub kind: String,
+    pub kind: EventKind,
     pub message: String,
     #[serde(default)]
     pub cluster: Option<ClusterId>,

@@ -1,6 +1,7 @@
 //! The fields of events, and the notices of the controller.
 
 use super::*;
+use crate::codes::FindingCode;
 use crate::backups::BackupEnd;
 use crate::ids::BackupId;
 use crate::position::Bytes;
@@ -28,7 +29,7 @@ fn last<'a>(record: &'a Record, kind: &str) -> (&'a EventRecord, &'a EventData) 
 fn notice(record: &mut Record, notices: Vec<Notice>) -> Vec<String> {
     let first = record.next_event;
     record.apply(&Command::Notices { at: WallTime(50), notices }).unwrap();
-    record.events.iter().filter(|event| event.sequence >= first).map(|event| event.kind.clone()).collect()
+    record.events.iter().filter(|event| event.sequence >= first).map(|event| event.kind.to_string()).collect()
 }
 
 fn raised(finding: &Finding, since: i64) -> Notice {
@@ -106,7 +107,7 @@ fn a_loss_in_an_epoch_that_was_never_confirmed_is_told_at_the_next_confirmation(
 fn a_finding_is_raised_once_for_each_severity_and_changes_no_revision() {
     let mut record = console();
     let (revision, clusters) = (record.revision, record.clusters.clone());
-    let warning = Finding::warning("pool_full", "91 %").on_member(member(3));
+    let warning = Finding::warning(FindingCode::PoolFull, "91 %").on_member(member(3));
     let error = Finding { severity: Severity::Error, ..warning.clone() };
     assert_eq!(notice(&mut record, vec![raised(&warning, 1), raised(&warning, 2)]), ["finding_raised"]);
     assert_eq!(notice(&mut record, vec![raised(&error, 3), raised(&warning, 4)]), ["finding_raised"]);
@@ -123,7 +124,7 @@ fn a_finding_is_raised_once_for_each_severity_and_changes_no_revision() {
 #[test]
 fn the_open_findings_are_bounded() {
     let mut record = console();
-    let many = (0..OPEN_FINDINGS_MAX + 5).map(|n| raised(&Finding::error(&format!("code_{n}"), ""), 1));
+    let many = (0..OPEN_FINDINGS_MAX + 5).map(|n| raised(&Finding::error(format!("code_{n}").as_str().into(), ""), 1));
     notice(&mut record, many.collect());
     assert_eq!(record.notices.findings().len(), OPEN_FINDINGS_MAX);
 }

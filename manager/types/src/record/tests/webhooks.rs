@@ -58,7 +58,7 @@ fn save(record: &mut Record, progress: Progress) -> Progress {
 }
 
 fn codes(record: &Record, now: i64) -> Vec<String> {
-    record.webhook_findings(WallTime(now)).into_iter().map(|finding| finding.code).collect()
+    record.webhook_findings(WallTime(now)).into_iter().map(|finding| finding.code.to_string()).collect()
 }
 
 #[test]

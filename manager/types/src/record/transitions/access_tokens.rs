@@ -1,5 +1,6 @@
 //! Creates, rotates and revokes access tokens and join tokens, and extends scopes to the clusters that get a cluster's data.
 
+use crate::codes::EventKind;
 use crate::access::tokens::{
     AccessChange, AccessToken, FOUNDING, Presented, REVOKED_MAX, Role, Scope, TOKENS_MAX, Tokens,
 };
@@ -17,7 +18,7 @@ const EXPIRED_KEPT: Duration = Duration::from_secs(30 * 24 * 3600);
 const GONE_CLUSTERS_MAX: usize = 16;
 
 /// The kind and the text of an event.
-type Said = (&'static str, String);
+type Said = (EventKind, String);
 
 impl Record {
     /// All access tokens. The hash of the token `admin` is in [`crate::record::Deployment`] until the first change of tokens.
@@ -81,7 +82,7 @@ impl Record {
                     JoinToken { id: *id, secret_sha256: secret_sha256.clone(), expires_at: *expires_at, used_by: None };
                 self.join_tokens.insert(*id, token);
                 tokens.join_makers.insert(*id, *by);
-                ("join_token_made", format!("join token {id} made, expires {expires_at}"))
+                (EventKind::JoinTokenMade, format!("join token {id} made, expires {expires_at}"))
             }
             AccessChange::RevokeJoinToken { id } => {
                 let held = self.join_tokens.get(id).ok_or_else(|| not_found("join token", id))?;
@@ -89,7 +90,7 @@ impl Record {
                     return Err(conflict("a host has joined with this token; `pgstead node remove` removes that node"));
                 }
                 self.join_tokens.remove(id);
-                ("join_token_revoked", format!("join token {id} was revoked"))
+                (EventKind::JoinTokenRevoked, format!("join token {id} was revoked"))
             }
         };
         let events = self.token_events(change, &tokens, message);
@@ -107,7 +108,7 @@ impl Record {
             _ => None,
         };
         for (message, data) in events {
-            self.note_with(at, kind, message, None, node, data);
+            self.note_with(at, kind.clone(), message, None, node, data);
         }
         self.remove_webhooks_without_token(at);
         Ok(())
@@ -126,7 +127,7 @@ impl Record {
         }
         let (descendants, join_tokens) = (family.len() - 1, join_tokens.len());
         let message = format!("token {name} was revoked (descendants: {descendants}, join tokens: {join_tokens})");
-        Ok(("token_revoked", message))
+        Ok((EventKind::TokenRevoked, message))
     }
 
     /// The limit on the number of tokens does not apply, so that a full list cannot lock root out.
@@ -155,7 +156,7 @@ impl Record {
             recovered_on: Some(node),
         };
         tokens.by_id.insert(token.id, recovered);
-        Ok(("access_recovered", message))
+        Ok((EventKind::AccessRecovered, message))
     }
 
     /// In a rollback, adds the replacement to every scope that has the replaced cluster.
@@ -213,7 +214,7 @@ fn create(
     tokens.by_id.insert(token.id, AccessToken { parents: [by].into(), ..token.clone() });
     let message =
         format!("token {} was created with the role {}{scope}, {}", token.name, token.role, expiry(token.expires_at));
-    Ok(("token_created", message))
+    Ok((EventKind::TokenCreated, message))
 }
 
 fn rotate(
@@ -242,7 +243,7 @@ fn rotate(
     }
     let message = format!("token {} was rotated, {}", token.name, expiry(expires_at));
     tokens.by_id.insert(id, AccessToken { secret_sha256: secret_sha256.into(), created_at: at, expires_at, ..token });
-    Ok(("token_rotated", message))
+    Ok((EventKind::TokenRotated, message))
 }
 
 fn expiry(end: Option<WallTime>) -> String {

@@ -6,14 +6,14 @@
 use super::create::Origin;
 use super::event_data::Changed;
 use super::outcome::Outcome;
+use super::repairs::Thaw;
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, OperationId};
 use crate::record::command::{ClusterChange, Command};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
 use crate::record::state::event_data::{EventData, Evidence};
-use crate::record::{
-    ACCESS, NodeRecord, NodeService, OperationKind, OperationRecord, OperationState, Record, Standing,
-};
+use crate::record::{ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OperationKind, OperationRecord, OperationState, RIGHTS, RUNTIMES, Record, Standing};
 use crate::time::WallTime;
 use crate::webhooks::recorded::WebhookChange;
 use serde::{Deserialize, Serialize};
@@ -37,7 +37,7 @@ impl Record {
                 self.nodes.insert(node.id, node.clone());
                 self.note(
                     *at,
-                    "deployment_founded",
+                    EventKind::DeploymentFounded,
                     format!("deployment founded by node {}", node.name),
                     None,
                     Some(node.id),
@@ -53,7 +53,7 @@ impl Record {
                 // A node's own update must not undo an operator's cordon or drain.
                 let service = known.service;
                 self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });
-                self.note(*at, "node_updated", format!("node {} updated", node.name), None, Some(node.id));
+                self.note(*at, EventKind::NodeUpdated, format!("node {} updated", node.name), None, Some(node.id));
             }
             Command::AdmitNode { at, token, node } => {
                 if !self.admit_node(*at, *token, node, None)? {
@@ -79,7 +79,7 @@ impl Record {
                     NodeService::LockedOut => return Err(conflict("only a lock-out sets this state of a node")),
                 };
                 held.service = *service;
-                self.note(*at, "node_service_changed", message, None, Some(*node));
+                self.note(*at, EventKind::NodeServiceChanged, message, None, Some(*node));
             }
             Command::RemoveNode { at, node } => {
                 let known = self.nodes.get(node).ok_or_else(|| not_found("node", node))?;
@@ -97,14 +97,14 @@ impl Record {
                 self.forget_left_on(*at, *node);
                 self.nodes.remove(node);
                 self.revoke_node(*node);
-                self.note(*at, "node_removed", message, None, Some(*node));
+                self.note(*at, EventKind::NodeRemoved, message, None, Some(*node));
             }
             Command::AddJoinToken { at, token } => {
                 // Drop used and expired tokens here, so that the list does not grow without bound.
                 self.join_tokens.retain(|_, held| held.used_by.is_none() && held.expires_at > *at);
                 self.join_tokens.insert(token.id, token.clone());
                 let message = format!("join token {} made, expires {}", token.id, token.expires_at);
-                self.note(*at, "join_token_made", message, None, None);
+                self.note(*at, EventKind::JoinTokenMade, message, None, None);
             }
             Command::CreateCluster { at, cluster } => self.create_cluster(*at, cluster, None)?,
             Command::ForkCluster { at, cluster, forked } => {
@@ -157,12 +157,12 @@ impl Record {
             Command::Audit { at, change } => self.change_audit(*at, change)?,
             Command::Trust { at, change } => self.change_trust(*at, change)?,
             Command::KeepSessions { .. } => self.keep_sessions(),
-            Command::BeginConsole { at } => self.begin_console(*at)?,
+            Command::BeginConsole { .. } => self.begin_format(CONSOLE),
             Command::Source { at, cluster, change } => self.change_source(*at, *cluster, change)?,
-            Command::BeginMoving { at } => self.begin_moving(*at)?,
-            Command::BeginFleet { at } => self.begin_fleet(*at)?,
-            Command::BeginRuntimes { at } => self.begin_runtimes(*at)?,
-            Command::BeginRights { at } => self.begin_rights(*at)?,
+            Command::BeginMoving { .. } => self.begin_format(MOVING),
+            Command::BeginFleet { .. } => self.begin_format(FLEET),
+            Command::BeginRuntimes { .. } => self.begin_format(RUNTIMES),
+            Command::BeginRights { .. } => self.begin_format(RIGHTS),
             Command::Image { at, change } => self.change_images(*at, change)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
@@ -198,6 +198,11 @@ impl Record {
         let is_taken = self.node_named(&node.name).is_some_and(|other| other.id != node.id)
             || self.network.edges.values().any(|edge| edge.name == node.name);
         if is_taken { Err(Refusal::Exists { what: "node".into(), name: node.name.clone() }) } else { Ok(()) }
+    }
+
+    /// For a dry run: refuses a change that the record would refuse now. A sleeping cluster is woken first, so it is not judged.
+    pub fn try_change(&self, held: &ClusterRecord, change: &ClusterChange) -> Result<(), Refusal> {
+        if held.sleeps() { Ok(()) } else { self.clone().change_cluster(WallTime(0), held.id, held.revision, change) }
     }
 
     pub(crate) fn change_cluster(
@@ -242,15 +247,32 @@ impl Record {
                 node.name
             )));
         }
-        self.check_against_upgrades(held, change)?;
-        self.check_against_rollbacks(held, change)?;
+        if matches!(change, ClusterChange::CancelForcedFailover { .. } | ClusterChange::AbandonRollback { .. }) {
+            self.check_format(RIGHTS)?;
+        }
+        let thaw = self.thaw_for(held, change);
+        match thaw {
+            None => {
+                self.check_against_upgrades(held, change)?;
+                self.check_against_rollbacks(held, change)?;
+            }
+            Some(Thaw::GoesOn { .. }) => {}
+            Some(Thaw::Ends) => {
+                return self.all_or_nothing(|record| {
+                    record.abandon_for_repair(at, id)?;
+                    let revision = record.clusters.get(&id).map_or(revision, |held| held.revision);
+                    record.change_cluster(at, id, revision, change)
+                });
+            }
+        }
         self.check_one_side_writes(held, change)?;
         // Apply the change to a copy of the cluster, so that a refusal halfway leaves the record unchanged.
         let before = held.clone();
         let mut cluster = before.clone();
-        let mut outcome = Outcome::default();
-        if self.knows_rights() {
-            cluster.make_way_for_repair(change, &mut outcome);
+        let mut outcome = Outcome { names_cancellations: self.has_format(RIGHTS), ..Outcome::default() };
+        if self.has_format(RIGHTS) {
+            cluster.make_way_for_repair(change, &mut outcome)?;
+            self.cancel_undelete(&mut cluster, change, &mut outcome);
         }
         cluster.change(change, &mut outcome)?;
         cluster.check_vm_change(&before.spec)?;
@@ -290,6 +312,9 @@ impl Record {
         let changed = Changed { before: &before, change, evidence, common };
         for (kind, message, member) in outcome.events {
             self.note_change(at, kind, message, member, &changed);
+        }
+        if let Some(Thaw::GoesOn { copy: Some(copy) }) = thaw {
+            self.repair_copy(id, copy);
         }
         self.note_rights(at, &before);
         self.reopen_replaced_clusters(at, change, &before);

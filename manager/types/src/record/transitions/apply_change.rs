@@ -2,8 +2,9 @@
 
 use super::outcome::Outcome;
 use super::settings::SettingsAsked;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
-use crate::record::OperationKind;
+use crate::record::{CANCELLED, OperationKind};
 use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
@@ -74,7 +75,7 @@ impl ClusterRecord {
                     change.revision = revision;
                 }
                 let name = self.member_name(incarnation.member);
-                outcome.event("sync_set_grew", format!("{name} counts in the sync set"));
+                outcome.event(EventKind::SyncSetGrew, format!("{name} counts in the sync set"));
                 Ok(())
             }
             ClusterChange::SetSyncSet { epoch, set } => self.set_sync_set(*epoch, set, outcome),
@@ -99,7 +100,7 @@ impl ClusterRecord {
             }
             ClusterChange::CancelMove { operation, why } => self.cancel_move(*operation, why, outcome),
             ClusterChange::NoteRebalanced { why } => {
-                outcome.event("rebalanced", why.clone());
+                outcome.event(EventKind::Rebalanced, why.clone());
                 Ok(())
             }
             ClusterChange::Extra { step } => self.take_extra_step(step, outcome),
@@ -127,15 +128,16 @@ impl ClusterRecord {
             }
             ClusterChange::ScheduleSwitchover { scheduled } => self.schedule_switchover(scheduled, outcome),
             ClusterChange::CancelSwitchover { operation } => {
-                self.drop_scheduled(*operation, "switchover_cancelled", "it was cancelled", outcome)
+                self.drop_scheduled(*operation, EventKind::SwitchoverCancelled, CANCELLED, outcome)
             }
             ClusterChange::MissSwitchover { operation, why } => {
-                self.drop_scheduled(*operation, "switchover_missed", why, outcome)
+                self.drop_scheduled(*operation, EventKind::SwitchoverMissed, why, outcome)
             }
             ClusterChange::BeginScheduledSwitchover { operation, to } => self.begin_scheduled(*operation, *to, outcome),
             ClusterChange::ForceEpoch { at, epoch, operation, to, by, loss } => {
                 self.force_epoch(*at, *epoch, *operation, *to, by, loss, outcome)
             }
+            ClusterChange::CancelForcedFailover { operation } => self.cancel_forced(*operation, outcome),
             ClusterChange::DrainLeader => self.drain_leader(false),
             ClusterChange::DrainLeaderWithListeners => self.drain_leader(true),
             ClusterChange::ParkSessions => self.set_parking(true),
@@ -162,8 +164,8 @@ impl ClusterRecord {
                     }
                     return self.end_restart(failure.clone(), outcome);
                 }
-                let text = failure.as_ref().map_or_else(|| "done".to_string(), |why| format!("failed: {why}"));
-                outcome.event("switchover_ended", format!("switchover to {}: {text}", self.member_name(ended.to)));
+                let text = outcome.result(failure.as_deref());
+                outcome.event(EventKind::SwitchoverEnded, format!("switchover to {}: {text}", self.member_name(ended.to)));
                 outcome.end = Some((ended.operation, failure.clone()));
                 Ok(())
             }
@@ -175,8 +177,8 @@ impl ClusterRecord {
             }
             ClusterChange::CancelPlannedRestart => match self.planned.restart.take() {
                 Some(planned) => {
-                    outcome.event("restart_cancelled", "the planned restart was cancelled".to_string());
-                    outcome.end = Some((planned, Some("it was cancelled".to_string())));
+                    outcome.event(EventKind::RestartCancelled, "the planned restart was cancelled".to_string());
+                    outcome.end = Some((planned, Some(CANCELLED.to_string())));
                     Ok(())
                 }
                 None => Err(conflict("no restart is planned")),
@@ -241,7 +243,7 @@ impl ClusterRecord {
                 self.updating = None;
                 self.lifecycle = Lifecycle::Deleting { operation: *operation };
                 outcome.start = Some((*operation, OperationKind::DeleteCluster));
-                outcome.event("delete_requested", format!("deletion of cluster {} requested", self.spec.name));
+                outcome.event(EventKind::DeleteRequested, format!("deletion of cluster {} requested", self.spec.name));
                 Ok(())
             }
             ClusterChange::DeleteForNow { operation, deleted } => self.soft_delete(*operation, *deleted, outcome),
@@ -250,10 +252,21 @@ impl ClusterRecord {
             ClusterChange::SetAside { to } => self.set_aside(*to, outcome),
             ClusterChange::TakeBackPlace { operation, kept_as } => self.undo_rollback(*operation, kept_as, outcome),
             ClusterChange::CancelPlace { operation, why } => self.cancel_rollback(*operation, why, outcome),
+            ClusterChange::AbandonRollback { operation, why } => {
+                self.cancel_rollback(*operation, why, outcome)?;
+                // A cluster that an earlier rollback has kept aside stays so.
+                if self.aside.is_some() {
+                    return Ok(());
+                }
+                outcome.keep_end();
+                // The cluster is deleted only once, so its own id can name that operation.
+                let operation = OperationId::from_u128(self.id.as_uuid().as_u128());
+                self.change(&ClusterChange::RequestDelete { operation }, outcome)
+            }
             ClusterChange::NoteRemoved { member } => self.note_removed(*member, outcome),
             ClusterChange::ReplaceSecrets { secrets } => {
                 self.secrets = secrets.clone();
-                outcome.event("certificate_renewed", "server certificate renewed for the present nodes".to_string());
+                outcome.event(EventKind::CertificateRenewed, "server certificate renewed for the present nodes".to_string());
                 Ok(())
             }
         }
@@ -281,7 +294,7 @@ impl ClusterRecord {
         if let Some(held) = self.members.get_mut(&member) {
             held.incarnation = incarnation;
         }
-        outcome.event("member_rebuilt", format!("{name} starts again as incarnation {incarnation}: {why}"));
+        outcome.event(EventKind::MemberRebuilt, format!("{name} starts again as incarnation {incarnation}: {why}"));
         Ok(())
     }
 
@@ -314,14 +327,14 @@ impl ClusterRecord {
             true => format!("{leads} restarts and leads again"),
             false => format!("switchover from {leads} to {next} requested"),
         };
-        outcome.event("switchover_requested", message);
+        outcome.event(EventKind::SwitchoverRequested, message);
         Ok(())
     }
 
     pub(crate) fn end_restart(&mut self, failure: Option<String>, outcome: &mut Outcome) -> Result<(), Refusal> {
         let ended = self.restart.take().ok_or_else(|| conflict("no restart is under way"))?;
-        let text = failure.as_ref().map_or_else(|| "done".to_string(), |why| format!("failed: {why}"));
-        outcome.event("restart_ended", format!("restart: {text}"));
+        let text = outcome.result(failure.as_deref());
+        outcome.event(EventKind::RestartEnded, format!("restart: {text}"));
         outcome.end = Some((ended.operation, failure));
         Ok(())
     }

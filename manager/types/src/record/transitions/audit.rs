@@ -1,9 +1,10 @@
 //! Adds the sender of a request to the events that the request causes, and keeps the request's `Idempotency-Key`.
 
-use crate::access::audit::{AuditChange, DeferredEvent, REQUEST_REFUSED, Requester, RetryKey};
+use crate::codes::EventKind;
+use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
 use crate::ids::ClusterId;
 use crate::record::refusal::conflict;
-use crate::record::{Applied, Command, EventRecord, Record, Refusal};
+use crate::record::{ACCESS, Applied, Command, EventRecord, RIGHTS, Record, Refusal};
 use crate::time::WallTime;
 use std::sync::Arc;
 
@@ -36,7 +37,7 @@ impl Record {
 
     pub(super) fn change_audit(&mut self, at: WallTime, change: &AuditChange) -> Result<(), Refusal> {
         match change {
-            AuditChange::Note { kind, message, cluster } => self.note(at, kind, message.clone(), *cluster, None),
+            AuditChange::Note { kind, message, cluster } => self.note(at, kind.clone(), message.clone(), *cluster, None),
             AuditChange::Granted { cluster, changes } => self.note_granted(at, *cluster, changes.clone()),
             AuditChange::Deferred { events } => events.iter().for_each(|event| self.note_deferred(event)),
             AuditChange::KeepAnswer => {}
@@ -49,7 +50,7 @@ impl Record {
             self.mark_exposed(password.clone());
         }
         // Each node merges its own refusals, by their routes. The record only leaves out a second delivery.
-        let is_merged = new.kind == REQUEST_REFUSED && self.knows_rights();
+        let is_merged = new.kind == EventKind::RequestRefused && self.has_format(RIGHTS);
         let says_it = |held: &EventRecord| {
             (!is_merged || (held.at == new.at && held.message == new.message))
                 && held.by.as_ref().is_some_and(|by| new.repeats(held.at, &held.kind, &held.message, held.cluster, by))
@@ -57,7 +58,7 @@ impl Record {
         if self.events.iter().rev().any(|held| says_it(held)) {
             return;
         }
-        self.note(new.at, &new.kind, new.message.clone(), new.cluster, None);
+        self.note(new.at, new.kind.clone(), new.message.clone(), new.cluster, None);
         if let Some(event) = self.events.back_mut() {
             Arc::make_mut(event).by = Some(new.by.clone());
         }
@@ -66,7 +67,7 @@ impl Record {
     /// The name that a new event keeps for its cluster. The event of a cluster's removal comes when the cluster is gone already.
     pub(super) fn name_for_event(&self, cluster: ClusterId) -> Option<String> {
         // Entries of older releases must replay to the same record.
-        if !self.knows_access() {
+        if !self.has_format(ACCESS) {
             return None;
         }
         if let Some(held) = self.clusters.get(&cluster) {

@@ -1,6 +1,7 @@
 //! Records the size that the controller chooses for a cluster. The spec keeps only the bounds, so applying a spec again undoes nothing.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::autoscale::{Mode, Resource, Scaled, ScalingStep, Size};
 use crate::ids::MemberId;
 use crate::record::activity::Request;
@@ -57,7 +58,7 @@ impl ClusterRecord {
         let change = format!("{key} {} -> {}: {figures}", resource.show(from), resource.show(to));
         if self.spec.autoscale.mode() == Mode::Advise {
             self.scaled.advised = Some(after);
-            outcome.event("autoscale_advised", format!("would change {change}"));
+            outcome.event(EventKind::AutoscaleAdvised, format!("would change {change}"));
             return Ok(());
         }
         if self.scaled.leader_waits_at.is_some() {
@@ -71,7 +72,7 @@ impl ClusterRecord {
         if resource != Resource::Readers && to > from && self.members.len() > 1 {
             self.scaled.leader_waits_at = Some(before);
         }
-        outcome.event("autoscaled", change);
+        outcome.event(EventKind::Autoscaled, change);
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Records backup repositories and restores. The list of backups is not recorded: it is read from the repository.
 
+use crate::codes::EventKind;
 use crate::backups::{BackupNote, RestoreEnd};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::event_data::EventData;
@@ -69,7 +70,7 @@ impl Record {
             }
             _ => self.repositories.insert(new.name.clone(), new.clone()),
         };
-        self.note(at, "repository_added", format!("repository {} is at {}", new.name, new.location.url), None, None);
+        self.note(at, EventKind::RepositoryAdded, format!("repository {} is at {}", new.name, new.location.url), None, None);
         Ok(())
     }
 
@@ -91,7 +92,7 @@ impl Record {
         }
         self.repositories.remove(name);
         self.drills.remove(name);
-        self.note(at, "repository_removed", format!("repository {name} removed; its files stay"), None, None);
+        self.note(at, EventKind::RepositoryRemoved, format!("repository {name} removed; its files stay"), None, None);
         Ok(())
     }
 
@@ -150,7 +151,7 @@ impl Record {
             took_ms: Some(end.took_ms),
             ..EventData::default()
         };
-        let kind = if restored.drill { "drill_ended" } else { "restore_failed" };
+        let kind = if restored.drill { EventKind::DrillEnded } else { EventKind::RestoreFailed };
         self.note_with(at, kind, message, Some(restored.cluster), None, data);
         Ok(())
     }

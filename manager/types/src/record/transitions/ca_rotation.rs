@@ -1,10 +1,11 @@
 //! Rotates the CA of the deployment or of a cluster: announce, switch, switch back, retire.
 //! The record checks the order of the steps. The controller checks beforehand that the hosts have loaded the previous step.
 
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::ClusterRecord;
-use crate::record::{Record, Refusal};
+use crate::record::{ACCESS, Record, Refusal};
 use crate::secret::Secret;
 use crate::time::WallTime;
 use crate::trust::authority::{Authorities, Rotation, RotationPhase, RotationStep};
@@ -107,7 +108,7 @@ impl Record {
         let (next_cert_pem, next_key_pem) = (cert_pem.to_string(), key_pem.clone());
         *self.edit_ca(cluster)?.rotation =
             Some(Rotation { phase: RotationPhase::Announced, next_cert_pem, next_key_pem, since: at, serial });
-        self.note(at, "ca_announced", format!("a successor of {ca} was announced"), cluster, None);
+        self.note(at, EventKind::CaAnnounced, format!("a successor of {ca} was announced"), cluster, None);
         Ok(())
     }
 
@@ -128,16 +129,16 @@ impl Record {
         let (kind, message) = match step {
             RotationStep::Switch => {
                 *slot.rotation = Some(Rotation { phase: RotationPhase::Switched, since: at, serial, ..rotation });
-                ("ca_switched", format!("{ca} was switched: the new CA signs"))
+                (EventKind::CaSwitched, format!("{ca} was switched: the new CA signs"))
             }
             RotationStep::Back => {
                 *slot.rotation = Some(Rotation { phase: RotationPhase::Announced, since: at, serial, ..rotation });
-                ("ca_switched_back", format!("{ca} was switched back: the old CA signs"))
+                (EventKind::CaSwitchedBack, format!("{ca} was switched back: the old CA signs"))
             }
             RotationStep::Retire => {
                 (*slot.cert_pem, *slot.key_pem) = (rotation.next_cert_pem, rotation.next_key_pem);
                 *slot.rotation = None;
-                ("ca_retired", format!("{ca} was rotated: the old CA is retired, and its key is deleted"))
+                (EventKind::CaRetired, format!("{ca} was rotated: the old CA is retired, and its key is deleted"))
             }
         };
         self.note(at, kind, message, cluster, None);
@@ -153,7 +154,7 @@ impl Record {
         self.join_tokens.retain(|_, token| token.used_by.is_some());
         if usable > 0 {
             let message = format!("unused join tokens are void, because they pin the other CA: {usable}");
-            self.note(at, "join_tokens_voided", message, None, None);
+            self.note(at, EventKind::JoinTokensVoided, message, None, None);
         }
     }
 
@@ -179,7 +180,7 @@ impl Record {
     /// Clients trust a cluster's name, not its data. So in a rollback the CAs, the server names and the user's certificate follow the name.
     pub(super) fn hand_over_trust(&mut self, old: &mut ClusterRecord, new: &mut ClusterRecord) {
         // A log from before this format must replay to the same record.
-        if !self.knows_access() {
+        if !self.has_format(ACCESS) {
             return;
         }
         self.trust.serial += 1;

@@ -5,6 +5,7 @@
 //! members also stream from the leader, and are never relays.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{Incarnation, MemberId};
 use crate::position::Epoch;
 use crate::record::Refusal;
@@ -101,11 +102,11 @@ impl ClusterRecord {
         }
         for (member, relay) in upstreams.iter().filter(|(member, relay)| self.upstreams.get(member) != Some(relay)) {
             let text = format!("{} streams from {}", self.member_name(member.member), self.member_name(relay.member));
-            outcome.event("cascaded", text);
+            outcome.event(EventKind::Cascaded, text);
         }
         for member in self.upstreams.keys().filter(|member| !upstreams.contains_key(member)) {
             let text = format!("{} streams from the leader again", self.member_name(member.member));
-            outcome.event("cascade_ended", text);
+            outcome.event(EventKind::CascadeEnded, text);
         }
         self.upstreams.clone_from(upstreams);
         Ok(())

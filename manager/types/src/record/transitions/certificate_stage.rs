@@ -1,6 +1,7 @@
 //! Raises a cluster's stage on its way from one shared certificate to certificates that each host signs.
 //! The record checks the order of the stages. The controller checks beforehand that the hosts have loaded the previous one.
 
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::{Record, Refusal};
@@ -39,7 +40,7 @@ impl Record {
                 format!("the members of {name} trust only the node keys, and the shared certificate is erased")
             }
         };
-        self.note(at, "certificates_advanced", message, Some(cluster), None);
+        self.note(at, EventKind::CertificatesAdvanced, message, Some(cluster), None);
         Ok(())
     }
 }

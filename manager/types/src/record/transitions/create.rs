@@ -1,13 +1,14 @@
 //! Records a new cluster: an empty one, a fork, or one that is restored from a backup.
 
 use super::quotas::Admission;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::position::{Epoch, Position, Timeline};
 use crate::record::command::NewCluster;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Forked, Lifecycle};
 use crate::record::state::leadership::{EpochConfig, Leadership};
-use crate::record::{OperationKind, Record, Restored, SyncSet};
+use crate::record::{OperationKind, REGIONS, RIGHTS, Record, Restored, SESSIONS, SyncSet};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
@@ -134,10 +135,10 @@ impl Record {
         };
         self.check_vm_fork(&record)?;
         self.admit_runtime(&mut record)?;
-        if self.knows_sessions() {
+        if self.has_format(SESSIONS) {
             record.keep_sessions();
         }
-        if let Some(sessions) = record.sessions.as_mut().filter(|_| self.knows_regions()) {
+        if let Some(sessions) = record.sessions.as_mut().filter(|_| self.has_format(REGIONS)) {
             // A copy reads like its source, because it may take the source's place.
             let source = origin.map(|origin| match origin {
                 Origin::Fork(forked) => forked.cluster,
@@ -164,7 +165,7 @@ impl Record {
         if let Some(origin) = origin {
             self.inherit_exposure(new.id, origin);
         }
-        self.note(at, "cluster_created", message, Some(new.id), None);
+        self.note(at, EventKind::ClusterCreated, message, Some(new.id), None);
         Ok(())
     }
 
@@ -182,7 +183,7 @@ impl Record {
         first: &crate::record::MemberRecord,
     ) -> Result<&ClusterRecord, Refusal> {
         let source = self.clusters.get(&forked.cluster).ok_or_else(|| not_found("cluster", forked.cluster))?;
-        if !(self.knows_rights() && source.is_kept_by_upgrade()) {
+        if !(self.has_format(RIGHTS) && source.is_kept_by_upgrade()) {
             source.check_active()?;
         }
         if forked.first != first.id {

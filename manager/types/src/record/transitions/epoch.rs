@@ -1,6 +1,7 @@
 //! Records the steps of a change of leader: the epoch begins, a leader is chosen, it is promoted, and the epoch is confirmed.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{Incarnation, MemberId};
 use crate::position::{Epoch, Timeline};
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -51,7 +52,7 @@ impl ClusterRecord {
         if let (EpochReason::Restart, Some(restart)) = (reason, &mut self.restart) {
             restart.leader_restarted_in = Some(epoch);
         }
-        outcome.event("epoch_began", format!("epoch {epoch} began: {}", describe(reason)));
+        outcome.event(EventKind::EpochBegan, format!("epoch {epoch} began: {}", describe(reason)));
     }
 
     pub(crate) fn choose(
@@ -123,11 +124,11 @@ impl ClusterRecord {
         );
         if let Some(loss) = config.possible_loss {
             let name = self.member_name(leader.member);
-            outcome.event("may_have_lost", format!("{name} was chosen without {loss}"));
+            outcome.event(EventKind::MayHaveLost, format!("{name} was chosen without {loss}"));
         }
         self.note_choice_for_sessions(&config);
         self.configs.push(config);
-        outcome.event("leader_chosen", message);
+        outcome.event(EventKind::LeaderChosen, message);
         if forced {
             self.note_retired(self.epoch, retired, outcome);
         }
@@ -180,7 +181,7 @@ impl ClusterRecord {
         self.history.push(entry);
         self.leadership = Leadership::Promoted { leader };
         let name = self.member_name(leader);
-        outcome.event("leader_promoted", format!("{name} promoted to timeline {timeline} at {fork_lsn}"));
+        outcome.event(EventKind::LeaderPromoted, format!("{name} promoted to timeline {timeline} at {fork_lsn}"));
         Ok(())
     }
 
@@ -196,7 +197,7 @@ impl ClusterRecord {
         self.end_forced(leader, outcome);
         self.end_recovery();
         let name = self.member_name(leader);
-        outcome.event("leader_confirmed", format!("{name} leads in epoch {epoch}"));
+        outcome.event(EventKind::LeaderConfirmed, format!("{name} leads in epoch {epoch}"));
         Ok(())
     }
 

@@ -1,10 +1,11 @@
 //! Adds events to the record, with their fields for programs.
 //! Before the format version [`crate::record::CONSOLE`] an event gets no fields, so that older Raft entries replay to the same record.
 
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::position::Bytes;
 use crate::record::state::event_data::{ChosenBecause, EventData, Evidence, NamedMember, Promised};
-use crate::record::{ClusterChange, ClusterRecord, EVENTS_MAX, EpochReason, EventRecord, Leadership, Record};
+use crate::record::{CONSOLE, ClusterChange, ClusterRecord, EVENTS_MAX, EpochReason, EventRecord, Leadership, Record};
 use crate::time::WallTime;
 use std::sync::Arc;
 
@@ -21,14 +22,14 @@ impl Record {
     pub(crate) fn note(
         &mut self,
         at: WallTime,
-        kind: &str,
+        kind: EventKind,
         message: String,
         cluster: Option<ClusterId>,
         node: Option<NodeId>,
     ) {
         let mut data = EventData::default();
         if let Some(held) = cluster.and_then(|id| self.clusters.get(&id)) {
-            describe_leader_change(&mut data, kind, held);
+            describe_leader_change(&mut data, &kind, held);
         }
         self.note_with(at, kind, message, cluster, node, data);
     }
@@ -36,26 +37,26 @@ impl Record {
     pub(crate) fn note_with(
         &mut self,
         at: WallTime,
-        kind: &str,
+        kind: EventKind,
         message: String,
         cluster: Option<ClusterId>,
         mut node: Option<NodeId>,
         mut data: EventData,
     ) {
-        if self.knows_console() {
+        if self.has_format(CONSOLE) {
             let held = cluster.and_then(|id| self.clusters.get(&id));
             let member = held.zip(data.member.as_ref()).and_then(|(held, member)| held.held(member.id));
             node = node.or(member.map(|member| member.node));
             data.node_name = node.and_then(|node| self.name_of_node(node));
             data.epoch = held.map(|held| held.epoch);
         }
-        let data = (self.knows_console() && data != EventData::default()).then(|| Box::new(data));
+        let data = (self.has_format(CONSOLE) && data != EventData::default()).then(|| Box::new(data));
         while self.events.len() >= EVENTS_MAX {
             self.events.pop_front();
         }
         let sequence = self.next_event;
         self.next_event += 1;
-        let (kind, cluster_name) = (kind.to_string(), cluster.and_then(|id| self.name_for_event(id)));
+        let cluster_name = cluster.and_then(|id| self.name_for_event(id));
         let event = EventRecord { sequence, at, kind, message, cluster, cluster_name, node, by: None, data };
         self.events.push_back(Arc::new(event));
     }
@@ -64,7 +65,7 @@ impl Record {
     pub(super) fn note_change(
         &mut self,
         at: WallTime,
-        kind: &str,
+        kind: EventKind,
         message: String,
         member: Option<MemberId>,
         changed: &Changed<'_>,
@@ -72,16 +73,16 @@ impl Record {
         let Changed { before, change, evidence, .. } = *changed;
         let after = self.clusters.get(&before.id).unwrap_or(before);
         let mut data = changed.common.clone();
-        let member = member.or_else(|| subject(kind, change, before));
+        let member = member.or_else(|| subject(&kind, change, before));
         data.member = member.and_then(|id| named(after, id).or_else(|| named(before, id)));
         // A confirmation drops the configurations of the earlier epochs, which name the previous leader.
-        describe_leader_change(&mut data, kind, if kind == "leader_confirmed" { before } else { after });
-        match (kind, change) {
-            ("epoch_began", _) => (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage),
-            ("leader_chosen", ClusterChange::Choose { leader, .. }) => {
+        describe_leader_change(&mut data, &kind, if kind == EventKind::LeaderConfirmed { before } else { after });
+        match (&kind, change) {
+            (EventKind::EpochBegan, _) => (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage),
+            (EventKind::LeaderChosen, ClusterChange::Choose { leader, .. }) => {
                 describe_election(&mut data, before, leader.member, evidence);
             }
-            ("password_changed", ClusterChange::ChangePassword { role, .. }) => {
+            (EventKind::PasswordChanged, ClusterChange::ChangePassword { role, .. }) => {
                 data.role = Some(role.clone());
                 data.first_password = Some(before.password(role).is_none());
             }
@@ -96,14 +97,14 @@ fn named(cluster: &ClusterRecord, id: MemberId) -> Option<NamedMember> {
 }
 
 /// The member that an event of this change is about.
-fn subject(kind: &str, change: &ClusterChange, before: &ClusterRecord) -> Option<MemberId> {
+fn subject(kind: &EventKind, change: &ClusterChange, before: &ClusterRecord) -> Option<MemberId> {
     use ClusterChange as Change;
     match (kind, change) {
-        ("sync_set_grew", Change::AddToSyncSet { incarnation, .. }) => Some(incarnation.member),
-        ("log_fetch", Change::FetchLog { fetch }) => Some(fetch.to.member),
-        ("switchover_ended", _) => before.switchover.as_ref().map(|switchover| switchover.to),
+        (EventKind::SyncSetGrew, Change::AddToSyncSet { incarnation, .. }) => Some(incarnation.member),
+        (EventKind::LogFetch, Change::FetchLog { fetch }) => Some(fetch.to.member),
+        (EventKind::SwitchoverEnded, _) => before.switchover.as_ref().map(|switchover| switchover.to),
         (
-            "switchover_requested" | "leader_returns_home" | "failover_forced",
+            EventKind::SwitchoverRequested | EventKind::LeaderReturnsHome | EventKind::FailoverForced,
             Change::RequestSwitchover { to, .. }
             | Change::ChooseLeader { to, .. }
             | Change::ReturnHome { to, .. }
@@ -111,17 +112,17 @@ fn subject(kind: &str, change: &ClusterChange, before: &ClusterRecord) -> Option
             | Change::RestartLeader { to }
             | Change::ForceEpoch { to, .. },
         ) => Some(*to),
-        ("member_rebuilt", Change::Rebuild { member, .. })
-        | ("incarnation_adopted", Change::AdoptIncarnation { member, .. })
-        | ("settings_reverted", Change::RevertSettings { member, .. } | Change::RevertEnvironment { member, .. })
-        | ("settings_overridden" | "durability_degraded" | "may_have_lost", Change::NoteOverrides { member, .. })
-        | ("member_leaving", Change::MarkLeaving { member, .. })
-        | ("member_removed", Change::RemoveMember { member, .. })
-        | ("member_data_left", Change::LeaveVolume { member })
-        | ("member_data_removed", Change::NoteRemoved { member })
-        | ("snapshots_removed", Change::ReleaseData { member, .. })
+        (EventKind::MemberRebuilt, Change::Rebuild { member, .. })
+        | (EventKind::IncarnationAdopted, Change::AdoptIncarnation { member, .. })
+        | (EventKind::SettingsReverted, Change::RevertSettings { member, .. } | Change::RevertEnvironment { member, .. })
+        | (EventKind::SettingsOverridden | EventKind::DurabilityDegraded | EventKind::MayHaveLost, Change::NoteOverrides { member, .. })
+        | (EventKind::MemberLeaving, Change::MarkLeaving { member, .. })
+        | (EventKind::MemberRemoved, Change::RemoveMember { member, .. })
+        | (EventKind::MemberDataLeft, Change::LeaveVolume { member })
+        | (EventKind::MemberDataRemoved, Change::NoteRemoved { member })
+        | (EventKind::SnapshotsRemoved, Change::ReleaseData { member, .. })
         | (
-            "member_moving",
+            EventKind::MemberMoving,
             Change::MoveMember { member, .. }
             | Change::AlsoMoveMember { member, .. }
             | Change::ReplaceMember { member, .. },
@@ -131,11 +132,11 @@ fn subject(kind: &str, change: &ClusterChange, before: &ClusterRecord) -> Option
 }
 
 /// Fills the fields of the events of a change of leader. Other kinds are left as they are.
-fn describe_leader_change(data: &mut EventData, kind: &str, cluster: &ClusterRecord) {
+fn describe_leader_change(data: &mut EventData, kind: &EventKind, cluster: &ClusterRecord) {
     // The first configuration is that of the last confirmed epoch.
     let previous = cluster.configs.first().filter(|config| config.epoch < cluster.epoch);
     match kind {
-        "epoch_began" => {
+        EventKind::EpochBegan => {
             if let Leadership::Electing { reason, .. } = cluster.leadership {
                 data.reason = Some(reason);
             }
@@ -143,11 +144,11 @@ fn describe_leader_change(data: &mut EventData, kind: &str, cluster: &ClusterRec
             data.member = cluster.configs.last().and_then(|config| named(cluster, config.leader.member));
         }
         // An event about overridden settings names its own member.
-        "may_have_lost" if data.member.is_some() => {
+        EventKind::MayHaveLost if data.member.is_some() => {
             data.may_have_lost = Some(true);
             return;
         }
-        "may_have_lost" | "leader_chosen" | "leader_promoted" | "leader_confirmed" => {
+        EventKind::MayHaveLost | EventKind::LeaderChosen | EventKind::LeaderPromoted | EventKind::LeaderConfirmed => {
             let Some(config) = cluster.config() else { return };
             data.member = named(cluster, config.leader.member);
             data.timeline = Some(config.timeline);

@@ -4,6 +4,7 @@
 //! to a member that could be removed.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
 use crate::record::OperationKind;
 use crate::record::activity::Request;
@@ -35,7 +36,7 @@ impl ClusterRecord {
             return Err(conflict("a cluster of one member has no readers; ask for two or more members first"));
         }
         let before = std::mem::replace(&mut self.extras.readers, count);
-        outcome.event("readers_changed", format!("readers = {count} (was {before}): {why}"));
+        outcome.event(EventKind::ReadersChanged, format!("readers = {count} (was {before}): {why}"));
         Ok(())
     }
 
@@ -60,7 +61,7 @@ impl ClusterRecord {
             Some(silent) => format!("in case {} does not return", self.member_name(silent)),
             None => "as an extra standby".to_string(),
         };
-        outcome.event_of(added.id, "member_added", format!("{} is copied {why}", added.name));
+        outcome.event_of(added.id, EventKind::MemberAdded, format!("{} is copied {why}", added.name));
         self.members.insert(added.id, MemberRecord { standing: Standing::Joining, ..added.clone() });
         self.extras.duties.insert(added.id, Duty::Warm);
         self.extras.early_copies.extend(early_for.map(|silent| (added.id, silent)));
@@ -95,7 +96,7 @@ impl ClusterRecord {
         self.set_duty(by, Duty::Full, outcome);
         self.members.entry(by).and_modify(|held| held.standing = Standing::Joining);
         self.push_move(Moving { operation, member, to: by });
-        outcome.event_of(member, "member_moving", format!("{old} is to be replaced by {new}, which needs no new copy"));
+        outcome.event_of(member, EventKind::MemberMoving, format!("{old} is to be replaced by {new}, which needs no new copy"));
         outcome.start = Some((operation, OperationKind::MoveMember));
         Ok(())
     }
@@ -112,7 +113,7 @@ impl ClusterRecord {
             self.extras.duties.insert(member, duty);
         }
         self.members.entry(member).and_modify(|held| held.standing = Standing::Settled);
-        outcome.event_of(member, "duty_changed", text);
+        outcome.event_of(member, EventKind::DutyChanged, text);
     }
 
     /// Whether the member leads, or an election may need its promise.

@@ -1,10 +1,11 @@
 //! Adds and removes a cluster's followers.
 
+use crate::codes::EventKind;
 use crate::followers::{FOLLOWERS_MAX, Follower};
 use crate::ids::ClusterId;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::follower_change::FollowerChange;
-use crate::record::{ClusterRecord, Record};
+use crate::record::{ClusterRecord, MOVING, Record};
 use crate::spec::check_name;
 use crate::time::WallTime;
 
@@ -15,7 +16,7 @@ impl Record {
         id: ClusterId,
         change: &FollowerChange,
     ) -> Result<(), Refusal> {
-        self.check_knows_moving()?;
+        self.check_format(MOVING)?;
         let mut cluster = self.clusters.get(&id).ok_or_else(|| not_found("cluster", id))?.clone();
         let (kind, message) = match change {
             FollowerChange::Add { name, certificate_pem } => {
@@ -26,11 +27,11 @@ impl Record {
                     added_at: at,
                 };
                 cluster.followers.all.insert(name.clone(), follower);
-                ("follower_added", format!("follower {name} added to cluster {}", cluster.spec.name))
+                (EventKind::FollowerAdded, format!("follower {name} added to cluster {}", cluster.spec.name))
             }
             FollowerChange::Remove { name } => {
                 cluster.followers.all.remove(name).ok_or_else(|| not_found("follower", name))?;
-                ("follower_removed", format!("follower {name} removed from cluster {}", cluster.spec.name))
+                (EventKind::FollowerRemoved, format!("follower {name} removed from cluster {}", cluster.spec.name))
             }
         };
         cluster.revision += 1;

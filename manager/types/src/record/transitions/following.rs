@@ -2,6 +2,7 @@
 
 use super::create::Origin;
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, Incarnation, MemberId};
 use crate::position::Epoch;
 use crate::record::command::NewCluster;
@@ -15,21 +16,6 @@ use crate::time::WallTime;
 use std::collections::{BTreeMap, BTreeSet};
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`MOVING`]. A node of an older build cannot follow it any more.
-    pub fn knows_moving(&self) -> bool {
-        self.form >= MOVING
-    }
-
-    pub(super) fn begin_moving(&mut self, at: WallTime) -> Result<(), Refusal> {
-        self.begin_console(at)?;
-        self.form = self.form.max(MOVING);
-        Ok(())
-    }
-
-    pub(crate) fn check_knows_moving(&self) -> Result<(), Refusal> {
-        self.check_format(MOVING)
-    }
-
     pub(crate) fn create_standby(
         &mut self,
         at: WallTime,
@@ -38,7 +24,7 @@ impl Record {
         restored: Option<&Restored>,
     ) -> Result<(), Refusal> {
         new.spec.check_not_in_vm("following a source")?;
-        self.check_knows_moving()?;
+        self.check_format(MOVING)?;
         self.create_cluster(at, new, restored.map(Origin::Backup))?;
         if let Some(cluster) = self.clusters.get_mut(&new.id) {
             cluster.begin_as_standby(source.clone());
@@ -148,7 +134,7 @@ impl ClusterRecord {
         let (Leadership::Following { head } | Leadership::Sealed { head }) = &mut self.leadership else {
             return Err(conflict("only a standby cluster or a sealed cluster has a head"));
         };
-        outcome.event_of(to, "head_changed", format!("{name} is the head in epoch {epoch}: {why}"));
+        outcome.event_of(to, EventKind::HeadChanged, format!("{name} is the head in epoch {epoch}: {why}"));
         (*head, self.epoch) = (to, epoch);
         self.withdraw_releases();
         Ok(())
@@ -164,7 +150,7 @@ impl ClusterRecord {
         // From here on `own_seal` protects the acknowledged commits, and no election uses the old sync set.
         self.configs.clear();
         outcome
-            .event("following_began", format!("cluster {} follows a source in epoch {}", self.spec.name, self.epoch));
+            .event(EventKind::FollowingBegan, format!("cluster {} follows a source in epoch {}", self.spec.name, self.epoch));
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Records the steps that move a cluster's writes to another deployment and back.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::handover::{DataLoss, Published, PublishedSeal};
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::ClusterRecord;
@@ -59,7 +60,7 @@ impl ClusterRecord {
                 if let (Some(following), DataLoss::Accepted) = (&mut self.following, loss) {
                     following.own_seal = None;
                     let message = format!("cluster {} gives up the commits that its source lacks", self.spec.name);
-                    outcome.event("commits_given_up", message);
+                    outcome.event(EventKind::CommitsGivenUp, message);
                 }
             }
         }

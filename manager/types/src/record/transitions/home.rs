@@ -1,6 +1,7 @@
 //! Records a leader's returns to its home regions and an operator's choice of another leader. Also keeps new members within `members_in`.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
 use crate::record::activity::Request;
 use crate::record::command::ClusterChange;
@@ -35,7 +36,7 @@ impl ClusterRecord {
             return Err(conflict("the cluster has no leader_regions, or an operator has chosen its leader"));
         }
         outcome
-            .event("leader_returns_home", format!("{} is in a preferred region, and is to lead", self.member_name(to)));
+            .event(EventKind::LeaderReturnsHome, format!("{} is in a preferred region, and is to lead", self.member_name(to)));
         let home = &mut self.planned.home;
         (home.returns, home.returned_at) = (home.recent_returns(at).saturating_add(1), at);
         self.request_switchover(operation, to, outcome)
@@ -67,8 +68,8 @@ impl ClusterRecord {
 
     fn set_suspended(&mut self, suspended: bool, outcome: &mut Outcome) {
         match (std::mem::replace(&mut self.planned.home.suspended, suspended), suspended) {
-            (false, true) => outcome.event("home_suspended", "an operator chose the leader, so it stays there".into()),
-            (true, false) => outcome.event("home_resumed", "leader_regions applies again".into()),
+            (false, true) => outcome.event(EventKind::HomeSuspended, "an operator chose the leader, so it stays there".into()),
+            (true, false) => outcome.event(EventKind::HomeResumed, "leader_regions applies again".into()),
             _ => {}
         }
     }

@@ -1,8 +1,9 @@
 //! Changes the set of nodes that keep the full record, and its limit.
 
+use crate::codes::EventKind;
 use crate::ids::NodeId;
 use crate::record::refusal::{Refusal, conflict, not_found};
-use crate::record::{KEEPERS_MAX, KEEPERS_MIN, NodeRecord, Record};
+use crate::record::{FLEET, KEEPERS_MAX, KEEPERS_MIN, NodeRecord, Record};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
@@ -31,7 +32,7 @@ impl Record {
 
     /// Whether the deployment has too many nodes for all to be keepers. Workers prove themselves only by their keys.
     pub fn needs_workers(&self) -> bool {
-        self.knows_fleet()
+        self.has_format(FLEET)
             && self.trust.keys_enforced
             && self.accepted_nodes().nth(usize::from(self.keepers.max)).is_some()
     }
@@ -44,18 +45,18 @@ impl Record {
     }
 
     pub(super) fn limit_keepers(&mut self, at: WallTime, max: u8) -> Result<(), Refusal> {
-        self.check_knows_fleet()?;
+        self.check_format(FLEET)?;
         if !(KEEPERS_MIN..=KEEPERS_MAX).contains(&max) {
             return Err(conflict(format!("the limit of keepers is {max}; expected {KEEPERS_MIN} to {KEEPERS_MAX}")));
         }
         if std::mem::replace(&mut self.keepers.max, max) != max {
-            self.note(at, "keepers_limited", format!("at most {max} nodes are to keep the full record"), None, None);
+            self.note(at, EventKind::KeepersLimited, format!("at most {max} nodes are to keep the full record"), None, None);
         }
         Ok(())
     }
 
     pub(super) fn choose_keepers(&mut self, at: WallTime, chosen: &BTreeSet<NodeId>) -> Result<(), Refusal> {
-        self.check_knows_fleet()?;
+        self.check_format(FLEET)?;
         if chosen.is_empty() == self.needs_workers() {
             return Err(conflict("the number of nodes has changed since the keepers were chosen"));
         }
@@ -70,7 +71,7 @@ impl Record {
         // Every cluster trusts the keys of the keepers.
         self.trust.serial += 1;
         let names = if names.is_empty() { "all nodes" } else { &names };
-        self.note(at, "keepers_changed", format!("the full record is kept by {names}"), None, None);
+        self.note(at, EventKind::KeepersChanged, format!("the full record is kept by {names}"), None, None);
         Ok(())
     }
 }

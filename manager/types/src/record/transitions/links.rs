@@ -1,9 +1,10 @@
 //! Moves a link through its states. The writer changes in one entry, after the other side has received everything.
 
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::links::{LINKS_MAX, Link, LinkChange, LinkEnd, LinkState, Publication, Purpose, Side, Verified};
 use crate::record::refusal::{conflict, not_found};
-use crate::record::{Lifecycle, NewCluster, Record, Refusal};
+use crate::record::{Lifecycle, MOVING, NewCluster, Record, Refusal};
 use crate::server_address::ServerAddress;
 use crate::time::WallTime;
 
@@ -79,7 +80,7 @@ impl Record {
         let before = self.links.get(&change.link()).cloned().ok_or_else(|| not_found("link", change.link()))?;
         let Some(mut link) = self.changed_link(at, before.clone(), change)? else {
             self.links.remove(&before.id);
-            self.note(at, "link_removed", format!("link {} was removed", before.name), Some(before.to), None);
+            self.note(at, EventKind::LinkRemoved, format!("link {} was removed", before.name), Some(before.to), None);
             return Ok(());
         };
         if link.state != before.state {
@@ -90,11 +91,11 @@ impl Record {
                 (LinkState::Opening, Some(_)) => format!("link {name} abandons its cutover; {writer} keeps the writes"),
                 _ => format!("link {name} is {state}"),
             };
-            self.note(at, "link_changed", message, Some(link.to), None);
+            self.note(at, EventKind::LinkChanged, message, Some(link.to), None);
         } else if link.from != before.from {
             self.note(
                 at,
-                "link_changed",
+                EventKind::LinkChanged,
                 format!("link {} has a new login for its source", link.name),
                 Some(link.to),
                 None,
@@ -105,7 +106,7 @@ impl Record {
     }
 
     pub(super) fn check_new_link(&self, link: &Link) -> Result<(), Refusal> {
-        if !self.knows_moving() {
+        if !self.has_format(MOVING) {
             return Err(conflict("links need this version of pgstead on every host"));
         }
         if self.links.values().any(|held| held.id == link.id || held.name == link.name) {
@@ -136,7 +137,7 @@ impl Record {
         let [from, to] = Side::BOTH.map(|side| self.name_of_side(link, side));
         self.note(
             at,
-            "link_created",
+            EventKind::LinkCreated,
             format!("link {} replicates from {from} to {to}", link.name),
             Some(link.to),
             None,

@@ -5,12 +5,13 @@
 
 use super::create::Origin;
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::backups::Moment;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochReason, Leadership};
-use crate::record::{ClusterChange, Command, NodeService, Record, Refusal};
+use crate::record::{ACCESS, ClusterChange, Command, NodeService, Record, Refusal};
 use crate::time::WallTime;
 use crate::trust::lock_out::{FollowUp, LockOut};
 use std::collections::BTreeSet;
@@ -32,7 +33,7 @@ impl Record {
         let recorded = self.nodes.get(&node).map(|held| &held.name).or_else(|| lock_outs.removed_names.get(&node));
         recorded.or_else(|| lock_outs.of(node).map(|lock_out| &lock_out.name)).cloned().or_else(|| {
             // Older builds left the name of a removed node only in this event.
-            let removal = self.events.iter().find(|event| event.kind == "node_removed" && event.node == Some(node))?;
+            let removal = self.events.iter().find(|event| event.kind == EventKind::NodeRemoved && event.node == Some(node))?;
             Some(removal.message.strip_prefix("node ")?.strip_suffix(" removed")?.to_string())
         })
     }
@@ -86,7 +87,7 @@ impl Record {
         self.removed_nodes.insert(node);
         self.trust.node_keys.remove(&node);
         self.join_tokens.retain(|_, token| token.used_by.is_some());
-        self.note(at, "node_locked_out", format!("node {name} was locked out as compromised"), None, Some(node));
+        self.note(at, EventKind::NodeLockedOut, format!("node {name} was locked out as compromised"), None, Some(node));
         self.forget_oldest_lock_out();
         self.trust.lock_outs.all.push(LockOut { node, name, host, at, serial });
         self.open_follow_ups(node, serial, denied);
@@ -172,26 +173,26 @@ impl Record {
                     // A secret that was proposed just before the lock-out may follow it in the Raft log, and may have reached the node.
                     let late = self.fingerprints();
                     self.trust.lock_outs.exposed.extend(late);
-                    ("node_dropped", message, None)
+                    (EventKind::NodeDropped, message, None)
                 }
-                FollowUp::Deny { address } => ("address_allowed", format!("{address} is no longer denied"), None),
+                FollowUp::Deny { address } => (EventKind::AddressAllowed, format!("{address} is no longer denied"), None),
                 FollowUp::SqlPasswords { cluster } => {
                     self.trust.lock_outs.sql_passwords_changed.insert(cluster, at);
-                    ("exposure_ended", "the passwords that were set by SQL are changed".to_string(), Some(cluster))
+                    (EventKind::ExposureEnded, "the passwords that were set by SQL are changed".to_string(), Some(cluster))
                 }
                 FollowUp::LdapPasswords { cluster } => {
-                    ("exposure_ended", "the passwords of the LDAP roles are changed".to_string(), Some(cluster))
+                    (EventKind::ExposureEnded, "the passwords of the LDAP roles are changed".to_string(), Some(cluster))
                 }
                 FollowUp::HostCredentials { repository } => {
                     let held = self.repositories.values().find(|held| held.id == repository);
                     let name = held.map_or_else(|| repository.to_string(), |held| held.name.clone());
-                    ("exposure_ended", format!("the hosts' access key for repository {name} is changed"), None)
+                    (EventKind::ExposureEnded, format!("the hosts' access key for repository {name} is changed"), None)
                 }
                 FollowUp::ReviewJoins { node } => {
-                    ("exposure_ended", format!("the joins around the lock-out of {} are reviewed", name(node)), None)
+                    (EventKind::ExposureEnded, format!("the joins around the lock-out of {} are reviewed", name(node)), None)
                 }
                 FollowUp::ConnectionStrings { node } => {
-                    ("exposure_ended", format!("no client connects to the host of {} any more", name(node)), None)
+                    (EventKind::ExposureEnded, format!("no client connects to the host of {} any more", name(node)), None)
                 }
             };
             self.note(at, kind, message, cluster, None);
@@ -224,7 +225,7 @@ impl Record {
 
     /// Keeps the name of a node that is being removed. A record of an older format has no place for it.
     pub(super) fn remember_name(&mut self, node: NodeId) {
-        let Some(name) = self.nodes.get(&node).filter(|_| self.knows_access()).map(|held| held.name.clone()) else {
+        let Some(name) = self.nodes.get(&node).filter(|_| self.has_format(ACCESS)).map(|held| held.name.clone()) else {
             return;
         };
         let names = &mut self.trust.lock_outs.removed_names;

@@ -3,6 +3,7 @@
 //! The record remembers it until its node reports that the volume is deleted.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, NodeId, SnapshotId};
 use crate::record::activity::Request;
 use crate::record::index::Key;
@@ -74,11 +75,11 @@ impl ClusterRecord {
         for id in marked.into_iter().skip(surplus) {
             if let Some(member) = self.members.get_mut(&id) {
                 member.standing = Standing::Settled;
-                outcome.event_of(id, "member_stays", format!("{} stays after all", member.name));
+                outcome.event_of(id, EventKind::MemberStays, format!("{} stays after all", member.name));
             }
         }
         for member in added {
-            outcome.event_of(member.id, "member_added", format!("{} is a member from now on", member.name));
+            outcome.event_of(member.id, EventKind::MemberAdded, format!("{} is a member from now on", member.name));
             self.members.insert(member.id, MemberRecord { standing: Standing::Joining, ..member.clone() });
         }
         Ok(())
@@ -121,7 +122,7 @@ impl ClusterRecord {
             let held = self.members.get_mut(&stays).filter(|held| held.standing == Standing::Leaving);
             let held = held.ok_or_else(|| conflict("only a member that is leaving can stay instead"))?;
             held.standing = Standing::Settled;
-            outcome.event_of(stays, "member_stays", format!("{} stays after all", held.name));
+            outcome.event_of(stays, EventKind::MemberStays, format!("{} stays after all", held.name));
         }
         let marked = self.full_members().filter(|held| self.is_leaving(held.id)).count();
         if marked >= self.members_surplus() && !self.is_extra(member) {
@@ -135,7 +136,7 @@ impl ClusterRecord {
             return Err(conflict(format!("{} is leaving already", held.name)));
         }
         held.standing = Standing::Leaving;
-        outcome.event("member_leaving", format!("{} is to leave the cluster", held.name));
+        outcome.event(EventKind::MemberLeaving, format!("{} is to leave the cluster", held.name));
         self.end_obsolete_moves(instead_of, member, outcome);
         Ok(())
     }
@@ -163,7 +164,7 @@ impl ClusterRecord {
         if !snapshots.is_empty() {
             let ids: Vec<String> = snapshots.iter().map(ToString::to_string).collect();
             let (name, ids) = (&held.member.name, ids.join(", "));
-            outcome.event("snapshots_removed", format!("the volume of {name} is deleted with these snapshots: {ids}"));
+            outcome.event(EventKind::SnapshotsRemoved, format!("the volume of {name} is deleted with these snapshots: {ids}"));
         }
         Ok(())
     }
@@ -195,7 +196,7 @@ impl ClusterRecord {
         }
         let revision = self.revision + 1;
         let Some(held) = self.members.remove(&member) else { return Err(conflict("no such member")) };
-        outcome.event("member_removed", format!("{} is a member no more", held.name));
+        outcome.event(EventKind::MemberRemoved, format!("{} is a member no more", held.name));
         self.departed.insert(member, Departed { member: held, revision, released: None, lost });
         if self.members.len() == 1 {
             // A single member commits without a lease. No other member could be elected when a lease expires.
@@ -214,7 +215,7 @@ impl ClusterRecord {
         let Some(departed) = self.departed.remove(&member) else { return Ok(()) };
         let name = &departed.member.name;
         outcome.event(
-            "member_data_left",
+            EventKind::MemberDataLeft,
             format!("{name} left while its node was away; what it had stays there: `pgstead volume list`"),
         );
         Ok(())
@@ -224,7 +225,7 @@ impl ClusterRecord {
     pub(crate) fn note_removed(&mut self, member: MemberId, outcome: &mut Outcome) -> Result<(), Refusal> {
         if let Some(departed) = self.departed.remove(&member) {
             outcome.event(
-                "member_data_removed",
+                EventKind::MemberDataRemoved,
                 format!("the data of {}, which has left, is removed", departed.member.name),
             );
         } else if matches!(self.lifecycle, Lifecycle::Deleting { .. }) {
@@ -233,7 +234,7 @@ impl ClusterRecord {
             return Err(conflict("a member can be forgotten only if it has left or its cluster is being deleted"));
         }
         if let (Lifecycle::Deleting { operation }, true) = (self.lifecycle, self.is_gone()) {
-            outcome.event("cluster_deleted", format!("cluster {} deleted", self.spec.name));
+            outcome.event(EventKind::ClusterDeleted, format!("cluster {} deleted", self.spec.name));
             outcome.end = Some((operation, None));
         }
         Ok(())

@@ -1,6 +1,7 @@
 //! Records the phases of a minor upgrade. Members get the new version only after the rehearsal, and lose it again at any failure.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::OperationId;
 use crate::record::activity::Request;
 use crate::record::refusal::conflict;
@@ -21,7 +22,7 @@ impl ClusterRecord {
                 self.check_free(Request::MinorUpgrade)?;
                 outcome.start = Some((upgrade.operation, OperationKind::RestartCluster));
                 let text = format!("Postgres {} is rehearsed on the fork {}", upgrade.to, upgrade.fork_name);
-                outcome.event("minor_upgrade_requested", text);
+                outcome.event(EventKind::MinorUpgradeRequested, text);
                 self.planned.minor.pinned.clone_from(&upgrade.fallback);
                 self.planned.minor.upgrade = Some(upgrade.clone());
             }
@@ -51,7 +52,7 @@ impl ClusterRecord {
                 self.check_no_minor_upgrade()?;
                 (self.planned.minor.pinned, self.planned.minor.upgrade) = (version.clone(), None);
                 let which = version.as_deref().unwrap_or("as installed");
-                outcome.event("minor_version_pinned", format!("members start with Postgres {which}"));
+                outcome.event(EventKind::MinorVersionPinned, format!("members start with Postgres {which}"));
                 outcome.start = Some((*operation, OperationKind::RestartCluster));
                 outcome.end = Some((*operation, None));
             }
@@ -99,11 +100,10 @@ impl ClusterRecord {
             outcome.also_end.push((restart.operation, failure.clone()));
         }
         let result = match (&failure, upgrade.restart) {
-            (Some(why), _) => format!("failed: {why}"),
-            (None, Some(_)) => "done".to_string(),
             (None, None) => "rehearsed".to_string(),
+            _ => outcome.result(failure.as_deref()),
         };
-        outcome.event("minor_upgrade_ended", format!("Postgres {} to {}: {result}", upgrade.from, upgrade.to));
+        outcome.event(EventKind::MinorUpgradeEnded, format!("Postgres {} to {}: {result}", upgrade.from, upgrade.to));
         outcome.also_end.push((upgrade.operation, failure));
     }
 }

@@ -4,6 +4,7 @@
 
 use super::members::DEPARTED_MAX;
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
 use crate::record::activity::Request;
 use crate::record::refusal::{conflict, not_found};
@@ -126,7 +127,7 @@ impl ClusterRecord {
             self.end_restart(Some(why.clone()), outcome)?;
         }
         if let Some(scheduled) = self.planned.scheduled.take_if(|scheduled| scheduled.to == Some(member)) {
-            outcome.event("switchover_cancelled", format!("the scheduled switchover was not done: {why}"));
+            outcome.event(EventKind::SwitchoverCancelled, format!("the scheduled switchover was not done: {why}"));
             outcome.also_end.push((scheduled.operation, Some(why)));
         }
         Ok(())
@@ -181,7 +182,7 @@ impl ClusterRecord {
         if self.is_extra(member) {
             self.extras.duties.insert(added.id, Duty::Warm);
         }
-        outcome.event("member_moving", message);
+        outcome.event(EventKind::MemberMoving, message);
         outcome.start = Some((operation, OperationKind::MoveMember));
         Ok(Moving { operation, member, to: added.id })
     }
@@ -210,7 +211,7 @@ impl ClusterRecord {
             }
         }
         let (stays, goes) = (self.member_name(member), self.member_name(to));
-        outcome.event("move_cancelled", format!("{stays} stays where it is, and {goes} goes: {why}"));
+        outcome.event(EventKind::MoveCancelled, format!("{stays} stays where it is, and {goes} goes: {why}"));
         outcome.end = Some((operation, Some(why.to_string())));
         self.take_moves(|moving| moving.operation == operation);
         Ok(())

@@ -1,8 +1,9 @@
 //! Admits nodes, and changes the list of their keys. Every change of the list raises the trust serial.
 
+use crate::codes::EventKind;
 use crate::ids::{NodeId, TokenId};
 use crate::record::refusal::{conflict, not_found};
-use crate::record::{NodeRecord, Record, Refusal};
+use crate::record::{ACCESS, NodeRecord, Record, Refusal};
 use crate::time::WallTime;
 use crate::trust::cluster::TrustStage;
 use crate::trust::deployment::NodeKey;
@@ -68,7 +69,7 @@ impl Record {
             self.list_key(node.id, root_pem);
         }
         let message = format!("node {} joined at {}:{}", node.name, node.host, node.port);
-        self.note(at, "node_joined", message, None, Some(node.id));
+        self.note(at, EventKind::NodeJoined, message, None, Some(node.id));
         Ok(true)
     }
 
@@ -85,7 +86,7 @@ impl Record {
             return Err(conflict(format!("node {name} has a key already")));
         }
         self.list_key(node, root_pem);
-        self.note(at, "node_key_recorded", format!("the key of node {name} was recorded"), None, Some(node));
+        self.note(at, EventKind::NodeKeyRecorded, format!("the key of node {name} was recorded"), None, Some(node));
         Ok(())
     }
 
@@ -99,7 +100,7 @@ impl Record {
         self.trust.keys_enforced = true;
         self.trust.serial += 1;
         self.trust.enforced_serial = if self.nodes.len() > 1 { self.trust.serial } else { 0 };
-        self.note(at, "node_keys_enforced", "nodes now accept each other only by their keys".into(), None, None);
+        self.note(at, EventKind::NodeKeysEnforced, "nodes now accept each other only by their keys".into(), None, None);
         Ok(())
     }
 
@@ -109,7 +110,7 @@ impl Record {
         let is_new = self.removed_nodes.insert(node);
         let had_key = self.trust.node_keys.remove(&node).is_some();
         // The entries of older builds must replay to the record that those builds had, which has no serial.
-        if had_key || (is_new && self.knows_access()) {
+        if had_key || (is_new && self.has_format(ACCESS)) {
             self.trust.serial += 1;
         }
     }
@@ -121,12 +122,12 @@ impl Record {
         self.revoke_node(node);
         let name = self.nodes.get(&node).map_or_else(|| node.to_string(), |held| held.name.clone());
         let message = format!("the removal of node {name} was lost in a recovery, and was recorded again");
-        self.note(at, "node_removal_repeated", message, None, Some(node));
+        self.note(at, EventKind::NodeRemovalRepeated, message, None, Some(node));
     }
 
     /// The part of a quorum recovery that concerns trust. Every open phase waits for all hosts again.
     pub(super) fn recover_trust(&mut self, lost: &BTreeSet<NodeId>) {
-        if !self.knows_access() {
+        if !self.has_format(ACCESS) {
             return;
         }
         lost.iter().for_each(|node| self.revoke_node(*node));

@@ -1,17 +1,15 @@
 //! Turns the controller's notices into events, and keeps the list of the open ones.
 //! A notice raises no revision: it must not reset a timer, fail an `If-Match`, or make a member or a gateway do any work.
 
+use crate::codes::EventKind;
 use crate::backups::BackupEnd;
 use crate::finding::Finding;
 use crate::ids::{MemberId, NodeId};
 use crate::position::Bytes;
 use crate::record::refusal::conflict;
 use crate::record::state::event_data::{EventData, NamedMember};
-use crate::record::state::notices::{
-    BACKUP_ENDED, FINDING_CLEARED, FINDING_RAISED, FindingKey, NODE_REACHABLE, NODE_UNREACHABLE, Notice,
-    OPEN_FINDINGS_MAX, OpenFinding,
-};
-use crate::record::{Record, Refusal};
+use crate::record::state::notices::{FindingKey, Notice, OPEN_FINDINGS_MAX, OpenFinding};
+use crate::record::{CONSOLE, Record, Refusal};
 use crate::spec_values::size::VolumeSize;
 use crate::time::WallTime;
 
@@ -19,7 +17,7 @@ impl Record {
     /// Whether one of the recent events tells of this backup's result.
     pub fn has_backup_end(&self, end: &BackupEnd) -> bool {
         let alike =
-            self.events.iter().rev().filter(|event| event.cluster == Some(end.cluster) && event.kind == BACKUP_ENDED);
+            self.events.iter().rev().filter(|event| event.cluster == Some(end.cluster) && event.kind == EventKind::BackupEnded);
         alike.filter_map(|event| event.data.as_deref()).any(|data| {
             data.backup == Some(end.backup)
                 && data.repository.as_ref() == Some(&end.repository)
@@ -28,7 +26,7 @@ impl Record {
     }
 
     pub(super) fn note_notices(&mut self, at: WallTime, notices: &[Notice]) -> Result<(), Refusal> {
-        if !self.knows_console() {
+        if !self.has_format(CONSOLE) {
             return Err(conflict("the record's format has no notices yet"));
         }
         for notice in notices {
@@ -51,7 +49,7 @@ impl Record {
         let Some((cluster, member)) = held else { return };
         let message = format!("the volume of {} grew from {} to {}", member.name, VolumeSize(from), VolumeSize(to));
         let data = EventData { member: Some(NamedMember { id, name: member.name }), ..EventData::default() };
-        self.note_with(at, "volume_grew", message, Some(cluster), Some(member.node), data);
+        self.note_with(at, EventKind::VolumeGrew, message, Some(cluster), Some(member.node), data);
     }
 
     fn raise_finding(&mut self, at: WallTime, finding: &Finding, since: WallTime) {
@@ -67,17 +65,17 @@ impl Record {
         };
         self.notices.findings[index].severity = severity;
         let open = self.notices.findings[index].clone();
-        self.note_finding(at, FINDING_RAISED, format!("{}: {}", finding.code, finding.message), open);
+        self.note_finding(at, EventKind::FindingRaised, format!("{}: {}", finding.code, finding.message), open);
     }
 
     fn clear_finding(&mut self, at: WallTime, key: &FindingKey) {
         if let Ok(index) = self.notices.position_of(key) {
             let open = self.notices.findings.remove(index);
-            self.note_finding(at, FINDING_CLEARED, format!("{} is over; it began {}", key.code, open.since), open);
+            self.note_finding(at, EventKind::FindingCleared, format!("{} is over; it began {}", key.code, open.since), open);
         }
     }
 
-    fn note_finding(&mut self, at: WallTime, kind: &str, message: String, open: OpenFinding) {
+    fn note_finding(&mut self, at: WallTime, kind: EventKind, message: String, open: OpenFinding) {
         let OpenFinding { key, severity, since } = open;
         let holder = match (key.cluster, key.member) {
             (Some(cluster), _) => self.clusters.get(&cluster),
@@ -107,7 +105,7 @@ impl Record {
         let message = format!("node {} is unreachable", held.name);
         self.notices.unreachable.insert(node, since);
         let data = EventData { since: Some(since), last_report_at, ..EventData::default() };
-        self.note_with(at, NODE_UNREACHABLE, message, None, Some(node), data);
+        self.note_with(at, EventKind::NodeUnreachable, message, None, Some(node), data);
     }
 
     fn note_reachable(&mut self, at: WallTime, node: NodeId) {
@@ -116,7 +114,7 @@ impl Record {
         if let Some(held) = self.nodes.get(&node) {
             let message = format!("node {} is reachable again", held.name);
             let data = EventData { since: Some(since), ..EventData::default() };
-            self.note_with(at, NODE_REACHABLE, message, None, Some(node), data);
+            self.note_with(at, EventKind::NodeReachable, message, None, Some(node), data);
         }
     }
 
@@ -136,6 +134,6 @@ impl Record {
             took_ms: Some(*took_ms),
             ..EventData::default()
         };
-        self.note_with(at, BACKUP_ENDED, message, Some(*cluster), None, data);
+        self.note_with(at, EventKind::BackupEnded, message, Some(*cluster), None, data);
     }
 }

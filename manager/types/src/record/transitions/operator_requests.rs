@@ -1,6 +1,7 @@
 //! Records operators' requests to change the leader: scheduled switchovers, the last completed switchover, and forced failovers.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{Incarnation, MemberId, OperationId};
 use crate::position::Epoch;
 use crate::record::activity::Request;
@@ -39,7 +40,7 @@ impl ClusterRecord {
         }
         let whom = scheduled.to.map_or_else(|| "the closest standby".to_string(), |to| self.member_name(to));
         let message = format!("switchover to {whom} scheduled for {} to {}", scheduled.not_before, scheduled.not_after);
-        outcome.event("switchover_scheduled", message);
+        outcome.event(EventKind::SwitchoverScheduled, message);
         outcome.start = Some((scheduled.operation, OperationKind::Switchover));
         self.planned.scheduled = Some(scheduled.clone());
         Ok(())
@@ -49,7 +50,7 @@ impl ClusterRecord {
     pub(crate) fn drop_scheduled(
         &mut self,
         operation: OperationId,
-        kind: &'static str,
+        kind: EventKind,
         why: &str,
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
@@ -110,7 +111,7 @@ impl ClusterRecord {
             self.member_name(to),
             missing.join(", ")
         );
-        outcome.event("failover_forced", message);
+        outcome.event(EventKind::FailoverForced, message);
         outcome.start = Some((operation, OperationKind::ForcedFailover));
         if let Some(former) = self.forced.last_mut().filter(|former| !former.ended) {
             former.ended = true;
@@ -137,7 +138,7 @@ impl ClusterRecord {
             if !names.is_empty() {
                 let message =
                     format!("epoch {epoch} was forced: the data of {} is not the cluster's any more", names.join(", "));
-                outcome.event("data_retired", message);
+                outcome.event(EventKind::DataRetired, message);
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Records the certificate that a user supplies for a cluster. The daemon has checked the certificate before.
 
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::not_found;
 use crate::record::state::cluster::ClusterRecord;
@@ -21,11 +22,11 @@ impl Record {
                 held.check_active()?;
                 held.check_signs_own_leaves("it cannot present another certificate")?;
                 (
-                    "certificate_set",
+                    EventKind::CertificateSet,
                     format!("cluster {name} has a new certificate, valid until {}", certificate.not_after),
                 )
             }
-            None => ("certificate_removed", format!("the own certificate of cluster {name} was removed")),
+            None => (EventKind::CertificateRemoved, format!("the own certificate of cluster {name} was removed")),
         };
         held.secrets.trust.certificate = certificate.cloned();
         held.revision += 1;

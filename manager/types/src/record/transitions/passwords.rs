@@ -2,6 +2,7 @@
 //! If Postgres has a different password and no change is pending, a user has changed it by SQL, and pgstead leaves it.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::state::cluster::ClusterRecord;
 use crate::secret::Secret;
@@ -72,7 +73,7 @@ impl ClusterRecord {
                 }
             }
         }
-        outcome.event("password_changed", format!("role {role} of {} has a new password", self.spec.name));
+        outcome.event(EventKind::PasswordChanged, format!("role {role} of {} has a new password", self.spec.name));
         Ok(())
     }
 

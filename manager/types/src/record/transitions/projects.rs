@@ -1,5 +1,6 @@
 //! Creates and deletes projects, and keeps the scopes of tokens in step with the clusters of each project.
 
+use crate::codes::EventKind;
 use crate::access::changed_value::ChangedValue;
 use crate::access::project_clusters::ProjectClusters;
 use crate::access::tokens::{AccessChange, Scope};
@@ -7,7 +8,7 @@ use crate::ids::{AccessTokenId, ClusterId};
 use crate::projects::{PROJECTS_MAX, ProjectChange, Quotas};
 use crate::record::event_data::EventData;
 use crate::record::refusal::{conflict, not_found};
-use crate::record::{ClusterRecord, Record, Refusal};
+use crate::record::{CONSOLE, ClusterRecord, RIGHTS, Record, Refusal};
 use crate::spec::{DEFAULT_PROJECT, check_name};
 use crate::time::WallTime;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,7 +35,7 @@ impl Record {
     }
 
     pub(super) fn change_project(&mut self, at: WallTime, change: &ProjectChange) -> Result<(), Refusal> {
-        self.check_knows_projects()?;
+        self.check_has_projects()?;
         let (ProjectChange::Create { name, .. }
         | ProjectChange::SetQuotas { name, .. }
         | ProjectChange::Delete { name }) = change;
@@ -51,24 +52,24 @@ impl Record {
                     )));
                 }
                 self.projects.insert(name.clone(), *quotas);
-                let first_event = self.knows_rights().then_some(self.next_event);
+                let first_event = self.has_format(RIGHTS).then_some(self.next_event);
                 self.tokens
                     .projects
                     .insert(name.clone(), ProjectClusters { first_event, ..ProjectClusters::default() });
-                ("project_created", format!("project {name} was created; quotas: {quotas}"))
+                (EventKind::ProjectCreated, format!("project {name} was created; quotas: {quotas}"))
             }
             ProjectChange::SetQuotas { name, quotas } => {
                 let before = self.quotas_of(name).ok_or_else(|| not_found("project", name))?;
                 self.projects.insert(name.clone(), *quotas);
-                ("quotas_changed", format!("quotas of project {name}: {quotas} (were: {before})"))
+                (EventKind::QuotasChanged, format!("quotas of project {name}: {quotas} (were: {before})"))
             }
             ProjectChange::Delete { name } => {
                 self.delete_project(at, name)?;
-                ("project_deleted", format!("project {name} was deleted"))
+                (EventKind::ProjectDeleted, format!("project {name} was deleted"))
             }
         };
         let mut data = EventData::default();
-        if self.knows_rights() {
+        if self.has_format(RIGHTS) {
             data.changes = ChangedValue::between("quotas", &quotas_before, &quota_values(self.quotas_of(name)));
             data.project = Some(name.clone());
         }
@@ -76,8 +77,8 @@ impl Record {
         Ok(())
     }
 
-    fn check_knows_projects(&self) -> Result<(), Refusal> {
-        match self.knows_console() {
+    fn check_has_projects(&self) -> Result<(), Refusal> {
+        match self.has_format(CONSOLE) {
             true => Ok(()),
             false => Err(conflict("projects need this version of pgstead on every host; finish the upgrade first")),
         }
@@ -114,7 +115,7 @@ impl Record {
     /// Only `default` can be in that state: it costs nothing until it has a token.
     pub(super) fn list_for_scope(&self, scope: &Scope) -> Result<Option<(String, ProjectClusters)>, Refusal> {
         let Some(name) = scope.project() else { return Ok(None) };
-        self.check_knows_projects()?;
+        self.check_has_projects()?;
         self.quotas_of(name).ok_or_else(|| not_found("project", name))?;
         if self.tokens.projects.contains_key(name) {
             return Ok(None);

@@ -1,6 +1,7 @@
 //! Changes the record when it is recovered from one surviving node's copy, after most Raft voters were lost.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{Incarnation, MemberId, NodeId, RecoveryId};
 use crate::position::{Epoch, Timeline};
 use crate::record::refusal::{conflict, not_found};
@@ -41,7 +42,7 @@ impl Record {
             self.revision,
             names.join(", ")
         );
-        self.note(at, "quorum_recovered", message, None, Some(node));
+        self.note(at, EventKind::QuorumRecovered, message, None, Some(node));
         let (mut notes, mut ended) = (Vec::new(), Vec::new());
         for cluster in self.clusters.values_mut() {
             let mut outcome = Outcome::default();
@@ -66,7 +67,7 @@ impl ClusterRecord {
             retired.insert(member.current());
             member.incarnation += NUMBERS_SKIPPED;
             let message = format!("the data of {} was on a lost node and is not the cluster's any more", member.name);
-            outcome.event("data_retired", message);
+            outcome.event(EventKind::DataRetired, message);
         }
         // The Raft entry that removed a member may never have been committed, so the member's volume may hold the newest remaining data.
         retired.extend(self.departed.values().map(|departed| departed.member.current()));
@@ -87,7 +88,7 @@ impl ClusterRecord {
             outcome.end = deleted.operation.map(|stops| (stops, Some("the record was recovered".to_string())));
             let name = &self.spec.name;
             outcome.event(
-                "cluster_undeleted",
+                EventKind::ClusterUndeleted,
                 format!("cluster {name} was deleted and kept by this copy, which may be out of date: delete it again"),
             );
         }
@@ -110,7 +111,7 @@ impl ClusterRecord {
             self.note_epoch_for_sessions(EpochReason::RecordBehind);
             let message =
                 format!("epoch {} began: the record was recovered, and who leads is elected anew", self.epoch);
-            outcome.event("epoch_began", message);
+            outcome.event(EventKind::EpochBegan, message);
         }
         self.recovered = Some(recovered);
     }
@@ -164,7 +165,7 @@ impl ClusterRecord {
         }
         held.incarnation = incarnation;
         let message = format!("{} holds incarnation {incarnation}, which the recovered record did not know", held.name);
-        outcome.event("incarnation_adopted", message);
+        outcome.event(EventKind::IncarnationAdopted, message);
         Ok(())
     }
 

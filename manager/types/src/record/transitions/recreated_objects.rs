@@ -1,10 +1,10 @@
 //! Events for roles, databases and extensions of the spec that had vanished, and that the leader has created again.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::operations::EventRecord;
 
-const KIND: &str = "object_recreated";
 const WAS_MISSING: &str = " was missing";
 
 impl ClusterRecord {
@@ -15,7 +15,7 @@ impl ClusterRecord {
                  earlier data or grants",
                 self.spec.name
             );
-            outcome.event(KIND, text);
+            outcome.event(EventKind::ObjectRecreated, text);
         }
     }
 }
@@ -23,6 +23,6 @@ impl ClusterRecord {
 impl EventRecord {
     /// Whether this event records that the object, such as `database shop`, was created again.
     pub fn records_recreation_of(&self, object: &str) -> bool {
-        self.kind == KIND && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
+        self.kind == EventKind::ObjectRecreated && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
     }
 }

@@ -1,6 +1,7 @@
 //! The rules of the format version [`RIGHTS`]. Who may connect, and where backups go, belong to a cluster's name. They stay with the name
 //! when another cluster takes it, and events say how they have changed.
 
+use crate::codes::EventKind;
 use crate::access::changed_value::ChangedValue;
 use crate::access::retries::request_sha256;
 use crate::ids::ClusterId;
@@ -13,20 +14,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`RIGHTS`]. A node of an older build cannot follow it any more.
-    pub fn knows_rights(&self) -> bool {
-        self.form >= RIGHTS
-    }
-
-    pub(super) fn begin_rights(&mut self, at: WallTime) -> Result<(), Refusal> {
-        self.begin_runtimes(at)?;
-        self.form = self.form.max(RIGHTS);
-        Ok(())
-    }
-
     /// Adds an event with each role and database of the spec that has changed, as it was and as it is.
     pub(super) fn note_rights(&mut self, at: WallTime, before: &ClusterRecord) {
-        let Some(after) = self.clusters.get(&before.id).filter(|_| self.knows_rights()) else { return };
+        let Some(after) = self.clusters.get(&before.id).filter(|_| self.has_format(RIGHTS)) else { return };
         let (old, new) = (&before.spec, &after.spec);
         if (&old.roles, &old.databases) != (&new.roles, &new.databases) {
             let mut changes = ChangedValue::between("roles", &options(&old.roles), &options(&new.roles));
@@ -39,7 +29,7 @@ impl Record {
         if !changes.is_empty() {
             let message = Vec::from_iter(changes.iter().map(ChangedValue::to_string)).join(", ");
             let data = EventData { changes, ..EventData::default() };
-            self.note_with(at, "objects_changed", message, Some(cluster), None, data);
+            self.note_with(at, EventKind::ObjectsChanged, message, Some(cluster), None, data);
         }
     }
 }

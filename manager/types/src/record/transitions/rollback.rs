@@ -8,12 +8,13 @@ use super::create::Origin;
 use super::outcome::Outcome;
 use super::quotas::Admission;
 use super::rights::with_rights_of;
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, OperationId};
 use crate::record::index::Key;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::pending_requests::{Aside, TakesPlace};
-use crate::record::{ClusterChange, NewCluster, OperationKind, Record, Refusal};
+use crate::record::{ClusterChange, NewCluster, OperationKind, RIGHTS, Record, Refusal};
 use crate::spec::{ClusterSpec, check_name};
 use crate::spec_values::snapshot_schedule::SnapshotSchedule;
 use crate::time::WallTime;
@@ -79,7 +80,7 @@ impl Record {
         };
         self.start_operation(at, takes_place.operation, OperationKind::RollBackCluster, takes_place.of, &name);
         let message = format!("cluster {name} goes back to what it was at {when}, as {}", new.spec.name);
-        self.note(at, "rollback_requested", message, Some(takes_place.of), None);
+        self.note(at, EventKind::RollbackRequested, message, Some(takes_place.of), None);
         Ok(())
     }
 
@@ -199,7 +200,7 @@ impl Record {
     /// The spec that `new` gets when it takes the name of `old`.
     pub fn spec_after_swap(&self, old: &ClusterRecord, new: &ClusterRecord) -> ClusterSpec {
         let mut spec = ClusterSpec { name: old.spec.name.clone(), snapshots: old.spec.snapshots, ..new.spec.clone() };
-        if self.knows_rights() {
+        if self.has_format(RIGHTS) {
             spec = with_rights_of(spec, &old.spec);
         }
         hand_over_consent(&old.spec, &mut spec);
@@ -237,7 +238,7 @@ impl Record {
         std::mem::swap(&mut old.ports.read_only, &mut new.ports.read_only);
         new.spec = spec;
         old.spec.snapshots = SnapshotSchedule::Off;
-        if self.knows_rights() {
+        if self.has_format(RIGHTS) {
             new.lock_out_roles_dropped_by(&old)?;
         }
         new.take_passwords_of(&old)?;
@@ -248,17 +249,17 @@ impl Record {
         old.revision += 1;
         new.revision += 1;
         let message = format!("cluster {name} is another one now; what it was is kept as {}", place.kept_as);
-        let differing = if self.knows_rights() { new.keys_differing_from(&old) } else { Vec::new() };
+        let differing = if self.has_format(RIGHTS) { new.keys_differing_from(&old) } else { Vec::new() };
         for held in [old, new] {
             self.clusters.insert(held.id, held);
         }
         self.extend_scopes(place.of, cluster);
         self.hand_over_import(place.of, cluster);
         self.end_operation(at, place.operation, None);
-        self.note(at, "place_taken", message, Some(cluster), None);
+        self.note(at, EventKind::PlaceTaken, message, Some(cluster), None);
         if !differing.is_empty() {
             let message = format!("cluster {name} has its earlier values again for: {}", differing.join(", "));
-            self.note(at, "spec_changed", message, Some(cluster), None);
+            self.note(at, EventKind::SpecChanged, message, Some(cluster), None);
         }
         Ok(())
     }
@@ -268,7 +269,9 @@ impl Record {
     pub(crate) fn reopen_replaced_clusters(&mut self, at: WallTime, change: &ClusterChange, before: &ClusterRecord) {
         let only = match change {
             ClusterChange::RequestDelete { .. } => None,
-            ClusterChange::CancelPlace { .. } => Some(before.takes_place.as_ref().map(|place| place.of)),
+            ClusterChange::CancelPlace { .. } | ClusterChange::AbandonRollback { .. } => {
+                Some(before.takes_place.as_ref().map(|place| place.of))
+            }
             _ => return,
         };
         let mut reopened = Vec::new();
@@ -287,7 +290,7 @@ impl Record {
             }
         }
         for (id, name) in reopened {
-            self.note(at, "cluster_reopened", format!("cluster {name} takes clients again"), Some(id), None);
+            self.note(at, EventKind::ClusterReopened, format!("cluster {name} takes clients again"), Some(id), None);
         }
     }
 }
@@ -299,7 +302,7 @@ impl ClusterRecord {
             return Err(conflict(format!("cluster {} is set aside already", self.spec.name)));
         }
         self.aside = Some(Aside { to, revision: self.revision + 1, by_upgrade: false });
-        outcome.event("cluster_set_aside", format!("cluster {} takes no clients", self.spec.name));
+        outcome.event(EventKind::ClusterSetAside, format!("cluster {} takes no clients", self.spec.name));
         Ok(())
     }
 
@@ -315,7 +318,7 @@ impl ClusterRecord {
         };
         self.takes_place = Some(TakesPlace { operation, of: aside.to, kept_as: kept_as.to_string() });
         outcome.start = Some((operation, OperationKind::RollBackCluster));
-        outcome.event("rollback_requested", format!("cluster {} is to take its place back", self.spec.name));
+        outcome.event(EventKind::RollbackRequested, format!("cluster {} is to take its place back", self.spec.name));
         Ok(())
     }
 
@@ -328,7 +331,7 @@ impl ClusterRecord {
         match self.takes_place.take_if(|place| place.operation == operation) {
             Some(place) => {
                 outcome.end = Some((place.operation, Some(why.to_string())));
-                outcome.event("rollback_ended", format!("cluster {} takes nobody's place: {why}", self.spec.name));
+                outcome.event(EventKind::RollbackEnded, format!("cluster {} takes nobody's place: {why}", self.spec.name));
                 Ok(())
             }
             None => Err(conflict("that operation has ended; check the cluster before you try again")),

@@ -1,28 +1,18 @@
 //! Records images, the users of isolated clusters, and changes of a cluster's runtime or image.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
 use crate::images::{IMAGES_MAX, Image, ImageChange};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::pending_requests::{PreviousEnvironment, Restart, Unproven};
-use crate::record::{ClusterRecord, RUNTIMES, Record};
+use crate::record::{ClusterRecord, RIGHTS, RUNTIMES, Record};
 use crate::software::{Lacking, SoftwareSeen, SoftwareUsed};
 use crate::spec::{ClusterSpec, Environment, Runtime, check_name};
 use crate::time::WallTime;
 use std::collections::BTreeSet;
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`RUNTIMES`]. A node of an older build cannot follow it any more.
-    pub fn knows_runtimes(&self) -> bool {
-        self.form >= RUNTIMES
-    }
-
-    pub(super) fn begin_runtimes(&mut self, at: WallTime) -> Result<(), Refusal> {
-        self.begin_fleet(at)?;
-        self.form = self.form.max(RUNTIMES);
-        Ok(())
-    }
-
     pub(super) fn change_images(&mut self, at: WallTime, change: &ImageChange) -> Result<(), Refusal> {
         self.check_format(RUNTIMES)?;
         match change {
@@ -31,11 +21,11 @@ impl Record {
                 let message = format!("image {} is {}, with Postgres {}", image.name, image.digest, image.version);
                 let mut image = Image::clone(image);
                 // A node of an older build would not keep them.
-                if !self.knows_rights() {
+                if !self.has_format(RIGHTS) {
                     image.installation.text_search_files.clear();
                 }
                 self.images.insert(image.name.clone(), image);
-                self.note(at, "image_added", message, None, None);
+                self.note(at, EventKind::ImageAdded, message, None, None);
             }
             ImageChange::Remove { name } => {
                 let digest = self.image(name)?.digest.clone();
@@ -47,7 +37,7 @@ impl Record {
                     )));
                 }
                 self.images.remove(name);
-                self.note(at, "image_removed", format!("image {name} ({digest}) removed"), None, None);
+                self.note(at, EventKind::ImageRemoved, format!("image {name} ({digest}) removed"), None, None);
             }
         }
         Ok(())
@@ -145,7 +135,7 @@ impl ClusterRecord {
         if self.spec.environment() == environment {
             return;
         }
-        outcome.event("runtime_changed", format!("{} (was {environment})", self.spec.environment()));
+        outcome.event(EventKind::RuntimeChanged, format!("{} (was {environment})", self.spec.environment()));
         let (before, memory) = (self.spec.settings.clone(), self.spec.memory);
         let unproven = self.unproven.get_or_insert(Unproven { before, memory, revision, environment: None });
         unproven.revision = revision;

@@ -1,6 +1,7 @@
 //! Records a seal: the leader stops cleanly, and no election follows. The stop is that of a switchover from the leader to itself.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::OperationId;
 use crate::position::Position;
 use crate::record::activity::Request;
@@ -36,7 +37,7 @@ impl ClusterRecord {
             Some(Switchover { operation, from: leader, to: leader, epoch, draining: false, for_restart: false });
         self.seal = Some(Seal { operation, successor: successor.clone(), position: None });
         outcome
-            .event("seal_requested", format!("{} stops, so that a successor can take over", self.member_name(leader)));
+            .event(EventKind::SealRequested, format!("{} stops, so that a successor can take over", self.member_name(leader)));
         Ok(())
     }
 
@@ -55,14 +56,14 @@ impl ClusterRecord {
         self.epoch = self.epoch.next();
         self.leadership = Leadership::Sealed { head: stop.from };
         self.withdraw_releases();
-        outcome.event("sealed", format!("cluster {} writes no more; its WAL ends at {position}", self.spec.name));
+        outcome.event(EventKind::Sealed, format!("cluster {} writes no more; its WAL ends at {position}", self.spec.name));
         Ok(())
     }
 
     /// Drops the seal in any of its stages. The seal's operation is the caller's to end.
     pub(crate) fn unseal(&mut self, why: &str, outcome: &mut Outcome) -> Result<(), Refusal> {
         let seal = self.seal.take().ok_or_else(|| conflict(format!("cluster {} is not sealed", self.spec.name)))?;
-        outcome.event("unsealed", format!("cluster {} takes writes again: {why}", self.spec.name));
+        outcome.event(EventKind::Unsealed, format!("cluster {} takes writes again: {why}", self.spec.name));
         let has_stopped = self.switchover.take().is_none_or(|stop| stop.draining);
         if has_stopped {
             let preferred = self.leadership.head().or(self.leadership.leader());
@@ -77,7 +78,7 @@ impl ClusterRecord {
         if let Some(seal) = self.seal.take_if(|seal| seal.position.is_none()) {
             self.switchover = None;
             let why = format!("cluster {} goes on taking writes: {why}", self.spec.name);
-            outcome.event("unsealed", why.clone());
+            outcome.event(EventKind::Unsealed, why.clone());
             outcome.also_end.push((seal.operation, Some(why)));
         }
     }

@@ -5,6 +5,7 @@
 //! target, and the usual settling restores it once the standbys have caught up (decision 0068).
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::MemberId;
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -40,7 +41,7 @@ impl ClusterRecord {
              {cluster} --set NAME=VALUE`",
             seen.found.listed()
         );
-        outcome.event("settings_overridden", text);
+        outcome.event(EventKind::SettingsOverridden, text);
         if !seen.found.commits_at_risk {
             return Ok(());
         }
@@ -49,13 +50,13 @@ impl ClusterRecord {
                 "{name} may have acknowledged commits that no standby has; no failover happens without {name} until the \
                  standbys have caught up"
             );
-            outcome.event("durability_degraded", text);
+            outcome.event(EventKind::DurabilityDegraded, text);
         } else if self.leadership.leader() != Some(member) && !self.spec.is_asynchronous() {
             let text = format!(
                 "if {name} led while {} was changed, it may have acknowledged commits that the next leader lacks",
                 seen.found.listed()
             );
-            outcome.event("may_have_lost", text);
+            outcome.event(EventKind::MayHaveLost, text);
         }
         Ok(())
     }

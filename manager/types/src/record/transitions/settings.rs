@@ -3,6 +3,7 @@
 
 use super::outcome::Outcome;
 use super::update_spec::note_keys;
+use crate::codes::EventKind;
 use crate::ids::{MemberId, NodeId, OperationId};
 use crate::position::Bytes;
 use crate::record::activity::Request;
@@ -89,7 +90,7 @@ impl ClusterRecord {
             more => format!(" and {more} more"),
         };
         if !differences.is_empty() {
-            outcome.event("settings_changed", format!("{}{more}", said.join(", ")));
+            outcome.event(EventKind::SettingsChanged, format!("{}{more}", said.join(", ")));
         }
         if *spec == self.spec {
             self.supersede_update(operation, outcome);
@@ -105,7 +106,7 @@ impl ClusterRecord {
         if memory != self.spec.memory {
             let said =
                 |memory: Option<MemorySize>| memory.map_or_else(|| "not set".to_string(), |memory| memory.to_string());
-            outcome.event("settings_changed", format!("memory = {} (was {})", said(self.spec.memory), said(memory)));
+            outcome.event(EventKind::SettingsChanged, format!("memory = {} (was {})", said(self.spec.memory), said(memory)));
         }
         if before != self.spec.settings || memory != self.spec.memory {
             let revision = self.revision + 1;
@@ -133,7 +134,7 @@ impl ClusterRecord {
             false => names.into_iter().take(SETTINGS_SHOWN_MAX).cloned().collect::<Vec<_>>().join(", "),
         };
         let (roles, databases) = (names(self.spec.roles.keys().collect()), names(self.spec.databases.keys().collect()));
-        outcome.event("objects_changed", format!("the spec asks for roles: {roles}; databases: {databases}"));
+        outcome.event(EventKind::ObjectsChanged, format!("the spec asks for roles: {roles}; databases: {databases}"));
     }
 
     /// Restores the previous settings for all members, because one member failed to start with the new ones.
@@ -161,7 +162,7 @@ impl ClusterRecord {
             (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
         }
         self.spec.align_autoscaled_memory();
-        outcome.event("settings_reverted", why.clone());
+        outcome.event(EventKind::SettingsReverted, why.clone());
         if let Some(planned) = self.planned.restart.take() {
             outcome.also_end.push((planned, Some(why.clone())));
         }
@@ -213,7 +214,7 @@ impl ClusterRecord {
     pub(crate) fn request_restart(&mut self, operation: OperationId, outcome: &mut Outcome) -> Result<(), Refusal> {
         self.begin_restart(operation)?;
         outcome.start = Some((operation, OperationKind::RestartCluster));
-        outcome.event("restart_requested", "restart of every member requested".to_string());
+        outcome.event(EventKind::RestartRequested, "restart of every member requested".to_string());
         Ok(())
     }
 
@@ -228,7 +229,7 @@ impl ClusterRecord {
         }
         self.begin_restart(operation)?;
         self.planned.restart = None;
-        outcome.event("restart_requested", "the maintenance window is open: every member is restarted".to_string());
+        outcome.event(EventKind::RestartRequested, "the maintenance window is open: every member is restarted".to_string());
         Ok(())
     }
 }

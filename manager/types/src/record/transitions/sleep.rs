@@ -1,6 +1,7 @@
 //! Records sleep: the cluster closes, its leader stops cleanly, and the standbys follow. A wake after that stop is an ordinary election.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::position::{Position, Timeline};
 use crate::record::activity::{Activity, Request};
 use crate::record::refusal::{Refusal, conflict};
@@ -61,7 +62,7 @@ impl ClusterRecord {
             }
             (SleepStep::Wake { why, .. }, Some(SleepStage::Closing)) => {
                 (self.sleep.stage, self.sleep.ended_because) = (None, Some(why.clone()));
-                outcome.event("sleep_cancelled", format!("cluster {name} stays awake, because {why}"));
+                outcome.event(EventKind::SleepCancelled, format!("cluster {name} stays awake, because {why}"));
             }
             (SleepStep::Wake { at, why }, _) if self.sleeps() => self.wake(*at, why, outcome),
             (SleepStep::Wake { .. }, _) => return Err(conflict(format!("cluster {name} is awake"))),
@@ -82,7 +83,7 @@ impl ClusterRecord {
         self.withdraw_releases();
         // Every member is on the newest timeline now, so no election or rejoin needs the older branch points.
         self.history.drain(..self.history.len().saturating_sub(TIMELINES_KEPT as usize));
-        outcome.event("cluster_asleep", format!("cluster {} is asleep; its WAL ends at {checkpoint}", self.spec.name));
+        outcome.event(EventKind::ClusterAsleep, format!("cluster {} is asleep; its WAL ends at {checkpoint}", self.spec.name));
         Ok(())
     }
 
@@ -93,7 +94,7 @@ impl ClusterRecord {
         };
         (self.sleep.since, self.sleep.ended_because) = (Some(at), Some(why.to_string()));
         self.sleep.wakes += 1;
-        outcome.event("cluster_woken", format!("cluster {} wakes, because {why}", self.spec.name));
+        outcome.event(EventKind::ClusterWoken, format!("cluster {} wakes, because {why}", self.spec.name));
         self.open_election(self.epoch.next(), EpochReason::Woken, preferred, outcome);
         self.note_shutdown_checkpoint(checkpoint);
     }

@@ -1,6 +1,7 @@
 //! Records a reversible deletion: the cluster's members stop, and their volumes are kept so that it can be undeleted.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::OperationId;
 use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
@@ -41,7 +42,7 @@ impl ClusterRecord {
         let message = format!("cluster {} deleted; it is kept until {}", self.spec.name, deleted.until);
         self.lifecycle = Lifecycle::Deleted(Deleted { operation: Some(operation), ..deleted });
         outcome.start = Some((operation, OperationKind::DeleteCluster));
-        outcome.event("cluster_kept", message);
+        outcome.event(EventKind::ClusterKept, message);
         Ok(())
     }
 
@@ -64,7 +65,7 @@ impl ClusterRecord {
         self.creating = Some(operation);
         outcome.start = Some((operation, OperationKind::UndeleteCluster));
         outcome.end = deleted.operation.map(|stops| (stops, Some("the cluster was asked back".to_string())));
-        outcome.event("cluster_undeleted", format!("cluster {} is given back", self.spec.name));
+        outcome.event(EventKind::ClusterUndeleted, format!("cluster {} is given back", self.spec.name));
         Ok(())
     }
 }

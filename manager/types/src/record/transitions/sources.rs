@@ -1,5 +1,6 @@
 //! Records imports, and the promotion of any standby cluster.
 
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, OperationId};
 use crate::position::Position;
 use crate::record::activity::Request;
@@ -8,7 +9,7 @@ use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::following::{FollowingEnd, ServerSource, Source, StandbyStep, Successor};
 use crate::record::state::sources::{Import, Promotion};
-use crate::record::{OperationKind, Record};
+use crate::record::{MOVING, OperationKind, Record};
 use crate::server_address::ServerAddress;
 use crate::settings::shared_with_standbys;
 use crate::time::WallTime;
@@ -31,7 +32,7 @@ impl Record {
     }
 
     pub(super) fn change_source(&mut self, at: WallTime, id: ClusterId, change: &SourceChange) -> Result<(), Refusal> {
-        self.check_knows_moving()?;
+        self.check_format(MOVING)?;
         match change {
             SourceChange::BeginImport { new, import } => self.begin_import(at, new, import),
             SourceChange::UpdateImport { address, allowed_superusers } => {
@@ -52,7 +53,7 @@ impl Record {
     fn begin_import(&mut self, at: WallTime, new: &NewCluster, import: &Import) -> Result<(), Refusal> {
         self.create_standby(at, new, &source_of(import), None)?;
         self.imports.insert(new.id, import.clone());
-        self.note(at, "import_began", format!("cluster {} copies {}", import.name, import.address), Some(new.id), None);
+        self.note(at, EventKind::ImportBegan, format!("cluster {} copies {}", import.name, import.address), Some(new.id), None);
         Ok(())
     }
 
@@ -71,7 +72,7 @@ impl Record {
             let step = StandbyStep::Follow { source: source_of(&import) };
             self.change_cluster(at, id, revision, &ClusterChange::Standby { step })?;
         }
-        self.note(at, "import_changed", format!("cluster {} follows {address}", import.name), Some(id), None);
+        self.note(at, EventKind::ImportChanged, format!("cluster {} follows {address}", import.name), Some(id), None);
         self.imports.insert(id, import);
         Ok(())
     }
@@ -86,7 +87,7 @@ impl Record {
             )));
         }
         self.imports.remove(&id);
-        self.note(at, "import_finished", format!("{address} is no longer the source of {name}"), Some(cluster), None);
+        self.note(at, EventKind::ImportFinished, format!("{address} is no longer the source of {name}"), Some(cluster), None);
         Ok(())
     }
 
@@ -116,7 +117,7 @@ impl Record {
         }
         self.promotions.insert(id, promotion);
         let loss = if promotion.accepts_data_loss { ", even if commits of its source are lost" } else { "" };
-        self.note(at, "promotion_requested", format!("cluster {name} is to be promoted{loss}"), Some(id), None);
+        self.note(at, EventKind::PromotionRequested, format!("cluster {name} is to be promoted{loss}"), Some(id), None);
         Ok(())
     }
 
@@ -151,7 +152,7 @@ impl Record {
         let step = StandbyStep::EndFollowing(end.clone());
         self.change_cluster(at, id, revision, &ClusterChange::Standby { step })?;
         self.imports.entry(id).and_modify(|import| import.promoted = true);
-        self.note(at, "cluster_promoted", message, Some(id), None);
+        self.note(at, EventKind::ClusterPromoted, message, Some(id), None);
         Ok(())
     }
 
@@ -168,7 +169,7 @@ impl Record {
             if self.clusters.get(&id).is_some_and(is_elected) {
                 return Err(conflict("the cluster is promoted already; do not start its source as a primary"));
             }
-            self.note(at, "promotion_abandoned", format!("the promotion has ended: {why}"), Some(id), None);
+            self.note(at, EventKind::PromotionAbandoned, format!("the promotion has ended: {why}"), Some(id), None);
         }
         self.promotions.remove(&id);
         self.end_operation(at, operation, failure.clone());

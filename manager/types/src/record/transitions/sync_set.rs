@@ -5,6 +5,7 @@
 //! recorded set `S_r` and `k_p` acknowledgements from a loaded set `S_p`.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::Incarnation;
 use crate::position::Epoch;
 use crate::record::refusal::conflict;
@@ -60,15 +61,15 @@ impl ClusterRecord {
         let done = recorded == *set;
         let fewer = set.needed < before.needed && set.needed < self.spec.needed();
         if fewer {
-            outcome.event("durability_degraded", self.degraded_text(set));
+            outcome.event(EventKind::DurabilityDegraded, self.degraded_text(set));
         }
         let degrades = fewer && self.spec.durability == Durability::Available;
         let joined: Vec<String> =
             set.members.difference(&before.members).map(|incarnation| self.member_name(incarnation.member)).collect();
         if !joined.is_empty() {
-            outcome.event("sync_set_grew", format!("{} counts in the sync set", joined.join(", ")));
+            outcome.event(EventKind::SyncSetGrew, format!("{} counts in the sync set", joined.join(", ")));
         } else if done && set.needed < before.needed && set.needed >= self.spec.needed() {
-            outcome.event("sync_set_changed", format!("a commit needs {} of {}", set.needed, self.names_of(set)));
+            outcome.event(EventKind::SyncSetChanged, format!("a commit needs {} of {}", set.needed, self.names_of(set)));
         }
         if let Some(config) = self.configs.last_mut() {
             config.degraded = (config.degraded || degrades) && recorded.needed < self.spec.needed();
@@ -101,13 +102,13 @@ impl ClusterRecord {
             .map(|incarnation| self.member_name(incarnation.member))
             .collect();
         if !left.is_empty() {
-            outcome.event("sync_set_shrank", format!("{} no longer counts in the sync set", left.join(", ")));
+            outcome.event(EventKind::SyncSetShrank, format!("{} no longer counts in the sync set", left.join(", ")));
         }
         if set.needed > before.needed {
             let text = format!("a commit needs {} of {}", set.needed, self.names_of(set));
             // If commits need more acknowledgements only because the spec changed, the event is not `durability_restored`.
             let restored = set.needed >= self.spec.needed() && self.updating.is_none();
-            outcome.event(if restored { "durability_restored" } else { "sync_set_changed" }, text);
+            outcome.event(if restored { EventKind::DurabilityRestored } else { EventKind::SyncSetChanged }, text);
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! Records a change of a running cluster's spec. The controller then applies the change, and the operation ends when the cluster matches.
 
+use crate::spec::keys::{Key, MayChange, names_of_keys};
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::OperationId;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
@@ -26,52 +28,14 @@ impl ClusterRecord {
         if spec.gateway.own_ports != self.spec.gateway.own_ports {
             return Err(conflict("gateway.own_ports is fixed when a cluster is created; keep its value"));
         }
-        let mut kept = spec.clone();
-        if added.is_some() {
-            kept.members = self.spec.members;
-        }
-        kept.warm = self.spec.warm;
-        kept.sync_replicas = self.spec.sync_replicas;
-        kept.durability = self.spec.durability;
-        kept.slot_wal_budget = self.spec.slot_wal_budget;
-        kept.cascade = self.spec.cascade;
-        kept.survive = self.spec.survive;
-        kept.logical_replication = self.spec.logical_replication;
-        kept.volume_size = self.spec.volume_size;
-        kept.volume_limit = self.spec.volume_limit;
-        kept.volume_growth = self.spec.volume_growth;
-        kept.wal_volume_size = self.spec.wal_volume_size;
-        kept.snapshots = self.spec.snapshots;
-        kept.replace_after = self.spec.replace_after;
-        kept.sleep_after = self.spec.sleep_after;
-        (kept.rebalance, kept.early_copies) = (self.spec.rebalance, self.spec.early_copies);
-        kept.regions.clone_from(&self.spec.regions);
-        kept.leader_regions.clone_from(&self.spec.leader_regions);
-        kept.members_in.clone_from(&self.spec.members_in);
-        kept.zones_min = self.spec.zones_min;
-        kept.storage_class.clone_from(&self.spec.storage_class);
-        kept.placement_weights = self.spec.placement_weights;
-        (kept.cpu, kept.cpu_limit, kept.weight) = (self.spec.cpu, self.spec.cpu_limit, self.spec.weight);
-        kept.io_limits = self.spec.io_limits;
-        kept.repositories.clone_from(&self.spec.repositories);
-        kept.backups.clone_from(&self.spec.backups);
-        kept.recovery_window = self.spec.recovery_window;
-        kept.drills = self.spec.drills;
-        kept.build_from.clone_from(&self.spec.build_from);
-        kept.clients.clone_from(&self.spec.clients);
-        kept.egress.clone_from(&self.spec.egress);
-        kept.tls.clone_from(&self.spec.tls);
-        kept.gateway.clone_from(&self.spec.gateway);
-        kept.autoscale = self.spec.autoscale;
-        kept.project.clone_from(&self.spec.project);
-        if kept != self.spec {
-            return Err(conflict(
-                "only members, cpu, cpu_limit, weight, warm, sync_replicas, durability, survive, slot_wal_budget, cascade, logical_replication, \
-                 volume_size, volume_limit, volume_growth, wal_volume_size, snapshots, repositories, backups, \
-                 recovery_window, drills, build_from, replace_after, sleep_after, regions, leader_regions, members_in, zones_min, storage_class, \
-                 placement_weights, rebalance, early_copies, io_limits, autoscale, clients, tls and gateway of a running cluster can change; settings are \
-                 changed separately, and everything else was fixed when it was made",
-            ));
+        let is_refused = |key: &&Key| key.may_change != MayChange::Always || (key.name == "members" && added.is_none());
+        if let Some(key) = spec.changed_keys(&self.spec).into_iter().find(is_refused) {
+            return Err(conflict(format!(
+                "{} cannot change in this way; only {} of a running cluster can change; settings are changed separately, \
+                 and everything else was fixed when it was made",
+                key.name,
+                Vec::from_iter(names_of_keys(MayChange::Always)).join(", ")
+            )));
         }
         if *spec == self.spec {
             return Err(conflict("the cluster's spec already matches what is asked for; nothing was changed"));
@@ -134,10 +98,10 @@ impl ClusterRecord {
         let is_moved = spec.project != held.project;
         if is_moved {
             let (from, to) = (held.project_name(), spec.project_name());
-            outcome.event("project_changed", format!("cluster {} moved from project {from} to {to}", spec.name));
+            outcome.event(EventKind::ProjectChanged, format!("cluster {} moved from project {from} to {to}", spec.name));
         }
         if (same_tables && !is_moved) || text(spec) != text(&self.spec) {
-            outcome.event("spec_changed", format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
+            outcome.event(EventKind::SpecChanged, format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
         }
         note_access(&self.spec, spec, outcome);
         note_keys("autoscale", &self.spec.autoscale.in_words(), &spec.autoscale.in_words(), outcome);
@@ -167,17 +131,17 @@ fn note_access(before: &ClusterSpec, after: &ClusterSpec, outcome: &mut Outcome)
         if old.get(key) != new.get(key) {
             let [old, new] =
                 [&old, &new].map(|keys| keys.get(key).map_or_else(|| "not set".to_string(), |text| shortened(text)));
-            outcome.event("clients_changed", format!("clients.{key}: {new} (was: {old})"));
+            outcome.event(EventKind::ClientsChanged, format!("clients.{key}: {new} (was: {old})"));
         }
     }
     if before.egress != after.egress {
         let listed = |spec: &ClusterSpec| Vec::from_iter(spec.egress.iter().map(ToString::to_string)).join(", ");
         let [old, new] = [before, after].map(|spec| shortened(&listed(spec)));
-        outcome.event("spec_changed", format!("egress: [{new}] (was: [{old}])"));
+        outcome.event(EventKind::SpecChanged, format!("egress: [{new}] (was: [{old}])"));
     }
     if before.tls != after.tls {
         let [old, new] = [before, after].map(|spec| shortened(&spec.tls.names.join(", ")));
-        outcome.event("spec_changed", format!("tls.names: [{new}] (was: [{old}])"));
+        outcome.event(EventKind::SpecChanged, format!("tls.names: [{new}] (was: [{old}])"));
     }
 }
 
@@ -196,7 +160,7 @@ pub(super) fn note_keys(
     });
     let said: Vec<String> = said.collect();
     if !said.is_empty() {
-        outcome.event("spec_changed", said.join(", "));
+        outcome.event(EventKind::SpecChanged, said.join(", "));
     }
 }
 

@@ -1,6 +1,7 @@
 //! Records an order to copy WAL between two members during an election, when the member with the most WAL is too unhealthy to lead.
 
 use super::outcome::Outcome;
+use crate::codes::EventKind;
 use crate::ids::Incarnation;
 use crate::record::Refusal;
 use crate::record::refusal::conflict;
@@ -35,7 +36,7 @@ impl ClusterRecord {
         }
         let (to, from) = (self.member_name(fetch.to.member), self.member_name(fetch.from.member));
         let text = format!("{to} fetches the log up to {} from {from}, which is not well", fetch.upto);
-        outcome.event("log_fetch", text);
+        outcome.event(EventKind::LogFetch, text);
         self.fetch = Some(fetch);
         Ok(())
     }

@@ -1,10 +1,11 @@
 //! Adds, rotates, replays and removes webhooks, and saves their progress.
 
+use crate::codes::EventKind;
 use crate::access::tokens::Role;
 use crate::finding::Finding;
 use crate::ids::{AccessTokenId, WebhookId};
 use crate::record::refusal::{conflict, not_found};
-use crate::record::{Record, Refusal};
+use crate::record::{CONSOLE, Record, Refusal};
 use crate::time::WallTime;
 use crate::webhooks::destination::OwnHosts;
 use crate::webhooks::findings::finding;
@@ -42,7 +43,7 @@ impl Record {
     }
 
     pub(super) fn change_webhooks(&mut self, at: WallTime, change: &WebhookChange) -> Result<(), Refusal> {
-        if !self.knows_console() {
+        if !self.has_format(CONSOLE) {
             return Err(conflict("webhooks need this version of pgstead on every host"));
         }
         let (kind, message) = match change {
@@ -62,25 +63,25 @@ impl Record {
                     begin_round(webhook);
                     message = format!("{message}, and a new URL at {}", webhook.origin());
                 }
-                ("webhook_rotated", message)
+                (EventKind::WebhookRotated, message)
             }
             WebhookChange::Replay { id, next, by } => {
                 let end = self.next_event;
                 let webhook = self.managed_webhook(*id, *by)?;
                 begin_round(webhook);
                 webhook.progress.next = next.unwrap_or(webhook.progress.next).min(end);
-                ("webhook_replayed", format!("webhook {} continues with event {}", webhook.name, webhook.progress.next))
+                (EventKind::WebhookReplayed, format!("webhook {} continues with event {}", webhook.name, webhook.progress.next))
             }
             WebhookChange::Remove { id, by } => {
                 let message = format!("webhook {} was removed", self.managed_webhook(*id, *by)?.name);
                 self.webhooks.remove(id);
-                ("webhook_removed", message)
+                (EventKind::WebhookRemoved, message)
             }
             WebhookChange::Disable { id, progress } => {
                 let webhook = self.save_progress(*id, progress).ok_or_else(|| conflict("the webhook has changed"))?;
                 webhook.disabled = true;
                 (
-                    "webhook_disabled",
+                    EventKind::WebhookDisabled,
                     format!("webhook {} was disabled, because its receiver answered 410", webhook.name),
                 )
             }
@@ -121,7 +122,7 @@ impl Record {
             progress: Progress::default(),
         };
         let message = format!("webhook {} was added, and sends to {}", webhook.name, webhook.origin());
-        self.note(at, "webhook_added", message, None, None);
+        self.note(at, EventKind::WebhookAdded, message, None, None);
         webhook.progress.next = self.next_event;
         self.webhooks.insert(id, webhook);
         Ok(())
@@ -159,7 +160,7 @@ impl Record {
             } else {
                 self.note(
                     at,
-                    "webhook_removed",
+                    EventKind::WebhookRemoved,
                     format!("webhook {} was removed with its token", webhook.name),
                     None,
                     None,

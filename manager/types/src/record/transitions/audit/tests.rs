@@ -1,6 +1,7 @@
 //! The sender, the key and the deferred events of requests, as the record keeps them.
 
-use crate::access::audit::{AuditChange, DeferredEvent, REQUEST_REFUSED, Requester, RetryKey};
+use crate::codes::EventKind;
+use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
 use crate::access::retries::{KeptAnswer, Progress, RETRIES_MAX, request_sha256};
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::record::{Command, Record};
@@ -66,7 +67,7 @@ fn reads_and_refusals_make_one_event_a_minute_also_if_delivered_twice() {
     let read = |second: i64, token, cluster, role: &str| {
         DeferredEvent::password_read(WallTime(second * 1000), ClusterId::from_u128(cluster), role, by(token))
     };
-    let refusal = |second, path: &str| DeferredEvent { kind: REQUEST_REFUSED.into(), ..read(second, 1, 1, path) };
+    let refusal = |second, path: &str| DeferredEvent { kind: EventKind::RequestRefused, ..read(second, 1, 1, path) };
     let new = [read(0, 1, 1, "app"), read(1, 2, 1, "app"), read(2, 1, 2, "app"), read(3, 1, 1, "etl"), refusal(4, "a")];
     let later = [read(59, 1, 1, "app"), refusal(59, "b"), read(60, 1, 1, "app")];
     let deferred = AuditChange::Deferred { events: new.into_iter().chain(later).collect() };

@@ -1,5 +1,6 @@
 //! Adds and removes shared addresses.
 
+use crate::codes::EventKind;
 use crate::network::addresses::{ADDRESSES_MAX, SharedAddress};
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -40,13 +41,13 @@ impl Record {
         self.network.addresses.insert(name.to_string(), address.clone());
         // Gateways repeat the serial once their certificates name the address.
         self.trust.serial += 1;
-        self.note(at, "address_added", format!("the shared address {name} is {}", address.address), None, None);
+        self.note(at, EventKind::AddressAdded, format!("the shared address {name} is {}", address.address), None, None);
         Ok(())
     }
 
     pub(super) fn remove_address(&mut self, at: WallTime, name: &str) -> Result<(), Refusal> {
         self.network.addresses.remove(name).ok_or_else(|| not_found("shared address", name))?;
-        self.note(at, "address_removed", format!("the shared address {name} is removed"), None, None);
+        self.note(at, EventKind::AddressRemoved, format!("the shared address {name} is removed"), None, None);
         Ok(())
     }
 }

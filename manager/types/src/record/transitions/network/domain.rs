@@ -1,13 +1,14 @@
 //! Sets the domain under which clusters have names, and raises the trust serial when certificates get new names.
 
-use crate::record::{ClusterChange, Record};
+use crate::codes::EventKind;
+use crate::record::{ClusterChange, REGIONS, Record};
 use crate::time::WallTime;
 
 impl Record {
     /// A renewed shared certificate may have new names. Gateways repeat the serial once they present it.
     pub(in crate::record::transitions) fn note_shared_certificate(&mut self, change: &ClusterChange) {
         // Entries of older formats must replay to the same record.
-        if self.knows_regions() && matches!(change, ClusterChange::ReplaceSecrets { .. }) {
+        if self.has_format(REGIONS) && matches!(change, ClusterChange::ReplaceSecrets { .. }) {
             self.trust.serial += 1;
         }
     }
@@ -23,6 +24,6 @@ impl Record {
             Some(domain) => format!("clusters have names under {domain}"),
             None => "clusters have no names under a domain any more".to_string(),
         };
-        self.note(at, "domain_changed", message, None, None);
+        self.note(at, EventKind::DomainChanged, message, None, None);
     }
 }

@@ -1,5 +1,6 @@
 //! Admits and removes edges. An edge is never in `Record::nodes` or in the node keys, so no member and no Raft group trusts it.
 
+use crate::codes::EventKind;
 use crate::access::tokens::AccessChange;
 use crate::ids::{AccessTokenId, NodeId, TokenId};
 use crate::network::edges::{EDGES_MAX, EdgeRecord};
@@ -61,7 +62,7 @@ impl Record {
             None => {}
         }
         self.check_edge_may_join(id, &edge)?;
-        let (kind, verb) = if before.is_some() { ("edge_updated", "is now") } else { ("edge_joined", "joined") };
+        let (kind, verb) = if before.is_some() { (EventKind::EdgeUpdated, "is now") } else { (EventKind::EdgeJoined, "joined") };
         let message = format!("edge {} {verb} at {}:{}", edge.name, edge.host, edge.port);
         self.join_tokens.entry(token).and_modify(|held| held.used_by = Some(id));
         self.review_join(token);
@@ -95,7 +96,7 @@ impl Record {
     pub(super) fn remove_edge(&mut self, at: WallTime, id: NodeId) -> Result<(), Refusal> {
         let name = self.network.edges.get(&id).ok_or_else(|| not_found("edge", id))?.name.clone();
         self.revoke_node(id);
-        self.note(at, "edge_removed", format!("edge {name} removed"), None, Some(id));
+        self.note(at, EventKind::EdgeRemoved, format!("edge {name} removed"), None, Some(id));
         Ok(())
     }
 

@@ -1,5 +1,6 @@
 //! Enables and disables the mesh, gives its nodes their numbers, and records their change-over.
 
+use crate::codes::EventKind;
 use crate::ids::NodeId;
 use crate::network::mesh::{
     INSIDE_CHECK_PORT, MTU_DEFAULT, MeshChange, MeshNode, MeshOffer, MeshSettings, NETWORK_DEFAULT, NODES_MAX,
@@ -50,7 +51,7 @@ impl Record {
         };
         if mesh != self.network.mesh {
             self.network.mesh = mesh;
-            self.note(at, "mesh_changed", message, None, node);
+            self.note(at, EventKind::MeshChanged, message, None, node);
         }
         Ok(())
     }

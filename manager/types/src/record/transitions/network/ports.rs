@@ -1,10 +1,11 @@
 //! Gives a new cluster its ports, and adds ranges of ports to the deployment.
 
+use crate::codes::EventKind;
 use crate::network::mesh::{INSIDE_CHECK_PORT, OUTSIDE_CHECK_PORT};
 use crate::network::ports::PortRange;
 use crate::record::index::Key;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::{ClusterPorts, NewCluster, Record};
+use crate::record::{ClusterPorts, FLEET, NewCluster, Record};
 use crate::spec::ClusterSpec;
 use crate::time::WallTime;
 
@@ -64,18 +65,18 @@ impl Record {
     /// Simultaneous requests propose the same ports. The later ones get the next free ports, unless an older node may apply the entry.
     pub(in crate::record::transitions) fn grant_ports(&self, new: &NewCluster) -> Result<ClusterPorts, Refusal> {
         if !new.spec.gateway.own_ports {
-            self.check_knows_fleet()?;
+            self.check_format(FLEET)?;
             return self.free_ports(&new.spec);
         }
         match new.ports.all().find(|port| self.is_port_taken(*port)) {
             None if new.ports.read_write != 0 => Ok(new.ports),
-            Some(port) if !self.knows_fleet() => Err(conflict(format!("port {port} belongs to another cluster"))),
+            Some(port) if !self.has_format(FLEET) => Err(conflict(format!("port {port} belongs to another cluster"))),
             _ => self.free_ports(&new.spec),
         }
     }
 
     pub(super) fn add_ports(&mut self, at: WallTime, range: PortRange) -> Result<(), Refusal> {
-        self.check_knows_fleet()?;
+        self.check_format(FLEET)?;
         range.check().map_err(conflict)?;
         let network = &self.network;
         let daemons = self.nodes.values().map(|node| node.port).chain(network.edges.values().map(|edge| edge.port));
@@ -98,7 +99,7 @@ impl Record {
         }
         if let Some(deployment) = self.deployment.as_mut().filter(|_| merged != held) {
             deployment.more_ports = merged;
-            self.note(at, "ports_added", format!("clusters also get ports from {range}"), None, None);
+            self.note(at, EventKind::PortsAdded, format!("clusters also get ports from {range}"), None, None);
         }
         Ok(())
     }

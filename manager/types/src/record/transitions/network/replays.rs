@@ -1,5 +1,6 @@
 //! Adds and removes the ports for the replay of HTTP requests.
 
+use crate::codes::EventKind;
 use crate::network::replays::Replay;
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict, not_found};
@@ -22,13 +23,13 @@ impl Record {
         // Gateways repeat the serial once they have tried the port.
         self.trust.serial += 1;
         let message = format!("the replay {name} serves port {} for cluster {}", replay.port, replay.cluster);
-        self.note(at, "replay_added", message, None, None);
+        self.note(at, EventKind::ReplayAdded, message, None, None);
         Ok(())
     }
 
     pub(super) fn remove_replay(&mut self, at: WallTime, name: &str) -> Result<(), Refusal> {
         self.network.replays.remove(name).ok_or_else(|| not_found("replay", name))?;
-        self.note(at, "replay_removed", format!("the replay {name} is removed"), None, None);
+        self.note(at, EventKind::ReplayRemoved, format!("the replay {name} is removed"), None, None);
         Ok(())
     }
 }

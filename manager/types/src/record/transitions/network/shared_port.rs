@@ -1,5 +1,6 @@
 //! Opens and closes the shared port, and keeps the ports that all gateways listen on apart.
 
+use crate::codes::EventKind;
 use crate::network::mesh::{INSIDE_CHECK_PORT, OUTSIDE_CHECK_PORT};
 use crate::record::Record;
 use crate::record::refusal::{Refusal, conflict};
@@ -15,7 +16,7 @@ impl Record {
         // Gateways repeat the serial once they have tried the port.
         self.trust.serial += 1;
         let message = port.map_or("the shared port is closed".to_string(), |port| format!("the shared port is {port}"));
-        self.note(at, "shared_port_changed", message, None, None);
+        self.note(at, EventKind::SharedPortChanged, message, None, None);
         Ok(())
     }
 

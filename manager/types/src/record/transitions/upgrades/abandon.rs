@@ -1,9 +1,10 @@
 //! Records the end of an upgrade that does not happen. One entry deletes the copy and reopens the old cluster.
 
 use super::swap::removal_of;
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::{ClusterChange, Record, StandbyStep};
+use crate::record::{ClusterChange, RIGHTS, Record, StandbyStep};
 use crate::time::WallTime;
 use crate::upgrades::{Obstacle, Upgrade, UpgradeKind, UpgradeStage};
 
@@ -38,7 +39,7 @@ impl Record {
         }
         (upgrade.failure, upgrade.obstacles) = (Some(why.to_string()), obstacles.to_vec());
         let message = format!("the change to Postgres {} was abandoned: {why}", upgrade.asked.to_major);
-        self.note(at, "upgrade_abandoned", message, Some(upgrade.of), None);
+        self.note(at, EventKind::UpgradeAbandoned, message, Some(upgrade.of), None);
         Ok(UpgradeStage::Ended)
     }
 
@@ -53,9 +54,9 @@ impl Record {
             return Err(conflict("that rehearsal has ended"));
         }
         // An older voter makes no such event, and all voters must number their events alike.
-        if let Some(why) = why.filter(|_| self.knows_rights()) {
+        if let Some(why) = why.filter(|_| self.has_format(RIGHTS)) {
             let message = format!("the rehearsal for Postgres {} begins again: {why}", upgrade.asked.to_major);
-            self.note(at, "upgrade_rehearsal_restarted", message, Some(upgrade.of), None);
+            self.note(at, EventKind::UpgradeRehearsalRestarted, message, Some(upgrade.of), None);
         }
         self.delete_upgrade_copy(at, upgrade)?;
         (upgrade.restarts, upgrade.paused_at, upgrade.pause_ms) = (upgrade.restarts.saturating_add(1), None, None);

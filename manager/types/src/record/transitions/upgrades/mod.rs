@@ -8,6 +8,7 @@ mod stages;
 mod swap;
 mod way_back;
 
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, OperationId};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::{ClusterRecord, Forked, NewCluster, OperationKind, Record};
@@ -63,7 +64,7 @@ impl Record {
     }
 
     /// A step changes two clusters and may be refused halfway, so it works on a copy of the record.
-    fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(super) fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Result<(), Refusal> {
         let mut next = self.clone();
         change(&mut next)?;
         *self = next;
@@ -125,7 +126,7 @@ impl Record {
             UpgradeKind::Upgrade => format!("cluster {name} is to be upgraded to Postgres {to}"),
             UpgradeKind::Undo => format!("cluster {name} is to go back to Postgres {to}"),
         };
-        self.note(at, "upgrade_requested", message, Some(of), None);
+        self.note(at, EventKind::UpgradeRequested, message, Some(of), None);
         let stage = if asked.kind == UpgradeKind::Undo { self.begin_undo(at, &mut upgrade)? } else { upgrade.stage };
         self.enter_upgrade_stage(at, upgrade, stage);
         Ok(())

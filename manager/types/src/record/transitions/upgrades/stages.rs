@@ -1,5 +1,6 @@
 //! Records the stages of an upgrade before and after the swap of the two clusters.
 
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, MemberId};
 use crate::position::Bytes;
 use crate::record::refusal::{Refusal, conflict};
@@ -143,7 +144,7 @@ impl Record {
         upgrade.pause_ms = Some(pause_ms);
         if !upgrade.is_rehearsing() {
             let message = format!("Postgres {} serves; writes paused {}", upgrade.asked.to_major, seconds(pause_ms));
-            self.note(at, "upgrade_done", message, upgrade.copy, None);
+            self.note(at, EventKind::UpgradeDone, message, upgrade.copy, None);
         }
         if upgrade.asked.kind == UpgradeKind::Undo { UpgradeStage::Ended } else { UpgradeStage::Analyzing }
     }
@@ -173,7 +174,7 @@ impl Record {
         upgrade.rehearsed = Some(Rehearsed { pause_ms, analyze_ms: calc_elapsed_ms(upgrade.stage_began_at, at) });
         let message =
             format!("a fork was upgraded to Postgres {}; expected pause {}", asked.to_major, seconds(pause_ms));
-        self.note(at, "upgrade_rehearsed", message, Some(upgrade.of), None);
+        self.note(at, EventKind::UpgradeRehearsed, message, Some(upgrade.of), None);
         if asked.kind == UpgradeKind::Rehearsal {
             return Ok(UpgradeStage::Ended);
         }
