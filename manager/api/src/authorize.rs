@@ -1,4 +1,4 @@
-//! Checks a request's token, role and scope against the table in `permissions`, and ends a read whose token stops being valid.
+//! Checks a request's token, role and scope against its route, and ends a read whose token stops being valid.
 //!
 //! Each node on a request's way checks the token and the role. The node that answers checks the scope, because only its record is sure to
 //! have a cluster that was just made.
@@ -6,9 +6,10 @@
 use crate::app::App;
 use crate::caller::{Caller, RefusedToken};
 use crate::extract::find_cluster;
-use crate::permissions::{self, Reach};
 use crate::problem::{Code, ForbiddenBecause, Problem};
-use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
+use crate::routing::{Reach, Route};
+use axum::Extension;
+use axum::extract::{FromRequestParts, RawPathParams, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::header;
@@ -38,23 +39,26 @@ impl IntoResponse for Denied {
     }
 }
 
-/// The `{cluster}` of a route whose scope is still to be checked.
+/// The `{cluster}` of a route that the token's role may use.
 #[derive(Clone)]
-struct Target {
-    cluster: String,
-    reach: Reach,
-    may_be_new: bool,
-    may_be_removed: bool,
+pub(crate) struct Target {
+    pub cluster: String,
+    pub route: &'static Route,
 }
 
 /// Admits a request whose token is valid and has the route's role, and gives it the extension [`Caller`].
-pub async fn require_token(State(app): State<App>, request: Request, next: Next) -> Response {
+pub async fn require_token(
+    State(app): State<App>,
+    Extension(route): Extension<&'static Route>,
+    request: Request,
+    next: Next,
+) -> Response {
     let (mut parts, body) = request.into_parts();
     let cluster = cluster_in_path(&mut parts).await;
     // Subscribe before the record is read, so that no revocation falls between the two.
     let mut revision = app.watch_revision();
     revision.mark_unchanged();
-    let (shown, token) = match admit(&app.record(), &mut parts, cluster) {
+    let (shown, token) = match admit(&app.record(), &mut parts, route, cluster) {
         Ok(admitted) => admitted,
         Err(denied) => return denied.into_response(),
     };
@@ -75,26 +79,13 @@ pub async fn require_token(State(app): State<App>, request: Request, next: Next)
     }
 }
 
-/// Refuses a request for a cluster outside the caller's scope, and one that a standby cluster cannot serve. Wakes a cluster that the
-/// request needs.
+/// Refuses a request for a cluster outside the caller's scope.
 pub async fn require_scope(State(app): State<App>, caller: Caller, request: Request, next: Next) -> Response {
     let denied = request.extensions().get::<Target>().and_then(|target| outside_scope(&app.record(), &caller, target));
-    let route = request.extensions().get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    let target = request.extensions().get::<Target>();
-    let leaderless =
-        target.and_then(|target| crate::needs_leader::refusal(&app.record(), &target.cluster, request.method(), route));
-    if let Some(denied) = denied.or(leaderless.map(|problem| Denied(problem, None))) {
-        return denied.into_response();
+    match denied {
+        Some(denied) => denied.into_response(),
+        None => next.run(request).await,
     }
-    let sleeper =
-        target.and_then(|target| crate::needs_leader::sleeper(&app.record(), &target.cluster, request.method(), route));
-    // A failed wake stops no request: a restore must work without its source, and the other routes say what they lack.
-    if let Some(cluster) = sleeper
-        && let Err(why) = app.wake_cluster(cluster).await
-    {
-        tracing::info!(%cluster, %why, "the cluster has not woken for a request");
-    }
-    next.run(request).await
 }
 
 async fn cluster_in_path(parts: &mut Parts) -> Option<String> {
@@ -102,7 +93,7 @@ async fn cluster_in_path(parts: &mut Parts) -> Option<String> {
     params.iter().find(|(name, _)| *name == "cluster").map(|(_, value)| value.to_string())
 }
 
-fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<(Presented, AccessToken), Box<Denied>> {
+fn admit(record: &Record, parts: &mut Parts, route: &'static Route, cluster: Option<String>) -> Result<(Presented, AccessToken), Box<Denied>> {
     if record.deployment.is_none() {
         // A node without the record cannot check the token. This code makes clients ask another node.
         let why = "this node has just joined and has not received the record yet; nothing was done. Ask another node, or \
@@ -115,22 +106,14 @@ fn admit(record: &Record, parts: &mut Parts, cluster: Option<String>) -> Result<
     };
     let token = authenticate(record, &shown)?;
     let caller = Caller::of(&token);
-    let path = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    let route = format!("{} {path}", parts.method);
+    let (role, reach, line) = (route.role, route.reach, format!("{} {}", parts.method, route.path));
     // The audit's event begins with the request, so its reason does not repeat the route.
     let forbidden = |why: String| {
-        let problem = Problem::new(Code::Forbidden, format!("{route} {why}"));
+        let problem = Problem::new(Code::Forbidden, format!("{line} {why}"));
         Box::new(Denied(problem, Some(caller.refused(format!("it {why}")))))
     };
-    let Some((role, reach)) = permissions::of_route(&parts.method, path) else {
-        return Err(forbidden("has no role, so no token may use it; this is a bug in pgstead".to_string()));
-    };
     // A name that cannot be decoded becomes the empty name, which no cluster has.
-    let names_cluster = matches!(reach, Reach::Cluster | Reach::Archive);
-    let may_be_new = permissions::takes_new_name(&parts.method, path);
-    let may_be_removed = permissions::finds_removed_cluster(path) && caller.role >= role;
-    let target =
-        names_cluster.then(|| Target { cluster: cluster.unwrap_or_default(), reach, may_be_new, may_be_removed });
+    let target = reach.names_cluster().then(|| Target { cluster: cluster.unwrap_or_default(), route });
     if caller.role < role {
         let why =
             format!("needs the role {role}, and token {} has the role {}; use another token", caller.name, caller.role);
@@ -214,10 +197,10 @@ fn outside_scope(record: &Record, caller: &Caller, target: &Target) -> Option<De
             let why = format!("cluster {cluster} is outside the scope of token {}", caller.name);
             Some(Denied(not_found(), Some(caller.refused(why))))
         }
-        None if target.may_be_new && caller.may_create() => None,
-        None if target.may_be_removed => None,
+        None if target.route.reach == Reach::NewCluster && caller.may_create() => None,
+        None if target.route.reach == Reach::History && caller.role >= target.route.role => None,
         None if !caller.sees_all() => Some(Denied(not_found(), None)),
-        None if target.reach == Reach::Archive && caller.role < Role::Admin => {
+        None if target.route.reach == Reach::Archive && caller.role < Role::Admin => {
             let why = format!(
                 "the deployment has no cluster {:?}, and only an admin may use the backups of a cluster that is gone",
                 target.cluster.chars().take(80).collect::<String>()

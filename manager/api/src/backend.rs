@@ -9,7 +9,7 @@ pub use crate::runtime_consent::RuntimeConsent;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{NodeService, Record};
+use pgstead_types::record::{ClusterChange, Command, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -27,6 +27,9 @@ pub use crate::backend_answers::join_token::NewJoinToken;
 pub use crate::backend_answers::observations::{MemberSeen, NodeSeen, Observations, RaftSeen};
 pub use crate::backend_answers::rejected::Rejected;
 pub use crate::backend_answers::shared_report::SharedReport;
+
+/// Makes a change of a cluster. It gets an unused id, for the operation that the change may begin.
+pub type NewChange = Box<dyn FnOnce(OperationId) -> ClusterChange + Send>;
 
 /// One node of a deployment, as the API sees it.
 #[async_trait]
@@ -65,6 +68,12 @@ pub trait Backend: Send + Sync + 'static {
         (took * 20).min(Duration::from_millis(750))
     }
 
+    /// Refuses a feature until every host knows the record's format version `form`. `what` is the subject of the refusal.
+    async fn require_format(&self, form: u32, what: &str) -> Result<(), Rejected>;
+    /// Records a command that needs no work besides. Its transition checks it.
+    async fn record_command(&self, command: Command) -> Result<(), Rejected>;
+    /// Like `record_command`, for a change of one cluster. With `revision`, the cluster must still be at that revision.
+    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected>;
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected>;
     /// Makes a cluster that begins with the data of another one.
     async fn fork_cluster(&self, source: ClusterId, asked: ForkAsked) -> Result<Accepted, Rejected>;
@@ -94,7 +103,6 @@ pub trait Backend: Send + Sync + 'static {
     async fn sleep_cluster(&self, cluster: ClusterId) -> Result<(), Rejected>;
     /// Returns when the cluster takes clients.
     async fn wake_cluster(&self, cluster: ClusterId) -> Result<(), Rejected>;
-    async fn undelete_cluster(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn upgrade_minor(&self, cluster: ClusterId, asked: MinorUpgradeBody) -> Result<Accepted, Rejected>;
     async fn update_cluster(
         &self,
@@ -104,17 +112,14 @@ pub trait Backend: Send + Sync + 'static {
         revision: Option<u64>,
         consent: RuntimeConsent,
     ) -> Result<Accepted, Rejected>;
-    /// Lets the leader return to `leader_regions` again. `update` is the operation in which the same request has changed the spec.
-    async fn resume_home(&self, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected>;
-    /// Refuses a spec with settings with which Postgres would not start. Else the settings that it would change and that take effect only
-    /// when members are restarted. Changes nothing.
+    /// The dry run of `update_cluster`, with all its refusals. Returns the changed settings that take effect only when members restart.
     async fn check_update(
         &self,
         cluster: ClusterId,
         spec: &ClusterSpec,
         consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected>;
-    /// Like `check_update`, also for a new cluster and for the placement of more members. It leaves out `Record::check_project`.
+    /// Like `check_update`, also for a new cluster. It leaves out `Record::check_project`, and the record's refusals of a busy cluster.
     async fn check_plan(
         &self,
         cluster: Option<ClusterId>,
@@ -125,18 +130,10 @@ pub trait Backend: Send + Sync + 'static {
     async fn objects(&self, cluster: ClusterId, asked: ObjectsAsked) -> Result<ObjectsAnswer, Rejected>;
     /// Records another password of a role. Whether one can log in with it by now; else the leader sees to it.
     async fn change_password(&self, cluster: ClusterId, role: String, asked: PasswordAsked) -> Result<bool, Rejected>;
-    async fn restart_cluster(
-        &self,
-        cluster: ClusterId,
-        when: RestartWhen,
-        revision: Option<u64>,
-    ) -> Result<Accepted, Rejected>;
     /// Makes a switchover or a restart that has just begun go on without waiting for open transactions.
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected>;
     /// Why a restart that began now would make commits wait. Only the controller knows.
     fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String>;
-    /// Cancels the running restart, or else the one that is waiting for the maintenance window.
-    async fn cancel_restart(&self, cluster: ClusterId) -> Result<Accepted, Rejected>;
     async fn switchover(
         &self,
         cluster: ClusterId,
@@ -145,8 +142,6 @@ pub trait Backend: Send + Sync + 'static {
     ) -> Result<Accepted, Rejected>;
     /// Lists everything that blocks a switchover now. Changes nothing.
     async fn check_switchover(&self, cluster: ClusterId, to: Option<MemberId>) -> Result<SwitchoverChecked, Rejected>;
-    /// Cancels a scheduled switchover.
-    async fn cancel_switchover(&self, cluster: ClusterId, revision: Option<u64>) -> Result<Accepted, Rejected>;
     /// What a forced failover to `to` would lose, as far as is known, and whether it may be done. Changes nothing.
     async fn check_failover(&self, cluster: ClusterId, to: MemberId) -> Result<FailoverChecked, Rejected>;
     /// Elects a leader without the promises of unreachable members. `by` names the person who accepts the loss.
@@ -160,7 +155,6 @@ pub trait Backend: Send + Sync + 'static {
     async fn create_join_token(&self, ttl: Duration, by: AccessTokenId) -> Result<NewJoinToken, Rejected>;
     async fn join(&self, request: JoinRequest) -> Result<JoinAnswer, Rejected>;
     async fn remove_node(&self, node: NodeId) -> Result<(), Rejected>;
-    async fn set_node_service(&self, node: NodeId, service: NodeService) -> Result<(), Rejected>;
     /// Replaces a member by a new one on that node, or on the best one.
     async fn move_member(&self, cluster: ClusterId, member: MemberId, to: Option<NodeId>)
     -> Result<Accepted, Rejected>;

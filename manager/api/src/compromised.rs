@@ -37,7 +37,7 @@ pub(crate) fn find(record: &Record, asked: &str) -> Result<NodeId, Problem> {
     })
 }
 
-/// The controller to which a request may be forwarded. A request about a lock-out never goes to the compromised node, because it carries
+/// The controller to which a request about a lock-out may be forwarded. The request never goes to the compromised node, because it carries
 /// an admin's token, and that node could only pretend to obey. If that node is the controller, this node answers a check itself, and has
 /// another controller elected for the lock-out.
 pub(crate) async fn controller_for(
@@ -45,10 +45,7 @@ pub(crate) async fn controller_for(
     method: &http::Method,
     path: &str,
 ) -> Result<Option<NodeId>, Problem> {
-    let controller = backend.controller();
-    let Some(asked) = path.strip_prefix("/v1/nodes/").and_then(|rest| rest.strip_suffix("/lock-out")) else {
-        return Ok(controller);
-    };
+    let asked = path.strip_prefix("/v1/nodes/").and_then(|rest| rest.split('/').next()).unwrap_or_default();
     // Names and ids need no percent-encoding, so an encoded one is unknown.
     let node = find(&backend.record(), asked)?;
     if node == backend.node() {
@@ -58,7 +55,7 @@ pub(crate) async fn controller_for(
              --server",
         ));
     }
-    match controller.filter(|controller| *controller != node) {
+    match backend.controller().filter(|controller| *controller != node) {
         None if *method == http::Method::POST => Ok(Some(backend.lock_outs()?.elect_without(node).await?)),
         other => Ok(other),
     }

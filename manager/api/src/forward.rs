@@ -7,6 +7,7 @@ use crate::backend::{Backend, Rejected};
 use crate::extract::{BODY_BYTES_MAX, too_large};
 use crate::origin::ClientAddress;
 use crate::problem::{Code, Problem};
+use crate::routing::{Answerer, Route};
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -23,8 +24,6 @@ pub use crate::origin::FORWARDED;
 /// Lets the receiver of a forwarded request forward it once more, to its controller.
 const RELAY: HeaderName = HeaderName::from_static("pgstead-relay");
 
-/// Reads that status pages repeat. A prompt answer without observations serves them better than a late one.
-const POLLED: [&str; 2] = ["/v1/status", "/v1/findings"];
 /// Enough for a new connection over a slow line, and for a new controller to collect its first reports.
 const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -44,15 +43,24 @@ pub fn ends_here(request: &Request) -> bool {
 /// The peer that takes a client's request to the controller, if this node has no line to it. A request about a lock-out takes no such
 /// detour, because the peer may be the compromised node.
 pub fn relay_for(backend: &dyn Backend, request: &Request) -> Option<Hop> {
-    let may_relay = !request.headers().contains_key(&FORWARDED) && !request.uri().path().ends_with("/lock-out");
+    let may_relay = !request.headers().contains_key(&FORWARDED) && answerer(request) != Some(Answerer::Trusted);
     backend.network().relay_to_controller().filter(|_| may_relay).map(Hop::Relay)
 }
 
+fn answerer(request: &Request) -> Option<Answerer> {
+    request.extensions().get::<&Route>().map(|route| route.answerer)
+}
+
 pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Request, next: Next) -> Response {
-    let (method, uri) = (request.method().clone(), request.uri().clone());
-    let controller = match crate::compromised::controller_for(&*backend, &method, uri.path()).await {
-        Ok(controller) => controller,
-        Err(problem) => return problem.into_response(),
+    let answerer = answerer(&request);
+    let controller = if answerer == Some(Answerer::Trusted) {
+        let (method, uri) = (request.method().clone(), request.uri().clone());
+        match crate::compromised::controller_for(&*backend, &method, uri.path()).await {
+            Ok(controller) => controller,
+            Err(problem) => return problem.into_response(),
+        }
+    } else {
+        backend.controller()
     };
     if controller == Some(backend.node()) {
         return next.run(request).await;
@@ -84,7 +92,7 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
     };
     let sent = http::Request::from_parts(parts.clone(), bytes.clone());
     let asking = ask(&*backend, hop, sent);
-    let answer = if reads && POLLED.contains(&uri.path()) { ask_briefly(asking).await } else { asking.await };
+    let answer = if answerer == Some(Answerer::Polled) { ask_briefly(asking).await } else { asking.await };
     match answer {
         Ok(answer) if reads && answer.status().is_server_error() => {
             next.run(Request::from_parts(parts, Body::from(bytes))).await

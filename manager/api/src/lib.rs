@@ -1,7 +1,7 @@
 //! The HTTP API under `/v1`: what an operator may ask of a deployment, how the answers look, and a typed client.
 //!
 //! `backend` is what the daemon provides; `view` makes answers from the record and what nodes report, purely; `routes`
-//! has a file per resource; `forward` takes a request to the node that can answer it.
+//! has the table of routes and a file per resource; `forward` takes a request to the node that can answer it.
 
 pub mod access;
 pub mod audit;
@@ -19,7 +19,6 @@ pub mod images;
 pub mod imports;
 pub mod lock_outs;
 pub mod minor_upgrade;
-mod needs_leader;
 pub mod network;
 
 mod app;
@@ -28,9 +27,9 @@ mod audit_layers;
 mod authority;
 mod authorize;
 mod backend_answers;
+mod cluster_needs;
 mod compromised;
 mod controller_change;
-mod effects;
 mod extract;
 #[cfg(any(test, feature = "fake"))]
 pub mod fake;
@@ -45,12 +44,10 @@ pub mod openapi;
 pub mod origin;
 mod page;
 pub mod percent;
-pub mod permissions;
 pub mod problem;
 pub mod queries;
 pub mod rate_limits;
 pub mod retry_headers;
-mod route_table;
 mod router;
 mod routes;
 mod routing;
@@ -88,12 +85,14 @@ pub use routes::objects::{CreateDatabase, CreateExtension, CreateRole, PasswordB
 pub use routes::placement::PlacementParams;
 pub use routes::queries::CancelParams;
 pub use routes::rollback::RollBackBody;
-pub use routes::settings::{DifferenceView, UpdateCheckView};
+pub use routes::spec_checks::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
 pub use routes::tokens::NewToken;
 pub use routes::top::TopParams;
 pub use routes::undo::UndoCheckView;
 pub use routes::upgrades::UpgradeBody;
+pub use routes::{ROUTES, route_for};
+pub use routing::Route;
 pub use spec_change::SpecChange;
 pub use spec_limits::check_spec_size;
 

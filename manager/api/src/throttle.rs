@@ -3,11 +3,11 @@
 
 use crate::app::App;
 use crate::authorize::bearer;
-use crate::effects::{Effect, effect_of};
 use crate::origin::{FORWARDED, FromConsole, Origin};
 use crate::problem::{Code, Problem};
 use crate::rate_limits::{RateLimits, RequestKind, Turn, Turns};
-use axum::extract::{MatchedPath, Request, State};
+use crate::routing::Route;
+use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use http::request::Parts;
@@ -60,13 +60,11 @@ fn counted_as(parts: &Parts, record: &Record) -> Option<RequestKind> {
     if parts.headers.contains_key(FORWARDED) && node.is_some_and(|node| record.nodes.contains_key(&node)) {
         return None;
     }
-    let route = parts.extensions.get::<MatchedPath>().map_or("", MatchedPath::as_str);
-    match effect_of(&parts.method, route) {
-        // A page makes several reads each second. Only its check of the token counts.
-        Effect::Nothing if parts.extensions.get::<FromConsole>().is_some() => None,
-        Effect::Nothing => Some(RequestKind::Read),
-        Effect::Recorded | Effect::Outside(_) | Effect::Job(_) => Some(RequestKind::Change),
+    if parts.extensions.get::<&Route>()?.changes() {
+        return Some(RequestKind::Change);
     }
+    // A page makes several reads each second. Only its check of the token counts.
+    parts.extensions.get::<FromConsole>().is_none().then_some(RequestKind::Read)
 }
 
 fn too_many(token: &str, limits: &RateLimits) -> Problem {

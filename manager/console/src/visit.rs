@@ -11,9 +11,10 @@ use http::{HeaderMap, Method, header};
 use maud::html;
 use pgstead_api::client::Server;
 use pgstead_api::origin::Origin;
-use pgstead_api::view::AccessTokenView;
+use pgstead_api::view::{AccessTokenView, ClusterView};
 use pgstead_api::{Code, Problem, percent};
 use pgstead_types::access::tokens::Role;
+use pgstead_types::record::{Activity, Request};
 use pgstead_types::{Secret, WallTime};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -40,16 +41,22 @@ pub(crate) struct Visit {
 }
 
 impl Visit {
+    /// The request of a token that lacks the role is not sent, because the audit would record a refusal each minute.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
-        parse(&self.api.read(path, self.console.patience).await?)
+        match self.lacking_role("GET", path) {
+            Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
+            None => parse(&self.api.read(path, self.console.patience).await?),
+        }
     }
 
-    /// Reads a resource that needs a role. A weaker token's request is not sent, because the audit would record a refusal each minute.
-    pub async fn get_as<T: DeserializeOwned>(&self, needed: Role, path: &str) -> Part<T> {
-        match lacking_role(self.role, needed) {
-            Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
-            None => self.get(path).await,
-        }
+    /// Why the token's role is too weak for a route. The API refuses a path that has no route.
+    pub fn lacking_role(&self, method: &str, path: &str) -> Option<String> {
+        lacking_role(self.role, pgstead_api::route_for(method, path)?.role)
+    }
+
+    /// The activity that blocks a request, by this node's record. The view shows that the token may see the cluster.
+    pub fn obstacle_to(&self, cluster: &ClusterView, request: Request) -> Option<Activity> {
+        self.console.backend.record().clusters.get(&cluster.id)?.obstacle_to(request)
     }
 
     /// Like [`Self::get`], but the read goes on after the page is drawn, and later pages reuse its answer for some seconds.

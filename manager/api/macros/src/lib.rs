@@ -1,9 +1,10 @@
 //! The macros of `pgstead-api`. Its routes and types carry utoipa's attributes, but only its unit tests expand them, to write
 //! `docs/openapi.json`. Every other build reads the method and the path of a route from them, and nothing else.
 
-use proc_macro::{TokenStream, TokenTree};
+use proc_macro::{Group, TokenStream, TokenTree};
 
-/// Declares a handler as a route. It takes the arguments of `utoipa::path`, beginning with the method and `path = "…"`.
+/// Makes the `Handler` of a function, under the function's name in capitals. It takes the arguments of `utoipa::path`, beginning with
+/// the method and `path = "…"`. It adds the response `4XX`, and `5XX` for every method but `get`.
 #[proc_macro_attribute]
 pub fn route(arguments: TokenStream, handler: TokenStream) -> TokenStream {
     let words: Vec<String> = arguments.clone().into_iter().take(5).map(|word| word.to_string()).collect();
@@ -13,10 +14,10 @@ pub fn route(arguments: TokenStream, handler: TokenStream) -> TokenStream {
         _ => return code(r#"compile_error!("expected #[route(METHOD, path = \"…\", …)] on a function");"#),
     };
     let mut all = code(&format!(
-        "const {constant}: crate::routing::Route = crate::routing::Route {{
-            method: axum::routing::MethodFilter::{method},
+        "pub(super) const {constant}: crate::routing::Handler = crate::routing::Handler {{
+            method: {method:?},
             path: {path},
-            handle: |request, app| axum::handler::Handler::call({name}, request, app),
+            call: |request, app| axum::handler::Handler::call({name}, request, app),
             #[cfg(test)]
             describe: || {{
                 #[derive(utoipa::OpenApi)]
@@ -26,17 +27,22 @@ pub fn route(arguments: TokenStream, handler: TokenStream) -> TokenStream {
             }},
         }};
         #[cfg_attr(test, utoipa::path({arguments}))]",
-        constant = constant_of(&name),
+        constant = name.to_string().to_uppercase(),
+        arguments = with_problems(arguments, if method == "GET" { &["4XX"] } else { &["4XX", "5XX"] }),
     ));
     all.extend(handler);
     all
 }
 
-/// The routes of these handlers, as a `Vec<Route>`.
-#[proc_macro]
-pub fn routes(handlers: TokenStream) -> TokenStream {
-    let names = handlers.into_iter().filter(|word| matches!(word, TokenTree::Ident(_)));
-    code(&format!("Vec::from([{}])", names.map(|name| constant_of(&name)).collect::<Vec<_>>().join(", ")))
+fn with_problems(arguments: TokenStream, statuses: &[&str]) -> TokenStream {
+    let rest = r#"body = crate::problem::Problem, content_type = "application/problem+json""#;
+    let mut words: Vec<TokenTree> = arguments.into_iter().collect();
+    let list = words.iter().position(|word| is_word(word, "responses")).and_then(|at| words.get_mut(at + 1));
+    if let Some(TokenTree::Group(list)) = list {
+        let problems = statuses.iter().map(|status| code(&format!("(status = {status:?}, {rest}),")));
+        *list = Group::new(list.delimiter(), problems.chain([list.stream()]).collect());
+    }
+    words.into_iter().collect()
 }
 
 /// Accepts the attributes of utoipa's derive of this name, and generates nothing.
@@ -53,10 +59,6 @@ pub fn into_params(_: TokenStream) -> TokenStream {
 
 fn is_word(token: &TokenTree, word: &str) -> bool {
     matches!(token, TokenTree::Ident(name) if name.to_string() == word)
-}
-
-fn constant_of(handler: &TokenTree) -> String {
-    format!("ROUTE_{}", handler.to_string().to_uppercase())
 }
 
 fn code(text: &str) -> TokenStream {

@@ -1,9 +1,10 @@
 //! Completes the API's description for the programs that generate clients from it. Each rule covers every route and schema, so a new
 //! route needs no entry here. `forms` has the patterns of requests.
 
-use crate::effects::{Effect, effect_of};
 use crate::retry_headers::{KEY, KEY_BYTES_MAX};
-use http::{Method, StatusCode};
+use crate::routes::ROUTES;
+use crate::routing::Reach;
+use http::StatusCode;
 use pgstead_types::spec::ClusterSpec;
 use serde_json::{Value, json};
 
@@ -16,7 +17,7 @@ pub(crate) fn complete(api: &mut Value) {
         describe_responses(operation);
         describe_page_cursor(operation);
     }
-    describe_retry_keys(&mut api["paths"]);
+    describe_tokens(&mut api["paths"]);
     let schemas = &mut api["components"]["schemas"];
     open_codes(&mut schemas["Code"]);
     for (name, schema) in schemas.as_object_mut().into_iter().flatten() {
@@ -62,8 +63,8 @@ fn describe_responses(operation: &mut Value) {
     }
 }
 
-/// Every route that takes an access token and changes something takes an `Idempotency-Key`.
-fn describe_retry_keys(paths: &mut Value) {
+/// Every route that takes an access token names its lowest role. If it changes something, it takes an `Idempotency-Key`.
+fn describe_tokens(paths: &mut Value) {
     let header = json!({
         "name": KEY.to_string(),
         "in": "header",
@@ -72,16 +73,14 @@ fn describe_retry_keys(paths: &mut Value) {
                         for each request.",
         "schema": { "type": "string", "pattern": format!("^[!-~]{{1,{KEY_BYTES_MAX}}}$") },
     });
-    for (path, item) in paths.as_object_mut().into_iter().flatten() {
-        for (method, operation) in item.as_object_mut().into_iter().flatten() {
-            let method = method.to_uppercase().parse::<Method>().unwrap_or_default();
-            // An operation has its own `security` only if it takes no access token.
-            if effect_of(&method, path) != Effect::Nothing && operation.get("security").is_none() {
-                let mut parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
-                parameters.push(header.clone());
-                operation["parameters"] = parameters.into();
-            }
+    for route in ROUTES.iter().filter(|route| route.reach != Reach::JoinToken) {
+        let operation = &mut paths[route.path][route.method.to_lowercase()];
+        if route.changes() {
+            let mut parameters = operation["parameters"].as_array().cloned().unwrap_or_default();
+            parameters.push(header.clone());
+            operation["parameters"] = parameters.into();
         }
+        operation["x-pgstead-role"] = route.role.as_str().into();
     }
 }
 

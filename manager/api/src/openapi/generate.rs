@@ -2,8 +2,7 @@
 
 use super::{for_generators, forms};
 use crate::problem::Problem;
-use crate::route_table::{controller_routes, local_routes};
-use crate::{permissions, routes};
+use crate::routes::ROUTES;
 use serde_json::{Value, json};
 use utoipa::openapi::security::{HttpAuthScheme, HttpBuilder, SecurityScheme};
 use utoipa::{Modify, OpenApi};
@@ -37,14 +36,13 @@ impl Modify for Token {
 /// The text that `docs/openapi.json` must have.
 pub(crate) fn text() -> String {
     let mut api = Api::openapi();
-    for route in [controller_routes(), local_routes(), routes::join::routes()].concat() {
-        api.merge((route.describe)());
+    for route in ROUTES {
+        api.merge((route.handler.describe)());
     }
     forms::describe(&mut api);
     let mut api = serde_json::to_value(api).expect("a description is plain JSON");
     describe_fixed_fields(&mut api);
     for_generators::complete(&mut api);
-    permissions::describe(&mut api);
     serde_json::to_string_pretty(&api).expect("a description is plain JSON") + "\n"
 }
 

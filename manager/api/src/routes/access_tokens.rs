@@ -7,7 +7,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{AccessTokenView, IssuedTokenView, PasswordReadView, RevokedView, node_named};
 use axum::Json;
 use axum::extract::State;
@@ -23,19 +23,9 @@ const TTL_DEFAULT: Duration = Duration::from_secs(90 * DAY);
 /// A longer lifetime is a slip, or means `never`.
 const TTL_MAX: Duration = Duration::from_secs(3650 * DAY);
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, create, revoke, rotate]
-}
-
-/// Every node answers for itself, so that an operator can see whether a node has received a revocation.
-pub(crate) fn local_routes() -> Vec<Route> {
-    routes![whoami]
-}
-
 /// The token of this request.
 #[route(get, path = "/v1/whoami", tag = "access", operation_id = "whoami", responses(
     (status = 200, body = AccessTokenView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn whoami(State(app): State<App>, caller: Caller) -> Result<Json<AccessTokenView>, Problem> {
     let record = app.record();
@@ -46,7 +36,6 @@ async fn whoami(State(app): State<App>, caller: Caller) -> Result<Json<AccessTok
 /// The access tokens with no higher role and no wider scope than the caller's, and the caller's descendants.
 #[route(get, path = "/v1/access-tokens", tag = "access", operation_id = "listAccessTokens", params(PageParams), responses(
     (status = 200, body = Page<AccessTokenView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -63,8 +52,6 @@ async fn list(
 #[route(post, path = "/v1/access-tokens", tag = "access", operation_id = "createAccessToken",
     request_body = NewAccessToken, responses(
     (status = 201, body = IssuedTokenView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -101,8 +88,6 @@ async fn create(
 #[route(post, path = "/v1/access-tokens/{token}/rotate", tag = "access", operation_id = "rotateAccessToken",
     params(("token" = String, Path, description = "Name or id")), request_body = Option<RotateAccessToken>, responses(
     (status = 200, body = IssuedTokenView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn rotate(
     State(app): State<App>,
@@ -134,8 +119,6 @@ async fn rotate(
 #[route(delete, path = "/v1/access-tokens/{token}", tag = "access", operation_id = "revokeAccessToken",
     params(("token" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RevokedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn revoke(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<RevokedView>, Problem> {
     let before = app.record();

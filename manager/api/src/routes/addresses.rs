@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{AddressBody, AddressView};
 use axum::Json;
 use axum::extract::State;
@@ -16,14 +16,9 @@ use pgstead_types::record::Record;
 use pgstead_types::spec::check_name;
 use std::collections::BTreeSet;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, put, remove]
-}
-
 /// All shared addresses, with their state at each node.
 #[route(get, path = "/v1/addresses", tag = "nodes", operation_id = "listAddresses", responses(
     (status = 200, body = Vec<AddressView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>) -> Json<Vec<AddressView>> {
@@ -38,8 +33,6 @@ async fn list(State(app): State<App>) -> Json<Vec<AddressView>> {
 #[route(put, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "putAddress",
     params(("address" = String, Path, description = "Name")), request_body = AddressBody, responses(
     (status = 200, body = AddressView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn put(
     State(app): State<App>,
@@ -75,8 +68,6 @@ fn shared_port_warning(record: &Record, names: &[String]) -> Option<String> {
 #[route(delete, path = "/v1/addresses/{address}", tag = "nodes", operation_id = "removeAddress",
     params(("address" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     check_name("address name", &name).map_err(Rejected::from)?;

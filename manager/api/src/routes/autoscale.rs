@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::{AutoscaleView, PostedView};
 use axum::Json;
@@ -19,10 +19,6 @@ use std::time::Duration;
 
 /// A program that posts every minute may miss a few turns.
 const VALID_FOR: Duration = Duration::from_secs(300);
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![explain, post]
-}
 
 /// At least one of `load`, `cpu` and `memory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -61,7 +57,6 @@ fn find_autoscaled<'a>(record: &'a Record, asked: &str) -> Result<&'a ClusterRec
 #[route(get, path = "/v1/clusters/{cluster}/autoscale", tag = "clusters", operation_id = "explainAutoscale",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = AutoscaleView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn explain(State(app): State<App>, Asked(asked): Asked) -> Result<Json<AutoscaleView>, Problem> {
@@ -77,8 +72,6 @@ async fn explain(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Aut
 #[route(post, path = "/v1/clusters/{cluster}/autoscale/figures", tag = "clusters", operation_id = "postAutoscaleFigures",
     params(("cluster" = String, Path, description = "Name or id")), request_body = FiguresBody, responses(
     (status = 200, body = PostedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn post(
     State(app): State<App>,

@@ -7,7 +7,7 @@ use crate::backups::{JobAsked, NewRestorePoint, RestoreBody, RestorePurpose, Tak
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{ArchiveView, BackupDetailView, JobView, RestorePointView, RestoreView};
 use axum::Json;
@@ -21,10 +21,6 @@ use serde::Deserialize;
 /// The record holds a drill's query.
 const SQL_BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, take, show, verify, mark, restore]
-}
-
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -37,7 +33,6 @@ struct ListParams {
 #[route(get, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "listBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster"), ListParams), responses(
     (status = 200, body = Vec<ArchiveView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
@@ -57,7 +52,6 @@ async fn list(
         ListParams,
     ), responses(
     (status = 200, body = BackupDetailView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(
@@ -73,8 +67,6 @@ async fn show(
 #[route(post, path = "/v1/clusters/{cluster}/backups", tag = "backups", operation_id = "takeBackup",
     params(("cluster" = String, Path, description = "Name or id")), request_body = Option<TakeBackup>, responses(
     (status = 200, body = JobView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn take(
     State(app): State<App>,
@@ -91,8 +83,6 @@ async fn take(
 #[route(post, path = "/v1/clusters/{cluster}/backups/verify", tag = "backups", operation_id = "verifyBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = Option<VerifyBackups>, responses(
     (status = 200, body = JobView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn verify(
     State(app): State<App>,
@@ -137,8 +127,6 @@ fn repository_of(cluster: &ClusterRecord, asked: Option<&str>) -> Result<String,
 #[route(post, path = "/v1/clusters/{cluster}/restore-points", tag = "backups", operation_id = "createRestorePoint",
     params(("cluster" = String, Path, description = "Name or id")), request_body = NewRestorePoint, responses(
     (status = 200, body = RestorePointView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn mark(
     State(app): State<App>,
@@ -157,8 +145,6 @@ async fn mark(
 #[route(post, path = "/v1/clusters/{cluster}/restore", tag = "backups", operation_id = "restoreCluster",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = RestoreBody, responses(
     (status = 200, body = RestoreView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn restore(
     State(app): State<App>,

@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::certificates::{CaStepBody, CertificateBody};
 use crate::extract::{Asked, Body, find_cluster, find_node};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{CaView, CertificateView};
 use axum::Json;
 use axum::extract::State;
@@ -12,14 +12,9 @@ use http::StatusCode;
 use pgstead_types::ClusterId;
 use std::collections::BTreeSet;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show_ca, step_ca, show_cluster_ca, step_cluster_ca, show_certificate, set_certificate, remove_certificate]
-}
-
 /// The deployment's CA, which proves the API, and the state of its rotation.
 #[route(get, path = "/v1/ca", tag = "certificates", operation_id = "getCa", responses(
     (status = 200, body = CaView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show_ca(State(app): State<App>) -> Result<Json<CaView>, Problem> {
     Ok(Json(app.certificates()?.show_ca(None).await?))
@@ -30,8 +25,6 @@ async fn show_ca(State(app): State<App>) -> Result<Json<CaView>, Problem> {
 /// `switch` and `retire` are refused while `waiting_for` lists a node that is not in `without`.
 #[route(post, path = "/v1/ca/steps", tag = "certificates", operation_id = "stepCa", request_body = CaStepBody, responses(
     (status = 200, body = CaView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn step_ca(State(app): State<App>, Body(body): Body<CaStepBody>) -> Result<Json<CaView>, Problem> {
     take_step(&app, None, body).await
@@ -41,7 +34,6 @@ async fn step_ca(State(app): State<App>, Body(body): Body<CaStepBody>) -> Result
 #[route(get, path = "/v1/clusters/{cluster}/ca", tag = "certificates", operation_id = "getClusterCa",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = CaView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show_cluster_ca(State(app): State<App>, Asked(asked): Asked) -> Result<Json<CaView>, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
@@ -54,8 +46,6 @@ async fn show_cluster_ca(State(app): State<App>, Asked(asked): Asked) -> Result<
 #[route(post, path = "/v1/clusters/{cluster}/ca/steps", tag = "certificates", operation_id = "stepClusterCa",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CaStepBody, responses(
     (status = 200, body = CaView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn step_cluster_ca(
     State(app): State<App>,
@@ -81,7 +71,6 @@ async fn take_step(app: &App, cluster: Option<ClusterId>, body: CaStepBody) -> R
 #[route(get, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "getCertificate",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = CertificateView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show_certificate(State(app): State<App>, Asked(asked): Asked) -> Result<Json<CertificateView>, Problem> {
     let record = app.record();
@@ -98,8 +87,6 @@ async fn show_certificate(State(app): State<App>, Asked(asked): Asked) -> Result
 #[route(put, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "setCertificate",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CertificateBody, responses(
     (status = 200, body = CertificateView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn set_certificate(
     State(app): State<App>,
@@ -114,8 +101,6 @@ async fn set_certificate(
 #[route(delete, path = "/v1/clusters/{cluster}/certificate", tag = "certificates", operation_id = "removeCertificate",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "The cluster has no certificate of the user now"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove_certificate(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;

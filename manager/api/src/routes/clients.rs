@@ -4,7 +4,7 @@ use super::client_warnings;
 use crate::app::App;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{AdmissionView, ClientsView, SessionView};
 use axum::Json;
@@ -12,15 +12,10 @@ use axum::extract::State;
 use pgstead_types::spec::clients::Client;
 use serde::Deserialize;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show_clients, check_client]
-}
-
 /// The rules for clients, and the sessions on all members with their clients' real addresses.
 #[route(get, path = "/v1/clusters/{cluster}/clients", tag = "clusters", operation_id = "getClients",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClientsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show_clients(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ClientsView>, Problem> {
@@ -45,7 +40,6 @@ struct ClientParams {
 #[route(get, path = "/v1/clusters/{cluster}/clients/check", tag = "clusters", operation_id = "checkClient",
     params(("cluster" = String, Path, description = "Name or id"), ClientParams), responses(
     (status = 200, body = AdmissionView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_client(
     State(app): State<App>,

@@ -1,14 +1,14 @@
 //! `/v1/clusters`: making, seeing and changing clusters.
 
-use super::{Look, accepted, at_revision};
+use super::{Look, accepted, at_revision, spec_checks};
 use crate::app::App;
-use crate::backend::{ForkAsked, ForkOf, Rejected};
+use crate::backend::{Accepted, ForkAsked, ForkOf, Rejected};
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, IfMatch, Params, find_cluster, find_member, parse_duration};
 use crate::fixed_fields::read_change;
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::{IntoParams, ToSchema};
 use crate::spec_limits::check_spec_size;
 use crate::view::{ClusterSummary, ClusterView, UnchangedView};
@@ -16,10 +16,8 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
-use pgstead_types::ClusterId;
-use pgstead_types::access::privileged;
-use pgstead_types::record::Refusal;
-use pgstead_types::settings::RestartWhen;
+use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::record::{ClusterChange, Refusal};
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -27,19 +25,9 @@ use serde_json::{Map, Value};
 /// How often a change of the spec is retried after a concurrent change.
 const TRIES: usize = 10;
 
-pub(crate) fn routes() -> Vec<Route> {
-    [
-        routes![list, create, show, delete, update, trash, undelete, restart, fork],
-        super::leaders::routes(),
-        super::settings::routes(),
-    ]
-    .concat()
-}
-
 /// All clusters.
 #[route(get, path = "/v1/clusters", tag = "clusters", operation_id = "listClusters", params(PageParams), responses(
     (status = 200, body = Page<ClusterSummary>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -56,8 +44,6 @@ async fn list(
 /// With a project's token, the cluster is in that project.
 #[route(post, path = "/v1/clusters", tag = "clusters", operation_id = "createCluster", request_body = crate::schema::SpecSchema, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -66,9 +52,7 @@ async fn create(
 ) -> Result<Response, Problem> {
     caller.fill_project(&mut spec)?;
     check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
-    spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
-    spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
-    caller.check_admin_for(privileged::in_spec(None, &spec))?;
+    spec_checks::check(&caller, None, &spec)?;
     let mut warnings = super::client_warnings::of_table(&spec.clients);
     warnings.extend(super::gateway_warnings::of_change(&app.record(), None, &spec));
     let begun = app.create_cluster(spec).await?;
@@ -79,7 +63,6 @@ async fn create(
 #[route(get, path = "/v1/clusters/{cluster}", tag = "clusters", operation_id = "getCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterView, headers(("etag" = String, description = "The revision, for If-Match"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Response, Problem> {
     let look = Look::take_for(&*app, &caller).await;
@@ -95,8 +78,6 @@ async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Re
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn delete(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch) -> Result<Response, Problem> {
     let cluster = {
@@ -149,8 +130,6 @@ pub struct TrashBody {
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), request_body = TrashBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn trash(
     State(app): State<App>,
@@ -170,12 +149,10 @@ async fn trash(
 #[route(post, path = "/v1/clusters/{cluster}/undelete", tag = "clusters", operation_id = "undeleteCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
-    let begun = app.undelete_cluster(cluster).await?;
+    let begun = app.change_cluster(cluster, None, Box::new(|operation| ClusterChange::Undelete { operation })).await?;
     Ok(super::room_warnings::accepted(&*app, begun, Vec::new()))
 }
 
@@ -190,8 +167,6 @@ async fn undelete(State(app): State<App>, Asked(asked): Asked) -> Result<Respons
     request_body = crate::spec_change::SpecChange, responses(
     (status = 200, body = UnchangedView, description = "The spec already matches"),
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update(
     State(app): State<App>,
@@ -205,28 +180,25 @@ async fn update(
             let record = app.record();
             let cluster = at_revision(find_cluster(&record, &asked)?, revision)?;
             let change = read_change(body.clone(), &cluster.spec)?;
-            change.check_schedule(&cluster.spec).map_err(|why| Problem::new(Code::Invalid, why))?;
             let spec = change.apply_to(cluster.spec.clone());
             let resumes =
                 cluster.planned.home.suspended && change.leader_regions.as_ref() == Some(&cluster.spec.leader_regions);
-            if cluster.check_active().is_ok() && is_same_spec(&spec, &cluster.spec) {
+            if !spec_checks::check(&caller, Some(cluster), &spec)? {
                 if resumes {
-                    return Ok(super::accepted_with(app.resume_home(cluster.id, None).await?, Vec::new()));
+                    return Ok(super::accepted_with(resume_home(&app, cluster.id, None).await?, Vec::new()));
                 }
                 let operation = cluster.updating.or(cluster.creating);
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
-            caller.check_admin_for(privileged::in_spec(Some(&cluster.spec), &spec))?;
             let warnings = super::gateway_warnings::of_change(&record, Some(&cluster.spec), &spec);
             (cluster.id, spec, change, cluster.revision, resumes, warnings)
         };
-        spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
         warnings.extend(change.clients.iter().flat_map(super::client_warnings::of_table));
         // Apply the spec only at the revision that it was derived from, so that a concurrent change is not overwritten.
         match app.update_cluster(cluster, spec, change.restart, Some(read_at), change.consent()).await {
             Err(Rejected::Refused(Refusal::StaleRevision { .. })) if revision.is_none() => {}
             Ok(accepted) if resumes => {
-                app.resume_home(cluster, Some(accepted.operation)).await?;
+                resume_home(&app, cluster, Some(accepted.operation)).await?;
                 return Ok(super::room_warnings::accepted(&*app, accepted, warnings));
             }
             answer => return Ok(super::room_warnings::accepted(&*app, answer?, warnings)),
@@ -236,13 +208,10 @@ async fn update(
     Err(Problem::new(Code::Conflict, why))
 }
 
-/// Postgres ignores the case of the names of settings.
-fn is_same_spec(one: &ClusterSpec, other: &ClusterSpec) -> bool {
-    let in_lower_case = |spec: &ClusterSpec| {
-        let settings = spec.settings.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
-        ClusterSpec { settings, ..spec.clone() }
-    };
-    in_lower_case(one) == in_lower_case(other)
+/// Lets the leader return to `leader_regions` again. `update` is the operation in which the same request has changed the spec.
+async fn resume_home(app: &App, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
+    let change = move |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update: update.is_some() };
+    app.change_cluster(cluster, None, Box::new(change)).await
 }
 
 /// A cluster to create from another cluster's data.
@@ -288,8 +257,6 @@ pub struct ForkCluster {
     params(("cluster" = String, Path, description = "The source, by name or id")),
     request_body = ForkCluster, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn fork(
     State(app): State<App>,
@@ -364,8 +331,6 @@ struct RestartParams {
         RestartParams,
     ), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn restart(
     State(app): State<App>,
@@ -380,7 +345,7 @@ async fn restart(
     if let Some(why) = app.obstacle_to_restart(cluster) {
         return Err(Problem::new(Code::Conflict, why));
     }
-    let begun = app.restart_cluster(cluster, RestartWhen::Now, revision).await?;
+    let begun = app.change_cluster(cluster, revision, Box::new(|operation| ClusterChange::RequestRestart { operation })).await?;
     if params.now {
         app.skip_patience(&begun).await?;
     }

@@ -1,11 +1,12 @@
 //! `/v1/clusters/{cluster}/connection`: how applications connect, password included.
 
+use pgstead_types::record::ACCESS;
 use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::audit::sender::requester;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{ConnectionView, Entry, Login};
 use axum::Json;
@@ -15,10 +16,6 @@ use pgstead_types::WallTime;
 use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::spec::CONSUMER_ROLE;
 use serde::Deserialize;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show]
-}
 
 /// Who connects, and to what.
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
@@ -39,7 +36,6 @@ pub struct ConnectionParams {
 #[route(get, path = "/v1/clusters/{cluster}/connection", tag = "clusters", operation_id = "getConnection",
     params(("cluster" = String, Path, description = "Name or id"), ConnectionParams), responses(
     (status = 200, body = ConnectionView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(
     State(app): State<App>,
@@ -71,7 +67,7 @@ async fn show(
     let entry =
         Entry::asked(&record, cluster, server_name.as_deref(), near).map_err(|why| Problem::new(Code::Invalid, why))?;
     let view = ConnectionView::through(&record, cluster, &login, &entry);
-    if record.knows_access() {
+    if record.has_format(ACCESS) {
         let consumer = view.consumer.as_ref().map(|consumer| (&consumer.user, consumer.method));
         for (role, _) in
             std::iter::once((&view.user, view.method)).chain(consumer).filter(|(_, method)| method.is_none())

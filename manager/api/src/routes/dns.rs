@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::DnsView;
 use axum::Json;
@@ -11,10 +11,6 @@ use axum::extract::State;
 use pgstead_types::network::dns::parse_domain;
 use pgstead_types::network::settings::NetworkChange;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, enable, disable]
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -26,7 +22,6 @@ pub struct DomainBody {
 /// The domain, and the nodes that answer DNS queries.
 #[route(get, path = "/v1/dns", tag = "network", operation_id = "getDns", responses(
     (status = 200, body = DnsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<DnsView> {
     Json(view(&app).await)
@@ -37,8 +32,6 @@ async fn show(State(app): State<App>) -> Json<DnsView> {
 /// It answers when the certificates of all reachable nodes have the names. `warnings` lists the other nodes.
 #[route(put, path = "/v1/dns", tag = "network", operation_id = "enableDns", request_body = DomainBody, responses(
     (status = 200, body = DnsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn enable(State(app): State<App>, Body(body): Body<DomainBody>) -> Result<Json<DnsView>, Problem> {
     let domain = parse_domain(&body.domain).map_err(|why| Problem::new(Code::Invalid, why))?;
@@ -59,8 +52,6 @@ async fn enable(State(app): State<App>, Body(body): Body<DomainBody>) -> Result<
 /// Takes the names under the domain away, from DNS and from certificates. Open sessions go on.
 #[route(delete, path = "/v1/dns", tag = "network", operation_id = "disableDns", responses(
     (status = 200, body = DnsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn disable(State(app): State<App>) -> Result<Json<DnsView>, Problem> {
     let removed = app.record().network.domain.clone();

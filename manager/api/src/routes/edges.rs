@@ -6,7 +6,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::EdgeView;
 use axum::Json;
 use axum::extract::State;
@@ -16,14 +16,9 @@ use pgstead_types::network::edges::EdgeRecord;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Record;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, show, remove]
-}
-
 /// All edges.
 #[route(get, path = "/v1/edges", tag = "nodes", operation_id = "listEdges", params(PageParams), responses(
     (status = 200, body = Page<EdgeView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -40,7 +35,6 @@ async fn list(
 #[route(get, path = "/v1/edges/{node}", tag = "nodes", operation_id = "getEdge",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = EdgeView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<EdgeView>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
@@ -52,8 +46,6 @@ async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Re
 #[route(delete, path = "/v1/edges/{node}", tag = "nodes", operation_id = "removeEdge",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let id = find(&app.record(), &asked)?.0;

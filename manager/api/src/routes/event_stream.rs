@@ -7,7 +7,7 @@ use crate::events::{Feed, Frame};
 use crate::extract::Params;
 use crate::origin::Origin;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::waiting::{Waiter, WaitsFor};
 use axum::body::Body;
@@ -25,10 +25,6 @@ use tokio::sync::mpsc;
 /// A WebSocket's client has nothing to say but pings and its close.
 const INCOMING_BYTES_MAX: usize = 4096;
 const OUTGOING_BYTES_MAX: usize = 4 << 20;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![stream]
-}
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -54,7 +50,6 @@ struct StreamParams {
     ("last-event-id" = Option<String>, Header, description = "The cursor of a client that reconnects; it replaces `after`"),
 ), responses(
     (status = 200, body = String, content_type = "text/event-stream"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn stream(
     State(app): State<App>,

@@ -7,7 +7,7 @@ use crate::events::{EventFilter, has_quorum, let_failover_pass, oldest_in, parse
 use crate::extract::{Params, parse_since};
 use crate::page::{LIMIT_DEFAULT, LIMIT_MAX, check_limit};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{EventPage, EventsView};
 use crate::wait::check_wait;
@@ -22,10 +22,6 @@ use std::time::Duration;
 
 /// How often a long poll looks whether its node has lost the quorum. No change of the record announces that.
 const QUORUM_CHECK_EVERY: Duration = Duration::from_secs(1);
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list]
-}
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -58,7 +54,6 @@ struct EventParams {
 /// Events in order. `missed` counts the requested events that are no longer retained.
 #[route(get, path = "/v1/events", tag = "events", operation_id = "listEvents", params(EventParams), responses(
     (status = 200, body = EventsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,

@@ -5,7 +5,7 @@ use crate::audit::sender::requester;
 use crate::backend::Rejected;
 use crate::extract::{Asked, AskedBoth, Body, find_cluster};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{AddFollower, FollowerCredentials, FollowerView};
 use axum::Json;
 use axum::extract::State;
@@ -16,15 +16,10 @@ use pgstead_types::access::audit::DeferredEvent;
 use pgstead_types::record::FollowerChange;
 use pgstead_types::spec::check_name;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, add, remove]
-}
-
 /// The followers of a cluster, with their lag.
 #[route(get, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "listFollowers",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<FollowerView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Vec<FollowerView>>, Problem> {
@@ -41,8 +36,6 @@ async fn list(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Vec<Fo
 #[route(post, path = "/v1/clusters/{cluster}/followers", tag = "clusters", operation_id = "addFollower",
     params(("cluster" = String, Path, description = "Name or id")), request_body = AddFollower, responses(
     (status = 201, body = FollowerCredentials),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(
     State(app): State<App>,
@@ -65,8 +58,6 @@ async fn add(
 #[route(delete, path = "/v1/clusters/{cluster}/followers/{follower}", tag = "clusters", operation_id = "removeFollower",
     params(("cluster" = String, Path, description = "Name or id"), ("follower" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, AskedBoth(asked, name): AskedBoth) -> Result<StatusCode, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;

@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::backend::{Accepted, Rejected};
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::spec_limits::check_spec_size;
 use crate::view::{ClusterRef, CreateStandbyCluster, DemoteCluster, FollowSource, FollowerCredentials};
 use axum::Json;
@@ -14,16 +14,10 @@ use pgstead_types::record::ServerSource;
 use pgstead_types::spec::clients::Method;
 use pgstead_types::spec::{ClusterSpec, check_name};
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![create, demote, follow]
-}
-
 /// Creates a standby cluster that follows a cluster in another deployment.
 #[route(post, path = "/v1/standby-clusters", tag = "clusters", operation_id = "createStandbyCluster",
     request_body = CreateStandbyCluster, responses(
     (status = 202, body = crate::view::AcceptedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -42,8 +36,6 @@ async fn create(
 #[route(post, path = "/v1/clusters/{cluster}/demote", tag = "clusters", operation_id = "demoteCluster",
     params(("cluster" = String, Path, description = "Name or id")), request_body = DemoteCluster, responses(
     (status = 202, body = crate::view::AcceptedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn demote(
     State(app): State<App>,
@@ -62,8 +54,6 @@ async fn demote(
 #[route(post, path = "/v1/clusters/{cluster}/follow", tag = "clusters", operation_id = "followSource",
     params(("cluster" = String, Path, description = "Name or id")), request_body = FollowSource, responses(
     (status = 200, body = ClusterRef),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn follow(
     State(app): State<App>,

@@ -11,7 +11,7 @@ use crate::history::grid::{FINE_SECONDS, Grid};
 use crate::history::merge;
 use crate::history::messages::{LINES_MAX, LogLine, LogPart, MemberSeries, Question};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{
     ClusterRef, ClusterSeriesView, FigureSeriesView, OldestSessionsView, SeriesOverviewView, SeriesView,
@@ -28,10 +28,6 @@ use std::time::Duration;
 const TAIL_DEFAULT: usize = 200;
 const OVERVIEW_CLUSTERS_MAX: usize = 50;
 const OVERVIEW_MS_MAX: i64 = 3_600_000;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![series, overview, logs, oldest_sessions]
-}
 
 fn time(parameter: &str, text: &str, now: WallTime) -> Result<WallTime, Problem> {
     parse_since(text, now).map_err(|why| Problem::new(Code::Malformed, format!("{parameter}: {why}")))
@@ -84,7 +80,6 @@ impl SeriesParams {
 #[route(get, path = "/v1/clusters/{cluster}/series", tag = "history", operation_id = "getSeries",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), SeriesParams), responses(
     (status = 200, body = SeriesView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn series(
     State(app): State<App>,
@@ -132,7 +127,6 @@ struct OverviewParams {
 /// One recent figure of many clusters' leaders, and its sum over all clusters.
 #[route(get, path = "/v1/series", tag = "history", operation_id = "getSeriesOverview", params(OverviewParams), responses(
     (status = 200, body = SeriesOverviewView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn overview(
     State(app): State<App>,
@@ -213,7 +207,6 @@ impl LogParams {
 #[route(get, path = "/v1/clusters/{cluster}/logs", tag = "history", operation_id = "getLogs",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), LogParams), responses(
     (status = 200, body = ServerLogView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn logs(
     State(app): State<App>,
@@ -258,7 +251,6 @@ struct OldestSessionsParams {
 #[route(get, path = "/v1/clusters/{cluster}/oldest-sessions", tag = "history", operation_id = "getOldestSessions",
     params(("cluster" = String, Path, description = "Name or id, also of a deleted cluster"), OldestSessionsParams), responses(
     (status = 200, body = OldestSessionsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn oldest_sessions(
     State(app): State<App>,

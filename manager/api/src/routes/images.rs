@@ -8,7 +8,7 @@ use crate::extract::{Asked, Body};
 use crate::images::{AddImage, AddingView, ArchivePart, ContainersByNode, ImageSource, PART_BYTES_MAX, UploadView};
 use crate::masking::masked;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::ImageView;
 use axum::Json;
 use axum::extract::State;
@@ -20,14 +20,9 @@ use pgstead_types::images::Image;
 use pgstead_types::record::Record;
 use pgstead_types::spec::check_name;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, add, show, remove, upload]
-}
-
 /// The images, with their state on each node.
 #[route(get, path = "/v1/images", tag = "images", operation_id = "listImages", responses(
     (status = 200, body = Vec<ImageView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ImageView>> {
     let (reports, record) = (app.images().containers().await, app.record());
@@ -38,7 +33,6 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ImageView>> {
 #[route(get, path = "/v1/images/{image}", tag = "images", operation_id = "getImage",
     params(("image" = String, Path, description = "Name")), responses(
     (status = 200, body = ImageView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Result<Json<ImageView>, Problem> {
     let (reports, record) = (app.images().containers().await, app.record());
@@ -49,8 +43,6 @@ async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Res
 /// Adds an image. Repeat the request until the answer has a result. The work continues without the caller.
 #[route(post, path = "/v1/images", tag = "images", operation_id = "addImage", request_body = AddImage, responses(
     (status = 200, body = AddingView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(State(app): State<App>, Body(asked): Body<AddImage>) -> Result<Json<AddingView>, Problem> {
     check_name("image name", &asked.name).map_err(Rejected::from)?;
@@ -76,8 +68,6 @@ async fn add(State(app): State<App>, Body(asked): Body<AddImage>) -> Result<Json
     params(("upload" = String, Path, description = "The first 32 hexadecimal digits of the file's SHA-256")),
     request_body = ArchivePart, responses(
     (status = 200, body = UploadView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn upload(
     State(app): State<App>,
@@ -99,8 +89,6 @@ async fn upload(
 #[route(delete, path = "/v1/images/{image}", tag = "images", operation_id = "removeImage",
     params(("image" = String, Path, description = "Name")), responses(
     (status = 204),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     app.images().remove_image(&masked(&name)).await?;

@@ -6,17 +6,13 @@ use crate::backend::Accepted;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::imports::{ImportBody, ImportView, PromoteBody};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::spec_limits::check_spec_size;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use pgstead_types::record::SourceChange;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![begin, check, finish, promote, cancel]
-}
 
 fn validate(body: &ImportBody) -> Result<(), Problem> {
     let invalid = |why: String| Problem::new(Code::Invalid, why);
@@ -29,8 +25,6 @@ fn validate(body: &ImportBody) -> Result<(), Problem> {
 /// Lists the obstacles to an import, and changes nothing.
 #[route(post, path = "/v1/check-import", tag = "clusters", operation_id = "checkImport", request_body = ImportBody, responses(
     (status = 200, body = ImportView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<Json<ImportView>, Problem> {
     validate(&body)?;
@@ -43,8 +37,6 @@ async fn check(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<J
 /// request only replaces the address and adds to the allowed superusers.
 #[route(post, path = "/v1/imports", tag = "clusters", operation_id = "importCluster", request_body = ImportBody, responses(
     (status = 200, body = ImportView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<Json<ImportView>, Problem> {
     validate(&body)?;
@@ -55,8 +47,6 @@ async fn begin(State(app): State<App>, Body(body): Body<ImportBody>) -> Result<J
 #[route(delete, path = "/v1/imports/{import}", tag = "clusters", operation_id = "finishImport",
     params(("import" = String, Path, description = "The name of the imported cluster")), responses(
     (status = 204, description = "The source is forgotten"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn finish(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     // A deleted cluster's import is older than that of a new cluster with its name, and so comes first.
@@ -72,8 +62,6 @@ async fn finish(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
 #[route(post, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "promoteCluster",
     params(("cluster" = String, Path, description = "Name or id")), request_body = PromoteBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn promote(
     State(app): State<App>,
@@ -89,8 +77,6 @@ async fn promote(
 #[route(delete, path = "/v1/clusters/{cluster}/promotion", tag = "clusters", operation_id = "cancelPromotion",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let record = app.record();
@@ -99,7 +85,7 @@ async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<Response,
         Problem::new(Code::Conflict, "no promotion is pending; `pgstead cluster show` says whether the cluster follows")
     };
     let operation = record.promotions.get(&cluster).ok_or_else(none)?.operation;
-    let failure = Some("an operator cancelled it".to_string());
+    let failure = Some(pgstead_types::record::CANCELLED.to_string());
     app.imports().change_source(cluster, SourceChange::EndPromotion { operation, failure }).await?;
     Ok(accepted(Accepted { operation, cluster }))
 }

@@ -4,21 +4,15 @@ use crate::app::App;
 use crate::backend::{JoinAnswer, JoinRequest, Rejected};
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::record::{Record, Refusal};
 use pgstead_types::spec::check_name;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![join]
-}
-
 /// Admits a host as a node or as an edge.
 #[route(post, path = "/v1/join", tag = "nodes", operation_id = "join", security(()), request_body = crate::schema::JoinRequestSchema, responses(
     (status = 200, body = crate::schema::JoinAnswerSchema),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn join(State(app): State<App>, Body(request): Body<JoinRequest>) -> Result<Json<JoinAnswer>, Problem> {
     let invalid = |why: String| Problem::new(Code::Invalid, why);

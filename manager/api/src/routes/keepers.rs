@@ -3,7 +3,7 @@
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::KeepersView;
 use axum::Json;
@@ -11,10 +11,6 @@ use axum::extract::State;
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::{KEEPERS_MAX, KEEPERS_MIN};
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, limit]
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -27,7 +23,6 @@ pub struct KeepersBody {
 /// The nodes that keep the full record, with all secrets.
 #[route(get, path = "/v1/keepers", tag = "nodes", operation_id = "getKeepers", responses(
     (status = 200, body = KeepersView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<KeepersView> {
     Json(KeepersView::new(&app.record(), &app.raft().voters))
@@ -38,8 +33,6 @@ async fn show(State(app): State<App>) -> Json<KeepersView> {
 /// The controller changes the keepers within seconds of the answer.
 #[route(put, path = "/v1/keepers", tag = "nodes", operation_id = "limitKeepers", request_body = KeepersBody, responses(
     (status = 200, body = KeepersView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn limit(State(app): State<App>, Body(body): Body<KeepersBody>) -> Result<Json<KeepersView>, Problem> {
     if !(KEEPERS_MIN..=KEEPERS_MAX).contains(&body.max) {

@@ -5,13 +5,13 @@ use crate::app::App;
 use crate::backend::SwitchoverAsked;
 use crate::extract::{Asked, Body, IfMatch, OptionalBody, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::{IntoParams, ToSchema};
 use crate::view::{FailoverCheckView, SwitchoverCheckView};
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use pgstead_types::record::{ASKED_BY_MAX, ClusterRecord, Leadership};
+use pgstead_types::record::{ASKED_BY_MAX, Cancellable, ClusterRecord, Leadership};
 use pgstead_types::{MemberId, WallTime};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
@@ -21,10 +21,6 @@ use std::time::Duration;
 const LATE_MAX: Duration = Duration::from_secs(300);
 /// A time farther off is a slip.
 const AHEAD_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![switchover, cancel, check_switchover, failover, check_failover]
-}
 
 /// The target and time of a switchover.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -136,8 +132,6 @@ fn when(
     ),
     request_body = Option<SwitchoverBody>, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn switchover(
     State(app): State<App>,
@@ -159,29 +153,31 @@ async fn switchover(
     Ok(accepted(begun))
 }
 
-/// Cancels a scheduled switchover.
+/// Cancels the running switchover, or else the scheduled one. Refused once the leader has begun to stop.
 #[route(delete, path = "/v1/clusters/{cluster}/switchover", tag = "clusters", operation_id = "cancelSwitchover",
     params(
         ("cluster" = String, Path, description = "Name or id"),
         ("if-match" = Option<String>, Header, description = "Only if the cluster is still at this revision"),
     ), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(State(app): State<App>, Asked(asked): Asked, IfMatch(revision): IfMatch) -> Result<Response, Problem> {
-    let cluster = {
-        let record = app.record();
-        at_revision(find_cluster(&record, &asked)?, revision)?.id
-    };
-    Ok(accepted(app.cancel_switchover(cluster, revision).await?))
+    super::shared::cancelled(&*app, &asked, Cancellable::Switchover, revision).await
+}
+
+/// Cancels a forced failover whose leader has not been chosen yet. The election goes on, and gives up no commit.
+#[route(delete, path = "/v1/clusters/{cluster}/failover", tag = "clusters", operation_id = "cancelFailover",
+    params(("cluster" = String, Path, description = "Name or id")), responses(
+    (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
+))]
+async fn cancel_failover(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
+    super::shared::cancelled(&*app, &asked, Cancellable::ForcedFailover, None).await
 }
 
 /// Lists everything that would block a switchover now. Changes nothing.
 #[route(get, path = "/v1/clusters/{cluster}/switchover/check", tag = "clusters", operation_id = "checkSwitchover",
     params(("cluster" = String, Path, description = "Name or id"), CheckParams), responses(
     (status = 200, body = SwitchoverCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_switchover(
@@ -221,8 +217,6 @@ pub struct FailoverBody {
     ),
     request_body = FailoverBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn failover(
     State(app): State<App>,
@@ -261,7 +255,6 @@ pub struct FailoverParams {
 #[route(get, path = "/v1/clusters/{cluster}/failover/check", tag = "clusters", operation_id = "checkFailover",
     params(("cluster" = String, Path, description = "Name or id"), FailoverParams), responses(
     (status = 200, body = FailoverCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_failover(

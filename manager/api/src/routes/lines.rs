@@ -1,20 +1,15 @@
 //! `/v1/network`: the lines between regions and hosts. The asked node answers itself, because it may have no line to the controller.
 
 use crate::app::App;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{NetworkView, World};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::mesh::StateAsked;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show]
-}
-
 /// Round trips, loss and outages between regions and hosts. In a deployment that sends no pings, measuring takes up to 3 s.
 #[route(get, path = "/v1/network", tag = "nodes", operation_id = "getNetwork", responses(
     (status = 200, body = NetworkView),
-    (status = "4XX", body = crate::problem::Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<NetworkView> {
     let has_mesh = app.record().network.mesh.is_some();

@@ -6,7 +6,7 @@ use crate::extract::{Asked, Body, Params, find_cluster};
 use crate::links::{CreateLink, LinkView};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use axum::Json;
 use axum::extract::State;
@@ -21,14 +21,9 @@ use serde::Deserialize;
 /// Two quoted names of 63 bytes, in which every byte may be doubled.
 const TABLE_BYTES_MAX: usize = 257;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, create, show, remove]
-}
-
 /// All links, including those of imports and upgrades.
 #[route(get, path = "/v1/links", tag = "links", operation_id = "listLinks", params(PageParams), responses(
     (status = 200, body = Page<LinkView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<LinkView>>, Problem> {
     let record = app.record();
@@ -38,8 +33,6 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 /// Records a link. Its state becomes `following` after the first copy; until then, `failure` names any obstacle.
 #[route(post, path = "/v1/links", tag = "links", operation_id = "createLink", request_body = CreateLink, responses(
     (status = 201, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -101,7 +94,6 @@ fn check_side(record: &Record, cluster: &ClusterRecord, side: Side, purpose: Pur
 #[route(get, path = "/v1/links/{link}", tag = "links", operation_id = "getLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LinkView>, Problem> {
     Ok(Json(view(&app, &find_link(&app, &asked)?)))
@@ -119,8 +111,6 @@ struct Removal {
 #[route(delete, path = "/v1/links/{link}", tag = "links", operation_id = "removeLink",
     params(("link" = String, Path, description = "Name or id"), Removal), responses(
     (status = 204, description = "The removal has begun, and the link disappears when it is done"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(
     State(app): State<App>,

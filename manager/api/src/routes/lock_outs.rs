@@ -4,7 +4,7 @@ use crate::app::App;
 use crate::compromised;
 use crate::extract::Asked;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{ExposureView, LockOutCheckView};
 use axum::Json;
 use axum::extract::State;
@@ -12,17 +12,12 @@ use pgstead_types::WallTime;
 use pgstead_types::record::Record;
 use pgstead_types::trust::lock_out::FollowUp;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![check, lock_out, list, close]
-}
-
 /// Forecasts the lock-out of a node. Changes nothing.
 ///
 /// Send this request to another node than the compromised one. It is never forwarded there.
 #[route(get, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "checkLockOut",
     params(("node" = String, Path, description = "Name or id, also of a removed node")), responses(
     (status = 200, body = LockOutCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LockOutCheckView>, Problem> {
     let node = compromised::find(&app.record(), &asked)?;
@@ -36,8 +31,6 @@ async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LockO
 #[route(post, path = "/v1/nodes/{node}/lock-out", tag = "nodes", operation_id = "lockOutNode",
     params(("node" = String, Path, description = "Name or id, also of a removed node")), responses(
     (status = 200, body = ExposureView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn lock_out(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ExposureView>, Problem> {
     let node = compromised::find(&app.record(), &asked)?;
@@ -48,7 +41,6 @@ async fn lock_out(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Ex
 /// Lists everything that is still to be changed after a lock-out.
 #[route(get, path = "/v1/exposure", tag = "nodes", operation_id = "getExposure", responses(
     (status = 200, body = ExposureView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>) -> Json<ExposureView> {
     Json(ExposureView::new(&app.record(), WallTime::now()))
@@ -58,8 +50,6 @@ async fn list(State(app): State<App>) -> Json<ExposureView> {
 #[route(delete, path = "/v1/exposure/{entry}", tag = "nodes", operation_id = "closeExposure",
     params(("entry" = String, Path, description = "The id of an entry, or `address:ADDRESS`")), responses(
     (status = 200, body = ExposureView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn close(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ExposureView>, Problem> {
     let done = follow_up(&app.record(), &asked)?;

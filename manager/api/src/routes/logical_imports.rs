@@ -6,16 +6,12 @@ use crate::backend::Rejected;
 use crate::extract::{Asked, Body, OptionalBody};
 use crate::links::{LinkSourceBody, LinkView, LogicalImportBody, LogicalImportView, PromoteLink};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::spec_limits::check_spec_size;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::links::{Link, LinkChange, LinkState, Purpose};
 use pgstead_types::objects::{Kind, check_form};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![check, begin, change_source, promote, hand_back, cancel]
-}
 
 fn invalid(why: impl ToString) -> Problem {
     Problem::new(Code::Invalid, why.to_string())
@@ -38,8 +34,6 @@ fn find_import(app: &App, asked: &str) -> Result<Link, Problem> {
 /// Lists the obstacles to a logical import, and changes nothing.
 #[route(post, path = "/v1/logical-imports/check", tag = "links", operation_id = "checkLogicalImport", request_body = LogicalImportBody, responses(
     (status = 200, body = LogicalImportView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check(
     State(app): State<App>,
@@ -52,8 +46,6 @@ async fn check(
 /// Creates a cluster, and a link of the same name that fills it. The cluster takes no clients until the link is promoted.
 #[route(post, path = "/v1/logical-imports", tag = "links", operation_id = "importLogically", request_body = LogicalImportBody, responses(
     (status = 200, body = LogicalImportView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(
     State(app): State<App>,
@@ -67,8 +59,6 @@ async fn begin(
 #[route(post, path = "/v1/links/{link}/source", tag = "links", operation_id = "changeLinkSource",
     params(("link" = String, Path, description = "Name or id")), request_body = LinkSourceBody, responses(
     (status = 200, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn change_source(
     State(app): State<App>,
@@ -83,8 +73,6 @@ async fn change_source(
 #[route(post, path = "/v1/links/{link}/promote", tag = "links", operation_id = "promoteLink",
     params(("link" = String, Path, description = "Name or id")), request_body = Option<PromoteLink>, responses(
     (status = 200, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn promote(
     State(app): State<App>,
@@ -103,8 +91,6 @@ async fn promote(
 #[route(post, path = "/v1/links/{link}/hand-back", tag = "links", operation_id = "handBackLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn hand_back(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LinkView>, Problem> {
     change(&app, LinkChange::HandBack { id: find_import(&app, &asked)?.id }).await
@@ -114,8 +100,6 @@ async fn hand_back(State(app): State<App>, Asked(asked): Asked) -> Result<Json<L
 #[route(post, path = "/v1/links/{link}/cancel", tag = "links", operation_id = "cancelCutover",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = LinkView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<Json<LinkView>, Problem> {
     let Link { id, revision, state, .. } = find_import(&app, &asked)?;

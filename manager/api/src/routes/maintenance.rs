@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::backend::{PlacementAsked, Rejected};
 use crate::extract::{Asked, find_cluster, find_node};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{DrainCheckView, DrainedMemberView, NodeRef, RestartCheckView};
 use axum::Json;
 use axum::extract::State;
@@ -14,10 +14,6 @@ use pgstead_types::{OperationId, WallTime};
 
 /// Each member costs one placement on the controller.
 const MEMBERS_MAX: usize = 100;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![check_restart, check_drain]
-}
 
 /// Applies the command to a copy of the record, so that the check refuses exactly what the request would.
 fn refusal_of(record: &Record, command: &Command) -> Option<String> {
@@ -28,7 +24,6 @@ fn refusal_of(record: &Record, command: &Command) -> Option<String> {
 #[route(get, path = "/v1/clusters/{cluster}/restart/check", tag = "clusters", operation_id = "checkRestart",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = RestartCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Json<RestartCheckView>, Problem> {
@@ -45,7 +40,6 @@ async fn check_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Js
 #[route(get, path = "/v1/nodes/{node}/drain/check", tag = "nodes", operation_id = "checkDrain",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = DrainCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_drain(State(app): State<App>, Asked(asked): Asked) -> Result<Json<DrainCheckView>, Problem> {

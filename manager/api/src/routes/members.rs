@@ -6,7 +6,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::MemberView;
 use axum::Json;
 use axum::extract::State;
@@ -14,14 +14,9 @@ use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use std::collections::BTreeMap;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, of_cluster]
-}
-
 /// All members of all clusters.
 #[route(get, path = "/v1/members", tag = "members", operation_id = "listMembers", params(PageParams), responses(
     (status = 200, body = Page<MemberView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -36,7 +31,6 @@ async fn list(
 #[route(get, path = "/v1/clusters/{cluster}/members", tag = "members", operation_id = "listClusterMembers",
     params(("cluster" = String, Path, description = "Name or id"), PageParams), responses(
     (status = 200, body = Page<MemberView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn of_cluster(
     State(app): State<App>,

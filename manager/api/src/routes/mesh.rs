@@ -4,7 +4,7 @@ use super::Look;
 use crate::app::App;
 use crate::extract::{OptionalBody, Params};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{EnableMesh, MeshView};
 use axum::Json;
@@ -16,10 +16,6 @@ use pgstead_types::record::Record;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, enable, disable]
-}
-
 async fn view(app: &App, states: &BTreeMap<NodeId, MeshState>) -> Json<MeshView> {
     Json(MeshView::new(&Look::take(&**app).await.world(), states))
 }
@@ -27,7 +23,6 @@ async fn view(app: &App, states: &BTreeMap<NodeId, MeshState>) -> Json<MeshView>
 /// Shows the mesh, and the path of each pair of nodes.
 #[route(get, path = "/v1/mesh", tag = "nodes", operation_id = "getMesh", responses(
     (status = 200, body = MeshView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<MeshView> {
     let states = app.network().mesh_states(StateAsked::AsSeen).await;
@@ -39,8 +34,6 @@ async fn show(State(app): State<App>) -> Json<MeshView> {
 /// The nodes change over after the answer, when every pair has proven its tunnel. `getMesh` shows the progress.
 #[route(put, path = "/v1/mesh", tag = "nodes", operation_id = "enableMesh", request_body = EnableMesh, responses(
     (status = 200, body = MeshView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn enable(
     State(app): State<App>,
@@ -88,8 +81,6 @@ struct DisableParams {
 /// It is refused if a node does not answer, or cannot reach another node outside the mesh.
 #[route(delete, path = "/v1/mesh", tag = "nodes", operation_id = "disableMesh", params(DisableParams), responses(
     (status = 200, body = MeshView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn disable(State(app): State<App>, Params(params): Params<DisableParams>) -> Result<Json<MeshView>, Problem> {
     let record = app.record();

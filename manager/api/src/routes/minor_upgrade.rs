@@ -5,15 +5,11 @@ use crate::app::App;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::minor_upgrade::{MinorUpgradeBody, MinorVersionView};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
 use pgstead_types::spec::check_name;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![begin, show]
-}
 
 /// Upgrades a cluster to the installed minor version of Postgres, or to that of an image.
 ///
@@ -22,9 +18,7 @@ pub(crate) fn routes() -> Vec<Route> {
     params(("cluster" = String, Path, description = "Name or id")), request_body = MinorUpgradeBody,
     responses(
         (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-        (status = "4XX", body = Problem, content_type = "application/problem+json"),
-        (status = "5XX", body = Problem, content_type = "application/problem+json"),
-    ))]
+            ))]
 async fn begin(
     State(app): State<App>,
     Asked(asked): Asked,
@@ -42,8 +36,7 @@ async fn begin(
     params(("cluster" = String, Path, description = "Name or id")),
     responses(
         (status = 200, body = MinorVersionView),
-        (status = "4XX", body = Problem, content_type = "application/problem+json"),
-        (status = "5XX", body = Problem, content_type = "application/problem+json"),
+            (status = "5XX", body = Problem, content_type = "application/problem+json"),
     ))]
 async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<MinorVersionView>, Problem> {
     Ok(Json(MinorVersionView::of(find_cluster(&app.record(), &asked)?)))

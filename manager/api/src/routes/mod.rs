@@ -1,4 +1,5 @@
-//! One file per resource. Each offers `routes()`, and `router` adds the middleware.
+//! The table of all routes, with a file for each resource. The middleware, the description and the console read a route's facts here.
+//! A handler without a line is dead code, which fails the build's lints.
 
 pub mod access_tokens;
 pub mod addresses;
@@ -53,9 +54,11 @@ pub mod rollback;
 mod room_warnings;
 pub mod sessions;
 pub mod settings;
+mod shared;
 pub mod shared_port;
 pub mod sleep;
 pub mod snapshots;
+pub mod spec_checks;
 pub mod status;
 pub mod tokens;
 pub mod top;
@@ -65,91 +68,233 @@ pub mod verifications;
 pub mod volumes;
 pub mod webhooks;
 
-use crate::backend::{Accepted, Backend, Observations, RaftSeen, Rejected};
-use crate::caller::Caller;
-use crate::problem::Problem;
-use crate::view::{AcceptedView, World};
-use axum::Json;
-use axum::response::{IntoResponse, Response};
-use http::{StatusCode, header};
-use pgstead_types::record::{ClusterRecord, Record, Refusal};
-use pgstead_types::{Finding, NodeId};
-use std::sync::Arc;
+use crate::routing::{Answerer::*, Effect::*, Needs::*, Reach::*, Route};
+use pgstead_types::access::tokens::Role::{Admin, Operator, Owner, Viewer};
+use shared::{Look, accepted, accepted_with, at_revision};
 
-/// One snapshot of the record and the observations, from which a request's answer is built.
-struct Look {
-    record: Arc<Record>,
-    observed: Option<Observations>,
-    answering: NodeId,
-    controller: Option<NodeId>,
-    raft: RaftSeen,
-}
+/// Each line has the lowest role, the reach of the token's scope, who answers, what the cluster must offer, and the effect.
+pub static ROUTES: &[Route] = &[
+    // Tokens.
+    access_tokens::WHOAMI.with(Viewer, Filtered, Local, Free, Nothing),
+    access_tokens::LIST.with(Owner, Filtered, Controller, Free, Nothing),
+    access_tokens::CREATE.with(Owner, Filtered, Controller, Free, Recorded),
+    access_tokens::REVOKE.with(Owner, Filtered, Controller, Free, Recorded),
+    access_tokens::ROTATE.with(Viewer, Filtered, Controller, Free, Recorded),
+    tokens::LIST.with(Admin, Deployment, Controller, Free, Nothing),
+    tokens::CREATE.with(Admin, Deployment, Controller, Free, Recorded),
+    tokens::REVOKE.with(Admin, Deployment, Controller, Free, Recorded),
+    join::JOIN.with(Admin, JoinToken, Controller, Free, Recorded),
+    // Imports and promotions.
+    imports::CHECK.with(Admin, Deployment, Controller, Free, Nothing),
+    imports::BEGIN.with(Admin, Deployment, Controller, Free, Recorded),
+    imports::FINISH.with(Admin, Deployment, Controller, Free, Recorded),
+    imports::PROMOTE.with(Admin, Cluster, Controller, Free, Recorded),
+    imports::CANCEL.with(Admin, Cluster, Controller, Free, Recorded),
+    // Projects.
+    projects::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    projects::CREATE.with(Admin, Deployment, Controller, Free, Recorded),
+    projects::SHOW.with(Viewer, Filtered, Controller, Free, Nothing),
+    projects::PUT.with(Admin, Deployment, Controller, Free, Recorded),
+    projects::DELETE.with(Admin, Deployment, Controller, Free, Recorded),
+    // Links.
+    links::LIST.with(Viewer, Deployment, Local, Free, Nothing),
+    links::CREATE.with(Admin, Deployment, Local, Free, Recorded),
+    links::SHOW.with(Viewer, Deployment, Local, Free, Nothing),
+    links::REMOVE.with(Admin, Deployment, Local, Free, Recorded),
+    verifications::OF_LINK.with(Admin, Deployment, Local, Free, Nothing),
+    verifications::BEGIN_FOR_LINK.with(Admin, Deployment, Local, Free, Outside("begin verification")),
+    logical_imports::CHANGE_SOURCE.with(Admin, Deployment, Local, Free, Recorded),
+    logical_imports::PROMOTE.with(Admin, Deployment, Local, Free, Recorded),
+    logical_imports::HAND_BACK.with(Admin, Deployment, Local, Free, Recorded),
+    logical_imports::CANCEL.with(Admin, Deployment, Local, Free, Recorded),
+    logical_imports::BEGIN.with(Admin, Deployment, Local, Free, Recorded),
+    logical_imports::CHECK.with(Admin, Deployment, Local, Free, Nothing),
+    verifications::OF_CLUSTER.with(Admin, Cluster, Local, Free, Nothing),
+    verifications::BEGIN_FOR_CLUSTER.with(Admin, Cluster, Local, Postgres, Outside("begin verification")),
+    // The whole deployment.
+    status::STATUS.with(Viewer, Filtered, Polled, Free, Nothing),
+    status::FINDINGS.with(Viewer, Filtered, Polled, Free, Nothing),
+    top::TOP.with(Viewer, Filtered, Controller, Free, Nothing),
+    // Webhooks.
+    webhooks::LIST.with(Owner, Filtered, Controller, Free, Nothing),
+    webhooks::ADD.with(Owner, Filtered, Controller, Free, Recorded),
+    webhooks::REMOVE.with(Owner, Filtered, Controller, Free, Recorded),
+    webhooks::SEND_TEST.with(Owner, Filtered, Controller, Free, Outside("test webhook")),
+    webhooks::ROTATE.with(Owner, Filtered, Controller, Free, Recorded),
+    webhooks::REPLAY.with(Owner, Filtered, Controller, Free, Recorded),
+    // Images.
+    images::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    images::ADD.with(Admin, Deployment, Controller, Free, Job("add image")),
+    images::SHOW.with(Viewer, Filtered, Controller, Free, Nothing),
+    images::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    // An archive has thousands of parts, and has no effect until the audited request that adds it.
+    images::UPLOAD.with(Admin, Deployment, Controller, Free, Nothing),
+    // Nodes.
+    nodes::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    nodes::SHOW.with(Viewer, Filtered, Controller, Free, Nothing),
+    nodes::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    lock_outs::CHECK.with(Admin, Deployment, Trusted, Free, Nothing),
+    lock_outs::LOCK_OUT.with(Admin, Deployment, Trusted, Free, Recorded),
+    edges::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    edges::SHOW.with(Viewer, Filtered, Controller, Free, Nothing),
+    edges::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    lock_outs::LIST.with(Viewer, Deployment, Controller, Free, Nothing),
+    lock_outs::CLOSE.with(Admin, Deployment, Controller, Free, Recorded),
+    nodes::SET_SERVICE.with(Operator, Deployment, Controller, Free, Recorded),
+    maintenance::CHECK_DRAIN.with(Viewer, Deployment, Controller, Free, Nothing),
+    lines::SHOW.with(Viewer, Deployment, Local, Free, Nothing),
+    placement::REBALANCE.with(Operator, Deployment, Controller, Free, Nothing),
+    placement::OF_NEW.with(Viewer, Deployment, Controller, Free, Nothing),
+    // Followers.
+    followers::LIST.with(Viewer, Cluster, Controller, Free, Nothing),
+    followers::ADD.with(Admin, Cluster, Controller, Postgres, Recorded),
+    followers::REMOVE.with(Admin, Cluster, Controller, Free, Recorded),
+    handover::CREATE.with(Admin, Deployment, Controller, Free, Recorded),
+    handover::DEMOTE.with(Admin, Cluster, Controller, Postgres, Recorded),
+    handover::FOLLOW.with(Admin, Cluster, Controller, Postgres, Recorded),
+    // Replays.
+    replays::LIST.with(Viewer, Deployment, Controller, Free, Nothing),
+    replays::PUT.with(Admin, Deployment, Controller, Free, Recorded),
+    replays::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    mesh::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    mesh::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    mesh::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    // Clusters.
+    clusters::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    clusters::CREATE.with(Owner, Project, Controller, Free, Recorded),
+    clusters::SHOW.with(Viewer, Cluster, Controller, Free, Nothing),
+    apply::PUT_CLUSTER.with(Owner, NewCluster, Controller, Free, Recorded),
+    apply::PLAN_CLUSTER.with(Viewer, NewCluster, Controller, Free, Nothing),
+    apply::LIST_SPECS.with(Viewer, Filtered, Controller, Free, Nothing),
+    clusters::UPDATE.with(Owner, Cluster, Controller, Free, Recorded),
+    clusters::DELETE.with(Owner, Cluster, Controller, Free, Recorded),
+    settings::CHECK_UPDATE.with(Owner, Cluster, Controller, Free, Nothing),
+    clients::SHOW_CLIENTS.with(Viewer, Cluster, Controller, Free, Nothing),
+    clients::CHECK_CLIENT.with(Viewer, Cluster, Controller, Free, Nothing),
+    sessions::LIST_SESSIONS.with(Viewer, Cluster, Controller, Free, Nothing),
+    sessions::END_SESSION.with(Operator, Cluster, Controller, Free, Outside("end session")),
+    connection::SHOW.with(Owner, Cluster, Local, Free, Nothing),
+    clusters::FORK.with(Owner, Cluster, Controller, Timelines, Recorded),
+    minor_upgrade::BEGIN.with(Admin, Cluster, Controller, Postgres, Recorded),
+    minor_upgrade::SHOW.with(Viewer, Cluster, Controller, Free, Nothing),
+    rollback::BEGIN.with(Owner, Cluster, Controller, Leader, Recorded),
+    rollback::CANCEL.with(Owner, Cluster, Controller, Free, Recorded),
+    undo::CHECK_ROLLBACK_UNDO.with(Owner, Cluster, Controller, Free, Nothing),
+    upgrades::SHOW.with(Viewer, Cluster, Controller, Free, Nothing),
+    upgrades::BEGIN.with(Admin, Cluster, Controller, Postgres, Recorded),
+    upgrades::CANCEL.with(Admin, Cluster, Controller, Free, Recorded),
+    undo::CHECK_UPGRADE_UNDO.with(Admin, Cluster, Controller, Free, Nothing),
+    clusters::TRASH.with(Owner, Cluster, Controller, Free, Recorded),
+    clusters::UNDELETE.with(Owner, Cluster, Controller, Free, Recorded),
+    sleep::SLEEP.with(Operator, Cluster, Controller, Free, Recorded),
+    sleep::WAKE.with(Operator, Cluster, Controller, Free, Recorded),
+    // Autoscaling.
+    autoscale::EXPLAIN.with(Viewer, Cluster, Controller, Free, Nothing),
+    // A figure is a measurement. An audit of each would write to Raft at rest.
+    autoscale::POST.with(Operator, Cluster, Controller, Free, Nothing),
+    // Queries.
+    queries::LIST_QUERIES.with(Operator, Cluster, Local, Awake, Nothing),
+    queries::CANCEL_QUERY.with(Operator, Cluster, Controller, Free, Outside("cancel query")),
+    queries::CHECK_CANCEL.with(Operator, Cluster, Local, Free, Nothing),
+    queries::LIST_STATEMENTS.with(Operator, Cluster, Local, Awake, Nothing),
+    // The domain.
+    dns::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    dns::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    dns::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    // Shared addresses.
+    addresses::LIST.with(Viewer, Deployment, Controller, Free, Nothing),
+    addresses::PUT.with(Admin, Deployment, Controller, Free, Recorded),
+    addresses::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    // The clusters' ports.
+    ports::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    ports::ADD.with(Admin, Deployment, Controller, Free, Recorded),
+    // The keepers of the record.
+    keepers::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    keepers::LIMIT.with(Admin, Deployment, Controller, Free, Recorded),
+    // The shared port.
+    shared_port::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    shared_port::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    shared_port::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    // CAs and certificates.
+    certificates::SHOW_CA.with(Viewer, Filtered, Controller, Free, Nothing),
+    certificates::STEP_CA.with(Admin, Deployment, Controller, Free, Recorded),
+    certificates::SHOW_CLUSTER_CA.with(Viewer, Cluster, Controller, Free, Nothing),
+    certificates::STEP_CLUSTER_CA.with(Admin, Cluster, Controller, Free, Recorded),
+    certificates::SHOW_CERTIFICATE.with(Viewer, Cluster, Controller, Free, Nothing),
+    certificates::SET_CERTIFICATE.with(Owner, Cluster, Controller, Free, Recorded),
+    certificates::REMOVE_CERTIFICATE.with(Owner, Cluster, Controller, Free, Recorded),
+    // Members and leaders.
+    members::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    members::OF_CLUSTER.with(Viewer, Cluster, Controller, Free, Nothing),
+    placement::OF_CLUSTER.with(Viewer, Cluster, Controller, Free, Nothing),
+    moves::BEGIN.with(Operator, Cluster, Controller, Postgres, Recorded),
+    moves::CANCEL.with(Operator, Cluster, Controller, Free, Recorded),
+    clusters::RESTART.with(Operator, Cluster, Controller, Postgres, Recorded),
+    maintenance::CHECK_RESTART.with(Viewer, Cluster, Controller, Free, Nothing),
+    settings::PLAN_RESTART.with(Operator, Cluster, Controller, Free, Recorded),
+    settings::CANCEL_RESTART.with(Operator, Cluster, Controller, Free, Recorded),
+    leaders::SWITCHOVER.with(Operator, Cluster, Controller, Leader, Recorded),
+    leaders::CANCEL.with(Operator, Cluster, Controller, Free, Recorded),
+    leaders::CHECK_SWITCHOVER.with(Viewer, Cluster, Controller, Awake, Nothing),
+    leaders::FAILOVER.with(Owner, Cluster, Controller, NoHead, Recorded),
+    leaders::CANCEL_FAILOVER.with(Owner, Cluster, Controller, Free, Recorded),
+    leaders::CHECK_FAILOVER.with(Viewer, Cluster, Controller, Free, Nothing),
+    // History.
+    history::OVERVIEW.with(Viewer, Filtered, Local, Free, Nothing),
+    history::SERIES.with(Viewer, History, Local, Free, Nothing),
+    history::LOGS.with(Operator, History, Local, Free, Nothing),
+    history::OLDEST_SESSIONS.with(Operator, History, Local, Free, Nothing),
+    // Roles, databases and extensions.
+    objects::LIST_ROLES.with(Viewer, Cluster, Controller, Leader, Nothing),
+    objects::CREATE_ROLE.with(Owner, Cluster, Controller, Leader, Outside("create or alter role")),
+    objects::DROP_ROLE.with(Owner, Cluster, Controller, Leader, Outside("drop role")),
+    objects::CHANGE_PASSWORD.with(Owner, Cluster, Controller, Leader, Recorded),
+    objects::LIST_DATABASES.with(Viewer, Cluster, Controller, Leader, Nothing),
+    objects::CREATE_DATABASE.with(Owner, Cluster, Controller, Leader, Outside("create or alter database")),
+    objects::DROP_DATABASE.with(Owner, Cluster, Controller, Leader, Outside("drop database")),
+    objects::LIST_EXTENSIONS.with(Viewer, Cluster, Controller, Leader, Nothing),
+    objects::CREATE_EXTENSION.with(Owner, Cluster, Controller, Leader, Outside("create extension")),
+    objects::DROP_EXTENSION.with(Owner, Cluster, Controller, Leader, Outside("drop extension")),
+    objects::UPDATE_EXTENSION.with(Owner, Cluster, Controller, Leader, Outside("update extension")),
+    // Volumes and snapshots.
+    volumes::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    volumes::REMOVE.with(Admin, Deployment, Controller, Free, Outside("delete volume")),
+    snapshots::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    snapshots::REMOVE.with(Owner, Filtered, Controller, Free, Outside("delete snapshot")),
+    snapshots::TAKE.with(Operator, Cluster, Controller, Timelines, Job("take snapshot")),
+    // Repositories and backups.
+    repositories::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
+    repositories::ADD.with(Admin, Deployment, Controller, Free, Recorded),
+    repositories::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    repositories::UPDATE.with(Admin, Deployment, Controller, Free, Recorded),
+    repositories::REMOVE.with(Admin, Deployment, Controller, Free, Recorded),
+    repositories::CHECK.with(Admin, Deployment, Controller, Free, Nothing),
+    repositories::REPAIR.with(Admin, Deployment, Controller, Free, Outside("repair repository")),
+    repositories::PREVIEW.with(Admin, Deployment, Controller, Free, Nothing),
+    backups::LIST.with(Viewer, Archive, Controller, Free, Nothing),
+    backups::TAKE.with(Operator, Cluster, Controller, Leader, Job("take backup")),
+    backups::SHOW.with(Viewer, Archive, Controller, Free, Nothing),
+    backups::VERIFY.with(Operator, Archive, Controller, Postgres, Nothing),
+    removals::CHECK.with(Owner, Archive, Controller, Free, Nothing),
+    removals::REMOVE.with(Owner, Archive, Controller, Free, Job("delete backups")),
+    backups::RESTORE.with(Owner, Archive, Controller, Free, Recorded),
+    backups::MARK.with(Operator, Cluster, Controller, Leader, Outside("create restore point")),
+    // Operations and events.
+    operations::LIST.with(Viewer, Filtered, Local, Free, Nothing),
+    operations::SHOW.with(Viewer, Filtered, Local, Free, Nothing),
+    events::LIST.with(Viewer, Filtered, Local, Free, Nothing),
+    event_stream::STREAM.with(Viewer, Filtered, Local, Free, Nothing),
+];
 
-impl Look {
-    async fn take(backend: &dyn Backend) -> Self {
-        let observed = backend.observed().await;
-        // Read the record after the observations, so that they never name something that the record lacks.
-        Self {
-            record: backend.record(),
-            observed,
-            answering: backend.node(),
-            controller: backend.controller(),
-            raft: backend.raft(),
-        }
-    }
-    /// Like [`Self::take`], without the findings and snapshots outside the caller's scope. The record stays whole.
-    async fn take_for(backend: &dyn Backend, caller: &Caller) -> Self {
-        let mut look = Self::take(backend).await;
-        let Some(observed) = look.observed.as_mut().filter(|_| !caller.sees_all()) else { return look };
-        // A finding about a node is left out too, because its text may name other clusters.
-        observed.findings.retain(|Finding { cluster, member, .. }| match (cluster, member) {
-            (Some(cluster), _) => caller.sees(*cluster),
-            (None, Some(member)) => {
-                look.record.cluster_of_member(*member).is_some_and(|cluster| caller.sees(cluster.id))
-            }
-            (None, None) => false,
-        });
-        for storage in observed.storage.values_mut() {
-            storage.snapshots.retain(|snapshot| caller.sees(snapshot.cluster));
-        }
-        look
-    }
-    /// The error for a thing that only the nodes' reports list. Without the reports, its absence is not certain.
-    fn not_reported(&self, what: &str, asked: &str) -> Problem {
-        match self.observed {
-            Some(_) => Problem::not_found(what, asked),
-            None => Problem::no_controller("the controller is changing"),
-        }
-    }
-    fn world(&self) -> World<'_> {
-        World {
-            record: &self.record,
-            observed: self.observed.as_ref(),
-            answering: self.answering,
-            controller: self.controller,
-            raft: &self.raft,
-        }
-    }
-}
-
-/// Answers 202 with the URL of the operation to wait for.
-fn accepted(accepted: Accepted) -> Response {
-    accepted_with(accepted, Vec::new())
-}
-
-fn accepted_with(accepted: Accepted, warnings: Vec<String>) -> Response {
-    let body = AcceptedView { operation: accepted.operation, cluster: accepted.cluster, warnings };
-    let location = format!("/v1/operations/{}", accepted.operation);
-    (StatusCode::ACCEPTED, [(header::LOCATION, location)], Json(body)).into_response()
-}
-
-/// Refuses a stale revision early. The record checks it again when it applies the change.
-pub(crate) fn at_revision(cluster: &ClusterRecord, revision: Option<u64>) -> Result<&ClusterRecord, Problem> {
-    match revision {
-        Some(expected) if expected != cluster.revision => {
-            let refusal = Refusal::StaleRevision { expected, found: cluster.revision };
-            Err(Rejected::from(refusal).into())
-        }
-        _ => Ok(cluster),
-    }
+/// The route that takes a request. The path may have a query, and may have `{cluster}` and the like in place of names.
+pub fn route_for(method: &str, path: &str) -> Option<&'static Route> {
+    let asked = || path.split('?').next().unwrap_or(path).split('/');
+    let takes = |route: &&Route| {
+        let mut pairs = route.path.split('/').zip(asked());
+        route.method == method
+            && pairs.all(|(own, given)| own == given || own.starts_with('{'))
+            && route.path.split('/').count() == asked().count()
+    };
+    // As in the router, a fixed segment wins over a name.
+    ROUTES.iter().filter(takes).min_by_key(|route| route.path.matches('{').count())
 }

@@ -4,15 +4,11 @@ use super::{Look, accepted};
 use crate::app::App;
 use crate::extract::{Asked, Body, Params, find_cluster, find_member, find_node};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::{IntoParams, ToSchema};
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![begin, cancel]
-}
 
 /// The member to move and its destination.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -33,8 +29,6 @@ pub struct MoveBody {
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = MoveBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(State(app): State<App>, Asked(asked): Asked, Body(body): Body<MoveBody>) -> Result<Response, Problem> {
     let look = Look::take(&*app).await;
@@ -61,8 +55,6 @@ pub struct CancelParams {
 #[route(delete, path = "/v1/clusters/{cluster}/move", tag = "members", operation_id = "cancelMove",
     params(("cluster" = String, Path, description = "Name or id"), CancelParams), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation that has ended"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(
     State(app): State<App>,

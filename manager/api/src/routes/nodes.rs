@@ -7,23 +7,19 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Body, Params, find_node};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::{NodeServiceView, NodeView};
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
-use pgstead_types::record::NodeRecord;
+use pgstead_types::WallTime;
+use pgstead_types::record::{Command, NodeRecord};
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, show, remove, set_service]
-}
 
 /// All nodes.
 #[route(get, path = "/v1/nodes", tag = "nodes", operation_id = "listNodes", params(PageParams), responses(
     (status = 200, body = Page<NodeView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -39,7 +35,6 @@ async fn list(
 #[route(get, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "getNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 200, body = NodeView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<Json<NodeView>, Problem> {
     let look = Look::take_for(&*app, &caller).await;
@@ -67,8 +62,6 @@ pub struct ServiceBody {
 #[route(put, path = "/v1/nodes/{node}/service", tag = "nodes", operation_id = "setNodeService",
     params(("node" = String, Path, description = "Name or id")), request_body = ServiceBody, responses(
     (status = 200, body = NodeView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn set_service(
     State(app): State<App>,
@@ -79,7 +72,7 @@ async fn set_service(
     let expected = NodeRecord { service: body.service.into(), ..find_node(&before.record, &asked)?.clone() };
     will_answer(200, &NodeView::new(&before.world(), &expected));
     let node = expected.id;
-    app.set_node_service(node, body.service.into()).await?;
+    app.record_command(Command::SetNodeService { at: WallTime::now(), node, service: expected.service }).await?;
     let look = Look::take(&*app).await;
     Ok(Json(NodeView::new(&look.world(), find_node(&look.record, &node.to_string())?)))
 }
@@ -88,8 +81,6 @@ async fn set_service(
 #[route(delete, path = "/v1/nodes/{node}", tag = "nodes", operation_id = "removeNode",
     params(("node" = String, Path, description = "Name or id")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let node = find_node(&app.record(), &asked)?.id;

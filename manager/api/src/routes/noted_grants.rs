@@ -1,5 +1,6 @@
 //! Records the rights that a command has granted in Postgres, as they were and as they are. The record notes those of a spec itself.
 
+use pgstead_types::record::RIGHTS;
 use crate::app::App;
 use pgstead_types::ClusterId;
 use pgstead_types::access::audit::AuditChange;
@@ -19,7 +20,7 @@ impl Before {
     /// `None` if the command grants nothing, or if the leader does not answer. The command's own events remain in either case.
     pub(super) async fn read(app: &App, cluster: ClusterId, asked: &ObjectsAsked) -> Option<Self> {
         let (table, name) = match asked {
-            _ if !app.record().knows_rights() => return None,
+            _ if !app.record().has_format(RIGHTS) => return None,
             ObjectsAsked::CreateRole { name, .. } => ("roles", name.clone()),
             ObjectsAsked::CreateDatabase { name, .. } => ("databases", name.clone()),
             _ => return None,

@@ -11,7 +11,7 @@ use crate::backend::PasswordAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, AskedBoth, Body, OptionalBody, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::{IntoParams, ToSchema};
 use crate::view::{ChangedView, DatabaseView, ExtensionView, PasswordView, RoleView};
 use axum::Json;
@@ -30,22 +30,6 @@ use std::collections::BTreeSet;
 
 /// Postgres takes no longer one at a login.
 const PASSWORD_BYTES_MAX: usize = 1000;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![
-        list_roles,
-        create_role,
-        drop_role,
-        change_password,
-        list_databases,
-        create_database,
-        drop_database,
-        list_extensions,
-        create_extension,
-        drop_extension,
-        update_extension
-    ]
-}
 
 fn cluster_of(app: &App, asked: &str) -> Result<ClusterRecord, Problem> {
     find_cluster(&app.record(), asked).cloned()
@@ -89,7 +73,6 @@ fn checked_new_password(password: Secret) -> Result<Secret, Problem> {
 #[route(get, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "listRoles",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<RoleView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_roles(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Vec<RoleView>>, Problem> {
@@ -142,8 +125,6 @@ pub struct CreateRole {
 #[route(post, path = "/v1/clusters/{cluster}/roles", tag = "objects", operation_id = "createRole",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateRole, responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_role(
     State(app): State<App>,
@@ -205,8 +186,6 @@ async fn mark_if_exposed(app: &App, by: Requester, cluster: ClusterId, role: &st
     params(("cluster" = String, Path, description = "Name or id"), ("role" = String, Path, description = "Its name")),
     responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn drop_role(State(app): State<App>, AskedBoth(asked, name): AskedBoth) -> Result<Json<ChangedView>, Problem> {
     change(&app, &asked, ObjectsAsked::DropRole { name }).await
@@ -232,8 +211,6 @@ pub struct PasswordBody {
     params(("cluster" = String, Path, description = "Name or id"), ("role" = String, Path, description = "Its name")),
     request_body = Option<PasswordBody>, responses(
     (status = 200, body = PasswordView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn change_password(
     State(app): State<App>,
@@ -270,7 +247,6 @@ async fn change_password(
 #[route(get, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "listDatabases",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = Vec<DatabaseView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_databases(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Vec<DatabaseView>>, Problem> {
@@ -305,8 +281,6 @@ pub struct CreateDatabase {
 #[route(post, path = "/v1/clusters/{cluster}/databases", tag = "objects", operation_id = "createDatabase",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateDatabase, responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_database(
     State(app): State<App>,
@@ -334,8 +308,6 @@ struct DropDatabase {
         DropDatabase),
     responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn drop_database(
     State(app): State<App>,
@@ -357,7 +329,6 @@ struct InDatabase {
 #[route(get, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "listExtensions",
     params(("cluster" = String, Path, description = "Name or id"), InDatabase), responses(
     (status = 200, body = Vec<ExtensionView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_extensions(
@@ -385,8 +356,6 @@ pub struct CreateExtension {
 #[route(post, path = "/v1/clusters/{cluster}/extensions", tag = "objects", operation_id = "createExtension",
     params(("cluster" = String, Path, description = "Name or id")), request_body = CreateExtension, responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create_extension(
     State(app): State<App>,
@@ -415,8 +384,6 @@ struct DropExtension {
         DropExtension),
     responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn drop_extension(
     State(app): State<App>,
@@ -441,8 +408,6 @@ struct UpdateExtension {
         UpdateExtension),
     responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update_extension(
     State(app): State<App>,

@@ -6,7 +6,7 @@ use crate::extract::{Asked, Params};
 use crate::forward::{Hop, ask, ends_here, relay_for};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::OperationView;
 use crate::wait::{check_wait, until};
@@ -19,14 +19,9 @@ use bytes::Bytes;
 use pgstead_types::OperationId;
 use serde::Deserialize;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, show]
-}
-
 /// Running operations, and finished operations that are still retained.
 #[route(get, path = "/v1/operations", tag = "operations", operation_id = "listOperations", params(PageParams), responses(
     (status = 200, body = Page<OperationView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -51,7 +46,6 @@ struct ShowParams {
 #[route(get, path = "/v1/operations/{operation}", tag = "operations", operation_id = "getOperation",
     params(("operation" = String, Path, description = "Id"), ShowParams), responses(
     (status = 200, body = OperationView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(
     State(app): State<App>,

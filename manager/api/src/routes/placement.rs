@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::backend::PlacementAsked;
 use crate::extract::{Asked, Params, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{PlacementView, RebalanceView};
 use axum::Json;
@@ -16,10 +16,6 @@ use pgstead_types::resources::Cpus;
 use pgstead_types::spec::{ClusterSpec, members_of, parse_members_in};
 use pgstead_types::survival::Survive;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![of_new, of_cluster, rebalance]
-}
 
 /// What a new cluster would ask for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, IntoParams)]
@@ -84,7 +80,6 @@ impl PlacementParams {
 /// placement uses the same logic.
 #[route(get, path = "/v1/placement", tag = "placement", operation_id = "explainPlacement", params(PlacementParams), responses(
     (status = 200, body = PlacementView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn of_new(
@@ -101,7 +96,6 @@ async fn of_new(
 #[route(get, path = "/v1/clusters/{cluster}/placement", tag = "placement", operation_id = "explainClusterPlacement",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = PlacementView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn of_cluster(State(app): State<App>, Asked(asked): Asked) -> Result<Json<PlacementView>, Problem> {
@@ -117,7 +111,6 @@ async fn of_cluster(State(app): State<App>, Asked(asked): Asked) -> Result<Json<
 /// Changes nothing, and ignores maintenance windows. To follow the plan, request its steps one after another.
 #[route(get, path = "/v1/rebalance", tag = "placement", operation_id = "planRebalance", responses(
     (status = 200, body = RebalanceView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn rebalance(State(app): State<App>) -> Result<Json<RebalanceView>, Problem> {

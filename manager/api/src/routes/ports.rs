@@ -4,21 +4,16 @@ use super::gateway_ports;
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{PortRangeView, PortRangesView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::ports::PortRange;
 use pgstead_types::network::settings::NetworkChange;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, add]
-}
-
 /// The clusters' ranges of ports, and how many ports are free.
 #[route(get, path = "/v1/ports", tag = "network", operation_id = "getPorts", responses(
     (status = 200, body = PortRangesView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<PortRangesView> {
     Json(PortRangesView::new(&app.record()))
@@ -29,8 +24,6 @@ async fn show(State(app): State<App>) -> Json<PortRangesView> {
 /// It may overlap the present ranges. Existing clusters keep their ports.
 #[route(post, path = "/v1/ports", tag = "network", operation_id = "addPorts", request_body = PortRangeView, responses(
     (status = 200, body = PortRangesView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(State(app): State<App>, Body(body): Body<PortRangeView>) -> Result<Json<PortRangesView>, Problem> {
     let range = PortRange { first: body.first, last: body.last };

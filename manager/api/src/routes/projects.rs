@@ -5,7 +5,7 @@ use crate::backend::Rejected;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{NewProject, ProjectView};
 use axum::Json;
 use axum::extract::State;
@@ -13,14 +13,9 @@ use http::StatusCode;
 use pgstead_types::projects::{ProjectChange, Quotas};
 use pgstead_types::spec::check_name;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, create, show, put, delete]
-}
-
 /// The projects in the token's scope, by name. A token for one cluster sees none.
 #[route(get, path = "/v1/projects", tag = "projects", operation_id = "listProjects", responses(
     (status = 200, body = Vec<ProjectView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ProjectView>> {
     let record = app.record();
@@ -32,8 +27,6 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<ProjectView>> 
 #[route(post, path = "/v1/projects", tag = "projects", operation_id = "createProject",
     request_body = NewProject, responses(
     (status = 201, body = ProjectView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -48,7 +41,6 @@ async fn create(
 #[route(get, path = "/v1/projects/{project}", tag = "projects", operation_id = "getProject",
     params(("project" = String, Path, description = "Name")), responses(
     (status = 200, body = ProjectView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Result<Json<ProjectView>, Problem> {
     match caller.sees_project(&name) {
@@ -64,8 +56,6 @@ async fn show(State(app): State<App>, caller: Caller, Asked(name): Asked) -> Res
 #[route(put, path = "/v1/projects/{project}", tag = "projects", operation_id = "putProject",
     params(("project" = String, Path, description = "Name")), request_body = crate::schema::QuotasSchema, responses(
     (status = 200, body = ProjectView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn put(
     State(app): State<App>,
@@ -86,8 +76,6 @@ async fn put(
 #[route(delete, path = "/v1/projects/{project}", tag = "projects", operation_id = "deleteProject",
     params(("project" = String, Path, description = "Name")), responses(
     (status = 204, description = "Deleted"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn delete(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     app.record().quotas_of(&name).ok_or_else(|| Problem::not_found("project", &name))?;

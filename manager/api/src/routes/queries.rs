@@ -4,7 +4,7 @@ use super::noted_reads::{Read, note_read};
 use crate::app::App;
 use crate::extract::{Asked, AskedBoth, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{CancelCheckView, ChangedView, MemberRef, QueriesView, StatementsView, explain_obstacle};
 use axum::Json;
@@ -17,15 +17,6 @@ use pgstead_types::text::shell_word;
 use serde::{Deserialize, Serialize};
 
 const LIBRARY: &str = "pg_stat_statements";
-
-/// A cancel goes to the controller, which records it for the audit.
-pub(crate) fn routes() -> Vec<Route> {
-    routes![cancel_query]
-}
-
-pub(crate) fn local_routes() -> Vec<Route> {
-    routes![list_queries, check_cancel, list_statements]
-}
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -83,7 +74,6 @@ fn reference(member: &MemberRecord) -> MemberRef {
 #[route(get, path = "/v1/clusters/{cluster}/queries", tag = "clusters", operation_id = "listQueries",
     params(("cluster" = String, Path, description = "Name or id"), MemberParams), responses(
     (status = 200, body = QueriesView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_queries(
@@ -141,7 +131,6 @@ fn check_outcome(member: &MemberRecord, pid: u32, outcome: CancelOutcome) -> Res
         CancelParams,
     ), responses(
     (status = 200, body = CancelCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_cancel(
@@ -179,8 +168,6 @@ async fn check_cancel(
         CancelParams,
     ), responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel_query(
     State(app): State<App>,
@@ -197,7 +184,6 @@ async fn cancel_query(
 #[route(get, path = "/v1/clusters/{cluster}/statements", tag = "clusters", operation_id = "listStatements",
     params(("cluster" = String, Path, description = "Name or id"), MemberParams), responses(
     (status = 200, body = StatementsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_statements(

@@ -4,23 +4,17 @@ use crate::app::App;
 use crate::audit::context::job_id;
 use crate::extract::{Asked, Body};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::stores::{PlanRemoval, RemoveBackups};
 use crate::view::{JobView, RemovalView};
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::BackupId;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![check, remove]
-}
-
 /// Says what a removal or another retention policy would delete, for each repository. It changes nothing.
 #[route(post, path = "/v1/clusters/{cluster}/backups/check-removal", tag = "backups", operation_id = "checkBackupRemoval",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = PlanRemoval, responses(
     (status = 200, body = Vec<RemovalView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check(
     State(app): State<App>,
@@ -34,8 +28,6 @@ async fn check(
 #[route(post, path = "/v1/clusters/{cluster}/backups/remove", tag = "backups", operation_id = "removeBackups",
     params(("cluster" = String, Path, description = "Name or id, even of a deleted cluster")), request_body = RemoveBackups, responses(
     (status = 200, body = JobView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(
     State(app): State<App>,

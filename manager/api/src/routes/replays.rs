@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::backend::Rejected;
 use crate::extract::{Asked, Body};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{ReplayBody, ReplayView};
 use axum::Json;
 use axum::extract::State;
@@ -16,14 +16,9 @@ use pgstead_types::spec::check_name;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, put, remove]
-}
-
 /// All replays.
 #[route(get, path = "/v1/replays", tag = "network", operation_id = "listReplays", responses(
     (status = 200, body = Vec<ReplayView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>) -> Json<Vec<ReplayView>> {
@@ -39,8 +34,6 @@ async fn list(State(app): State<App>) -> Json<Vec<ReplayView>> {
 #[route(put, path = "/v1/replays/{replay}", tag = "network", operation_id = "putReplay",
     params(("replay" = String, Path, description = "Name")), request_body = ReplayBody, responses(
     (status = 200, body = ReplayView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn put(
     State(app): State<App>,
@@ -80,8 +73,6 @@ async fn put(
 #[route(delete, path = "/v1/replays/{replay}", tag = "network", operation_id = "removeReplay",
     params(("replay" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     check_name("replay name", &name).map_err(Rejected::from)?;

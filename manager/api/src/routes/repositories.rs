@@ -6,7 +6,7 @@ use crate::backups::AddRepository;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, OptionalBody};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::stores::{RepairRepository, UpdateRepository, credentials};
 use crate::view::{PreviewView, ReachView, RepairView, RepositoryView};
 use axum::Json;
@@ -15,14 +15,9 @@ use http::StatusCode;
 use pgstead_types::backups::Location;
 use pgstead_types::spec::check_name;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, add, show, update, remove, check, preview, repair]
-}
-
 /// All repositories.
 #[route(get, path = "/v1/repositories", tag = "backups", operation_id = "listRepositories", responses(
     (status = 200, body = Vec<RepositoryView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<RepositoryView>> {
@@ -41,8 +36,6 @@ async fn list(State(app): State<App>, caller: Caller) -> Json<Vec<RepositoryView
 #[route(post, path = "/v1/repositories", tag = "backups", operation_id = "addRepository",
     request_body = AddRepository, responses(
     (status = 204, description = "Added"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<StatusCode, Problem> {
     let location = checked_location(&body)?;
@@ -83,8 +76,6 @@ fn checked_location(body: &AddRepository) -> Result<Location, Problem> {
 #[route(post, path = "/v1/repository-previews", tag = "backups", operation_id = "previewRepository",
     request_body = AddRepository, responses(
     (status = 200, body = PreviewView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn preview(State(app): State<App>, Body(body): Body<AddRepository>) -> Result<Json<PreviewView>, Problem> {
     let location = checked_location(&body)?;
@@ -97,8 +88,6 @@ async fn preview(State(app): State<App>, Body(body): Body<AddRepository>) -> Res
 #[route(patch, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "updateRepository",
     params(("repository" = String, Path, description = "Name")), request_body = UpdateRepository, responses(
     (status = 204, description = "Changed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn update(
     State(app): State<App>,
@@ -113,8 +102,6 @@ async fn update(
 #[route(post, path = "/v1/repositories/{repository}/repair", tag = "backups", operation_id = "repairRepository",
     params(("repository" = String, Path, description = "Name")), request_body = Option<RepairRepository>, responses(
     (status = 200, body = RepairView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn repair(
     State(app): State<App>,
@@ -129,7 +116,6 @@ async fn repair(
 #[route(get, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "getRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = RepositoryView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, Asked(name): Asked) -> Result<Json<RepositoryView>, Problem> {
@@ -143,8 +129,6 @@ async fn show(State(app): State<App>, Asked(name): Asked) -> Result<Json<Reposit
 #[route(delete, path = "/v1/repositories/{repository}", tag = "backups", operation_id = "removeRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 204, description = "Removed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode, Problem> {
     app.backups()?.remove_repository(name).await?;
@@ -155,8 +139,6 @@ async fn remove(State(app): State<App>, Asked(name): Asked) -> Result<StatusCode
 #[route(post, path = "/v1/repositories/{repository}/check", tag = "backups", operation_id = "checkRepository",
     params(("repository" = String, Path, description = "Name")), responses(
     (status = 200, body = Vec<ReachView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check(State(app): State<App>, Asked(name): Asked) -> Result<Json<Vec<ReachView>>, Problem> {
     Ok(Json(app.backups()?.check_repository(&name).await?))

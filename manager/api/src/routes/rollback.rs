@@ -6,15 +6,11 @@ use crate::backend::RollBackAsked;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use axum::extract::State;
 use axum::response::Response;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![begin, cancel]
-}
 
 /// The target of a rollback: either `snapshot` or `undo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -41,8 +37,6 @@ pub struct RollBackBody {
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = RollBackBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(
     State(app): State<App>,
@@ -75,8 +69,6 @@ async fn begin(
 #[route(delete, path = "/v1/clusters/{cluster}/rollback", tag = "clusters", operation_id = "cancelRollback",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;

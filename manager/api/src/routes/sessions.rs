@@ -4,7 +4,7 @@ use super::client_warnings;
 use crate::app::App;
 use crate::extract::{Asked, AskedBoth, Params, find_cluster, find_member};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{ChangedView, GatewaySessionsView};
 use axum::Json;
@@ -14,10 +14,6 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::trust::cluster::TrustStage;
 use serde::Deserialize;
 use std::collections::BTreeSet;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list_sessions, end_session]
-}
 
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -47,7 +43,6 @@ fn stopping(cluster: &ClusterRecord, params: &SessionParams) -> Result<Option<BT
 #[route(get, path = "/v1/clusters/{cluster}/sessions", tag = "clusters", operation_id = "listSessions",
     params(("cluster" = String, Path, description = "Name or id"), SessionParams), responses(
     (status = 200, body = GatewaySessionsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list_sessions(
@@ -85,8 +80,6 @@ async fn of_direct(app: &App, cluster: &ClusterRecord, stopping: Option<&BTreeSe
         ("session" = String, Path, description = "Its id, as `listSessions` gives it"),
     ), responses(
     (status = 200, body = ChangedView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn end_session(
     State(app): State<App>,

@@ -4,17 +4,13 @@ use super::gateway_ports;
 use crate::app::App;
 use crate::extract::Body;
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::SharedPortView;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::network::settings::NetworkChange;
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, enable, disable]
-}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
@@ -27,7 +23,6 @@ pub struct SharedPortBody {
 /// The shared port, and the clusters that it serves.
 #[route(get, path = "/v1/shared-port", tag = "network", operation_id = "getSharedPort", responses(
     (status = 200, body = SharedPortView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>) -> Json<SharedPortView> {
     Json(view(&app).await)
@@ -45,8 +40,6 @@ async fn view(app: &App) -> SharedPortView {
 /// It serves only the clusters whose spec has `gateway.shared_port = true`.
 #[route(put, path = "/v1/shared-port", tag = "network", operation_id = "enableSharedPort", request_body = SharedPortBody, responses(
     (status = 200, body = SharedPortView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn enable(State(app): State<App>, Body(body): Body<SharedPortBody>) -> Result<Json<SharedPortView>, Problem> {
     if body.port == 0 {
@@ -65,8 +58,6 @@ async fn enable(State(app): State<App>, Body(body): Body<SharedPortBody>) -> Res
 /// Closes the shared port. Open sessions go on.
 #[route(delete, path = "/v1/shared-port", tag = "network", operation_id = "disableSharedPort", responses(
     (status = 200, body = SharedPortView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn disable(State(app): State<App>) -> Result<Json<SharedPortView>, Problem> {
     app.network().change_network(NetworkChange::SetSharedPort { port: None }).await?;

@@ -3,21 +3,15 @@
 use crate::app::App;
 use crate::extract::{Asked, find_cluster};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::ClusterRef;
 use axum::Json;
 use axum::extract::State;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![sleep, wake]
-}
 
 /// Stops a cluster until its next login. Answers when it is asleep, or with the reason for which it stays awake.
 #[route(post, path = "/v1/clusters/{cluster}/sleep", tag = "clusters", operation_id = "sleepCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterRef),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn sleep(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ClusterRef>, Problem> {
     let cluster = find(&app, &asked)?;
@@ -29,8 +23,6 @@ async fn sleep(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Clust
 #[route(post, path = "/v1/clusters/{cluster}/wake", tag = "clusters", operation_id = "wakeCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = ClusterRef),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn wake(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ClusterRef>, Problem> {
     let cluster = find(&app, &asked)?;

@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, find_cluster, find_member, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::SnapshotView;
 use axum::Json;
@@ -23,10 +23,6 @@ use std::time::Duration;
 
 /// The longest retention of a snapshot. Data for a longer time belongs in a backup, not on the same disk.
 const KEEP_MAX: Duration = Duration::from_secs(10 * 366 * 24 * 3600);
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, take, remove]
-}
 
 /// A snapshot to take.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -53,7 +49,6 @@ pub struct TakeSnapshot {
 #[route(get, path = "/v1/snapshots", tag = "volumes", operation_id = "listSnapshots", params(PageParams), responses(
     (status = 200, body = Page<SnapshotView>),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -89,8 +84,6 @@ pub(super) fn find(look: &Look, asked: &str) -> Result<(NodeId, SnapshotSeen), P
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = Option<TakeSnapshot>, responses(
     (status = 201, body = SnapshotView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn take(
     State(app): State<App>,
@@ -176,8 +169,6 @@ fn orphan(look: &Look, cluster: &ClusterRecord, asked: VolumeId) -> Result<Snaps
 #[route(delete, path = "/v1/snapshots/{snapshot}", tag = "volumes", operation_id = "removeSnapshot",
     params(("snapshot" = String, Path, description = "Id")), responses(
     (status = 204, description = "Deleted"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let look = Look::take_for(&*app, &caller).await;

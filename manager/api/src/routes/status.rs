@@ -8,7 +8,7 @@ use crate::caller::Caller;
 use crate::extract::{Params, find_cluster, find_node};
 use crate::page::{check_limit, check_offset};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{ClusterFilter, FindingFilter, FindingsView, Survey};
 use axum::extract::State;
@@ -26,10 +26,6 @@ use tokio::sync::Mutex;
 
 /// A page shows this many clusters without paging.
 const CLUSTERS_DEFAULT: usize = 50;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![status, findings]
-}
 
 /// A survey with the snapshot that it was made of.
 struct Taken {
@@ -109,7 +105,6 @@ struct StatusParams {
 ), responses(
     (status = 200, body = crate::view::StatusView),
     (status = 304, description = "Only the time and the age of the observations have changed"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn status(
     State(app): State<App>,
@@ -170,7 +165,6 @@ struct FindingParams {
 /// The findings of the whole deployment, each with its remedy.
 #[route(get, path = "/v1/findings", tag = "status", operation_id = "listFindings", params(FindingParams), responses(
     (status = 200, body = FindingsView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn findings(
     State(app): State<App>,

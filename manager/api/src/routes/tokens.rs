@@ -5,7 +5,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, OptionalBody, Params, parse_duration};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::{JoinTokenView, TokenView};
 use axum::Json;
@@ -19,10 +19,6 @@ use std::time::Duration;
 const TTL_DEFAULT: Duration = Duration::from_secs(3600);
 /// A token that lies around is a way in; a week spans a rollout.
 const TTL_MAX: Duration = Duration::from_secs(7 * 24 * 3600);
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, create, revoke]
-}
 
 /// A join token to create.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -39,8 +35,6 @@ pub struct NewToken {
 /// Creates a join token for one host.
 #[route(post, path = "/v1/tokens", tag = "nodes", operation_id = "createToken", request_body = Option<NewToken>, responses(
     (status = 201, body = TokenView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn create(
     State(app): State<App>,
@@ -69,7 +63,6 @@ async fn create(
 /// The join tokens that a host can still use.
 #[route(get, path = "/v1/tokens", tag = "nodes", operation_id = "listTokens", params(PageParams), responses(
     (status = 200, body = Page<JoinTokenView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Result<Json<Page<JoinTokenView>>, Problem> {
     let (record, now) = (app.record(), WallTime::now());
@@ -82,8 +75,6 @@ async fn list(State(app): State<App>, Params(page): Params<PageParams>) -> Resul
 #[route(delete, path = "/v1/tokens/{token}", tag = "nodes", operation_id = "revokeToken",
     params(("token" = String, Path, description = "Id")), responses(
     (status = 204, description = "Revoked"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn revoke(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     // The text may be the token itself, so the error does not repeat it.

@@ -5,7 +5,7 @@ use crate::caller::Caller;
 use crate::extract::{Params, find_cluster, find_node};
 use crate::page::{check_limit, check_offset};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{CapacityView, LoadView, TopClusterView, TopMemberView, TopNodeView, TopView};
 use axum::Json;
@@ -17,10 +17,6 @@ use serde::Deserialize;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![top]
-}
 
 #[derive(Clone, Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
@@ -70,7 +66,6 @@ fn sort_key(name: &str) -> Result<SortKey, Problem> {
 /// Lists the nodes and the clusters, busiest first. While no controller answers, only the reservations are known.
 #[route(get, path = "/v1/top", tag = "placement", operation_id = "showTop", params(TopParams), responses(
     (status = 200, body = TopView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn top(
     State(app): State<App>,

@@ -1,13 +1,12 @@
 //! The dry runs of the undo of a rollback and of an upgrade: how the cluster's spec would change.
 
-use super::apply::shown_differences;
-use super::settings::DifferenceView;
+use super::spec_checks::{DifferenceView, differences};
 use crate::app::App;
 use crate::apply::losses::losses;
 use crate::backend::Rejected;
 use crate::extract::{Asked, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::ClusterRef;
 use axum::Json;
@@ -16,10 +15,6 @@ use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::spec::ClusterSpec;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![check_rollback_undo, check_upgrade_undo]
-}
 
 /// The effect that an undo would have.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -39,7 +34,7 @@ fn view(record: &Record, present: &ClusterRecord, kept: &ClusterRecord) -> Resul
     let after = ClusterSpec { postgres: Some(kept.postgres_major), ..record.spec_after_swap(present, kept) };
     Ok(Json(UndoCheckView {
         kept: ClusterRef { id: kept.id, name: kept.spec.name.clone() },
-        differences: shown_differences(&before, &after, &BTreeSet::new())?,
+        differences: differences(&before, &after, &BTreeSet::new()),
         losses: losses(&before, &after),
         hides_writes: record.way_back_of(present.id).is_none_or(|link| link.to != kept.id),
     }))
@@ -49,7 +44,6 @@ fn view(record: &Record, present: &ClusterRecord, kept: &ClusterRecord) -> Resul
 #[route(get, path = "/v1/clusters/{cluster}/rollback/undo/check", tag = "clusters", operation_id = "checkRollbackUndo",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = UndoCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_rollback_undo(State(app): State<App>, Asked(asked): Asked) -> Result<Json<UndoCheckView>, Problem> {
@@ -66,7 +60,6 @@ async fn check_rollback_undo(State(app): State<App>, Asked(asked): Asked) -> Res
 #[route(get, path = "/v1/clusters/{cluster}/upgrade/undo/check", tag = "clusters", operation_id = "checkUpgradeUndo",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = UndoCheckView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn check_upgrade_undo(State(app): State<App>, Asked(asked): Asked) -> Result<Json<UndoCheckView>, Problem> {

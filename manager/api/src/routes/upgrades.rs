@@ -5,7 +5,7 @@ use crate::app::App;
 use crate::backend::Accepted;
 use crate::extract::{Asked, Body, find_cluster};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::schema::ToSchema;
 use crate::view::UpgradeView;
 use axum::Json;
@@ -14,10 +14,6 @@ use axum::response::Response;
 use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::upgrades::{MAX_PAUSE_DEFAULT, UpgradeAsked, UpgradeKind};
 use serde::{Deserialize, Serialize};
-
-pub(crate) fn routes() -> Vec<Route> {
-    routes![show, begin, cancel]
-}
 
 /// The target of an upgrade: `to` or `image`, or else `undo`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -61,7 +57,6 @@ pub struct UpgradeBody {
 #[route(get, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "getUpgrade",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = UpgradeView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
     (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<UpgradeView>, Problem> {
@@ -85,8 +80,6 @@ async fn show(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Upgrad
     params(("cluster" = String, Path, description = "Name or id")),
     request_body = UpgradeBody, responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin(
     State(app): State<App>,
@@ -146,18 +139,17 @@ fn check_undo(record: &Record, cluster: &ClusterRecord, body: &UpgradeBody) -> R
     Err(Problem::new(Code::Conflict, why + &String::from_iter(replicas)))
 }
 
-/// Cancels an upgrade or a rehearsal. The cluster keeps its version, and the copy is deleted.
+/// Cancels a major or minor upgrade, or a rehearsal. The cluster keeps its version, and the copy is deleted.
 #[route(delete, path = "/v1/clusters/{cluster}/upgrade", tag = "clusters", operation_id = "cancelUpgrade",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 202, body = crate::view::AcceptedView, headers(("location" = String, description = "The operation"))),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let record = app.record();
     let cluster = find_cluster(&record, &asked)?;
-    let none = || Problem::new(Code::Conflict, format!("no upgrade of {} is under way", cluster.spec.name));
-    let operation = record.running_upgrade_of(cluster.id).ok_or_else(none)?.operation;
+    let Some(operation) = record.running_upgrade_of(cluster.id).map(|upgrade| upgrade.operation) else {
+        return super::shared::cancelled(&*app, &asked, pgstead_types::record::Cancellable::MinorUpgrade, None).await;
+    };
     crate::audit::context::will_accept(operation, cluster.id);
     app.cancel_upgrade(operation).await?;
     Ok(accepted(Accepted { operation, cluster: cluster.id }))

@@ -6,23 +6,17 @@ use crate::backend::Rejected;
 use crate::extract::{Asked, find_cluster};
 use crate::links::{Verifiable, VerificationView};
 use crate::problem::Problem;
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use axum::Json;
 use axum::extract::State;
 use pgstead_types::record::Source;
 
 type Answer = Result<Json<VerificationView>, Problem>;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![of_link, begin_for_link, of_cluster, begin_for_cluster]
-}
-
 /// Begins to compare the rows of a link's sides, unless that is running. Each table's writers wait until both sides have a snapshot.
 #[route(post, path = "/v1/links/{link}/verification", tag = "links", operation_id = "verifyLink",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin_for_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
     begin(&app, Verifiable::Link(find_link(&app, &asked)?))
@@ -32,7 +26,6 @@ async fn begin_for_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
 #[route(get, path = "/v1/links/{link}/verification", tag = "links", operation_id = "getLinkVerification",
     params(("link" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn of_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
     last(&app, &Verifiable::Link(find_link(&app, &asked)?))
@@ -42,8 +35,6 @@ async fn of_link(State(app): State<App>, Asked(asked): Asked) -> Answer {
 #[route(post, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "verifyCluster",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn begin_for_cluster(State(app): State<App>, Asked(asked): Asked) -> Answer {
     begin(&app, subject_of(&app, &asked)?)
@@ -53,7 +44,6 @@ async fn begin_for_cluster(State(app): State<App>, Asked(asked): Asked) -> Answe
 #[route(get, path = "/v1/clusters/{cluster}/verification", tag = "clusters", operation_id = "getClusterVerification",
     params(("cluster" = String, Path, description = "Name or id")), responses(
     (status = 200, body = VerificationView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn of_cluster(State(app): State<App>, Asked(asked): Asked) -> Answer {
     last(&app, &subject_of(&app, &asked)?)
@@ -83,6 +73,9 @@ fn last(app: &App, subject: &Verifiable) -> Answer {
 fn subject_of(app: &App, asked: &str) -> Result<Verifiable, Problem> {
     let record = app.record();
     let cluster = find_cluster(&record, asked)?;
+    if cluster.head().is_some() && cluster.begins() {
+        return Err(conflict("the cluster is still being copied; verify it once it follows".to_string()));
+    }
     let links: Vec<_> = record.links_of(cluster.id).collect();
     let why = match (cluster.following.as_ref().map(|following| &following.source), &links[..]) {
         (Some(Source::Server(server)), _) if !server.is_pgstead => {

@@ -6,7 +6,7 @@ use crate::caller::Caller;
 use crate::extract::{Asked, Params};
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::VolumeView;
 use axum::Json;
 use axum::extract::State;
@@ -15,14 +15,9 @@ use pgstead_types::VolumeId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use std::collections::BTreeMap;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, remove]
-}
-
 /// All volumes, including those that belong to no member.
 #[route(get, path = "/v1/volumes", tag = "volumes", operation_id = "listVolumes", params(PageParams), responses(
     (status = 200, body = Page<VolumeView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -71,8 +66,6 @@ fn all(look: &Look) -> BTreeMap<VolumeId, Volume<'_>> {
 #[route(delete, path = "/v1/volumes/{volume}", tag = "volumes", operation_id = "removeVolume",
     params(("volume" = String, Path, description = "Id")), responses(
     (status = 204, description = "Removed; its data is deleted in the background"),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let look = Look::take(&*app).await;

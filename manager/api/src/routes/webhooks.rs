@@ -8,7 +8,7 @@ use crate::extract::{Asked, Body, OptionalBody, Params, find_cluster, parse_sinc
 use crate::masking::masked;
 use crate::page::{Page, PageParams, cut};
 use crate::problem::{Code, Problem};
-use crate::routing::{Route, route, routes};
+use crate::routing::route;
 use crate::view::{EventPage, IssuedWebhookView, WebhookView};
 use crate::webhooks::{AddWebhook, ReplayWebhook, RotateWebhook, WebhookTestView};
 use axum::Json;
@@ -23,14 +23,9 @@ use pgstead_types::webhooks::url::WebhookUrl;
 use pgstead_types::{Secret, WallTime, WebhookId};
 use std::collections::BTreeSet;
 
-pub(crate) fn routes() -> Vec<Route> {
-    routes![list, add, remove, send_test, rotate, replay]
-}
-
 /// The webhooks of the tokens that the caller may revoke, its own included.
 #[route(get, path = "/v1/webhooks", tag = "webhooks", operation_id = "listWebhooks", params(PageParams), responses(
     (status = 200, body = Page<WebhookView>),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn list(
     State(app): State<App>,
@@ -45,8 +40,6 @@ async fn list(
 /// Adds a webhook. It has the scope of the caller's token, and ends with that token.
 #[route(post, path = "/v1/webhooks", tag = "webhooks", operation_id = "addWebhook", request_body = AddWebhook, responses(
     (status = 201, body = IssuedWebhookView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn add(
     State(app): State<App>,
@@ -79,8 +72,6 @@ async fn add(
 #[route(post, path = "/v1/webhooks/{webhook}/test", tag = "webhooks", operation_id = "testWebhook",
     params(("webhook" = String, Path, description = "Name or id")), responses(
     (status = 200, body = WebhookTestView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn send_test(
     State(app): State<App>,
@@ -95,8 +86,6 @@ async fn send_test(
 #[route(post, path = "/v1/webhooks/{webhook}/rotate", tag = "webhooks", operation_id = "rotateWebhook",
     params(("webhook" = String, Path, description = "Name or id")), request_body = Option<RotateWebhook>, responses(
     (status = 200, body = IssuedWebhookView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn rotate(
     State(app): State<App>,
@@ -116,8 +105,6 @@ async fn rotate(
 #[route(post, path = "/v1/webhooks/{webhook}/replay", tag = "webhooks", operation_id = "replayWebhook",
     params(("webhook" = String, Path, description = "Name or id")), request_body = Option<ReplayWebhook>, responses(
     (status = 200, body = WebhookView),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn replay(
     State(app): State<App>,
@@ -136,8 +123,6 @@ async fn replay(
 #[route(delete, path = "/v1/webhooks/{webhook}", tag = "webhooks", operation_id = "removeWebhook",
     params(("webhook" = String, Path, description = "Name or id")), responses(
     (status = 204),
-    (status = "4XX", body = Problem, content_type = "application/problem+json"),
-    (status = "5XX", body = Problem, content_type = "application/problem+json"),
 ))]
 async fn remove(State(app): State<App>, caller: Caller, Asked(asked): Asked) -> Result<StatusCode, Problem> {
     let id = find_webhook(&app.record(), &caller, &asked)?.id;

@@ -1,14 +1,15 @@
 //! Every change, password read and refusal leaves an event that names its sender.
 
+use pgstead_types::record::ACCESS;
 use super::agreement::{filled, right_body};
 use super::{Answer, get, router, send};
-use crate::effects::{Effect, effect_of};
 use crate::fake::{APP, Fake, PASSWORD, node};
 use crate::origin::{FORWARDED, Origin};
-use crate::{Backend, openapi};
+use crate::routing::Effect;
+use crate::{Backend, openapi, route_for};
 use axum::body::Body;
 use axum::{Extension, Router};
-use http::{Method, Request, StatusCode, header};
+use http::{Request, StatusCode, header};
 use pgstead_types::NodeId;
 use pgstead_types::access::tokens::{Role, Scope};
 use serde_json::{Value, json};
@@ -60,7 +61,7 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
     for (path, item) in openapi::description()["paths"].as_object().unwrap() {
         for (method, operation) in item.as_object().unwrap() {
             let (name, method) = (operation["operationId"].as_str().unwrap(), method.to_uppercase());
-            let effect = effect_of(&method.parse::<Method>().unwrap(), path);
+            let effect = route_for(&method, path).unwrap().effect;
             let takes_key = operation["parameters"].to_string().contains("idempotency-key");
             assert_eq!(takes_key, effect != Effect::Nothing && name != "join", "{name}");
             if !takes_key {
@@ -182,7 +183,7 @@ async fn while_an_older_build_may_run_no_entry_has_a_sender_or_a_key() {
         let answer = ask(&api, crate::fake::TOKEN, line, &Value::Null, &[("idempotency-key", "k")]).await;
         assert!(answer.status.is_success() && !answer.headers.contains_key("pgstead-idempotency"), "{}", answer.text);
     }
-    assert!(!fake.record().knows_access());
+    assert!(!fake.record().has_format(ACCESS));
 }
 
 #[tokio::test]

@@ -21,8 +21,9 @@ pub struct RestartCheckView {
 impl RestartCheckView {
     pub(crate) fn new(world: &World<'_>, cluster: &ClusterRecord, refused: Option<String>) -> Self {
         let mut members = Vec::from_iter(cluster.members.values().map(|held| MemberView::new(world, cluster, held)));
-        members.sort_by_key(|member| member.role == Role::Leader);
-        let mut warnings = Vec::new();
+        let wakes_as_leader = cluster.configs.last().filter(|_| cluster.sleeps()).map(|config| config.leader.member);
+        members.sort_by_key(|member| member.role == Role::Leader || Some(member.id) == wakes_as_leader);
+        let mut warnings = Vec::from_iter(cluster.sleeps().then(|| "the cluster sleeps, so the restart wakes it first".into()));
         if world.observed.is_none() {
             warnings.push("the controller could not be asked, so the health of the members is unknown".to_string());
         } else {

@@ -3,13 +3,12 @@
 use super::fields::Fields;
 use super::form::Action;
 use super::proposal::{Proposal, Subject, radio};
-use crate::visit::{Part, Visit, lacking_role};
+use crate::visit::{Part, Visit};
 use crate::widgets::{Tone, paths, units};
 use http::Method;
 use maud::html;
 use pgstead_api::percent::encode;
 use pgstead_api::view::{CancelCheckView, ChangedView};
-use pgstead_types::access::tokens::Role;
 
 pub(super) struct Cancel;
 
@@ -30,8 +29,8 @@ impl Action for Cancel {
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let subject = Subject::cluster(name);
-        let mut proposal =
-            Proposal { subject, obstacle: lacking_role(visit.role, Role::Operator), ..Proposal::default() };
+        let obstacle = visit.lacking_role("DELETE", "/v1/clusters/{cluster}/queries/{pid}");
+        let mut proposal = Proposal { subject, obstacle, ..Proposal::default() };
         let ends = fields.is_ticked("end");
         fields.set("end", if ends { "true" } else { "" });
         if proposal.obstacle.is_none() && fields.given("pid").is_none() {

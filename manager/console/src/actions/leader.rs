@@ -31,7 +31,7 @@ impl Action for Switchover {
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let cluster: ClusterView = visit.check(Method::GET, &format!("/v1/clusters/{}", encode(name)), None).await?;
         let mut proposal = Proposal::for_cluster(&cluster);
-        proposal.obstacle = Button::Switchover.obstacle(visit.role, &cluster);
+        proposal.obstacle = Button::Switchover.obstacle(visit, &cluster);
         let path = fields.appended_to(&format!("/v1/clusters/{}/switchover/check", cluster.id), &["to"]);
         match dry_run::<SwitchoverCheckView>(visit, &cluster, &path).await {
             Ok(None) => {}
@@ -123,7 +123,7 @@ impl Action for Restart {
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let cluster: ClusterView = visit.check(Method::GET, &format!("/v1/clusters/{}", encode(name)), None).await?;
         let mut proposal = Proposal::for_cluster(&cluster);
-        proposal.obstacle = Button::Restart.obstacle(visit.role, &cluster);
+        proposal.obstacle = Button::Restart.obstacle(visit, &cluster);
         let path = format!("/v1/clusters/{}/restart/check", cluster.id);
         match dry_run::<RestartCheckView>(visit, &cluster, &path).await {
             Ok(None) => {}

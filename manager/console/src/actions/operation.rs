@@ -22,6 +22,7 @@ pub(super) enum Stage {
     Running(String),
     Succeeded(String),
     Failed(String),
+    Cancelled,
     Unknown(String),
 }
 
@@ -42,6 +43,7 @@ impl Progress {
             Ok(Stage::Running(text)) => (Tone::Info, "is under way.", text.clone()),
             Ok(Stage::Succeeded(text)) => (Tone::Good, "has succeeded.", text.clone()),
             Ok(Stage::Failed(text)) => (Tone::Bad, "has failed.", text.clone()),
+            Ok(Stage::Cancelled) => (Tone::Info, "was cancelled.", "An operator has ended it".to_string()),
             Ok(Stage::Unknown(text)) => (Tone::Unknown, "cannot be followed.", text.clone()),
             Err(unread) => (Tone::Unknown, "cannot be followed now.", unread.text()),
         };
@@ -58,7 +60,7 @@ impl Progress {
         };
         let title = format!("{} · {}", verdict.trim_end_matches('.'), self.subject.name);
         visit.show(match self.stage {
-            Ok(Stage::Succeeded(_) | Stage::Failed(_)) => Page::still(title, self.section, body),
+            Ok(Stage::Succeeded(_) | Stage::Failed(_) | Stage::Cancelled) => Page::still(title, self.section, body),
             Ok(_) => Page::live(title, self.section, body),
             Err(unread) => Page::live(title, self.section, body).with_status(unread.status()),
         })
@@ -114,6 +116,7 @@ pub(super) async fn page(visit: Visit, Path(id): Path<String>, Query(fields): Qu
             Stage::Running(format!("After {}: {step}. You can leave this page", units::age(took)))
         }
         OperationStateView::Succeeded => Stage::Succeeded(format!("It took {}", units::duration(took))),
+        OperationStateView::Failed if operation.cancelled => Stage::Cancelled,
         OperationStateView::Failed => Stage::Failed(operation.failure.clone().unwrap_or_default()),
     };
     let name = &operation.cluster.name;

@@ -34,7 +34,7 @@ impl Action for Restore {
         // A repository outlives its cluster.
         let (cluster, mut proposal) = match cluster {
             Ok(cluster) => {
-                let obstacle = Button::Restore.obstacle(visit.role, &cluster);
+                let obstacle = Button::Restore.obstacle(visit, &cluster);
                 let proposal = Proposal { obstacle, ..Proposal::for_cluster(&cluster) };
                 (Some(cluster), proposal)
             }
@@ -175,7 +175,7 @@ impl Action for Drill {
         let path = format!("/v1/clusters/{}", encode(name));
         let cluster: ClusterView = visit.check(Method::GET, &path, None).await?;
         let mut proposal = Proposal::for_cluster(&cluster);
-        proposal.obstacle = Button::Drill.obstacle(visit.role, &cluster);
+        proposal.obstacle = Button::Drill.obstacle(visit, &cluster);
         proposal.button = "Run the drill".to_string();
         proposal.add_words(&["backup", "drill", &cluster.name]);
         let repositories = &cluster.spec.repositories;

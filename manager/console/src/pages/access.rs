@@ -11,7 +11,6 @@ use maud::{Markup, html};
 use pgstead_api::Page as List;
 use pgstead_api::view::{AccessTokenView, ProjectView, WebhookView};
 use pgstead_types::WallTime;
-use pgstead_types::access::tokens::Role;
 
 /// A finding warns of the expiry as early.
 const EXPIRES_SOON_MS: u64 = 14 * units::DAY_MS;
@@ -23,9 +22,9 @@ pub(crate) fn routes() -> Router<Console> {
 
 async fn show(visit: Visit) -> Response {
     let (tokens, projects, webhooks) = tokio::join!(
-        visit.get_as::<List<AccessTokenView>>(Role::Owner, "/v1/access-tokens?limit=100"),
+        visit.get::<List<AccessTokenView>>("/v1/access-tokens?limit=100"),
         visit.get::<Vec<ProjectView>>("/v1/projects"),
-        visit.get_as::<List<WebhookView>>(Role::Owner, "/v1/webhooks?limit=50"),
+        visit.get::<List<WebhookView>>("/v1/webhooks?limit=50"),
     );
     let projects = projects.map(|mut items| {
         let next = items.get(PROJECTS_MAX).map(|project| project.name.clone());

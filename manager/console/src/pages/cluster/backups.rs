@@ -56,7 +56,7 @@ pub(super) fn restorable_card(visit: &Visit, shell: &Shell, archives: &Part<Vec<
         let archive = listed.iter().find(|archive| archive.repository == *name);
         Track::new(html! { (name) }, archive, reported.iter().find(|it| it.repository == *name), visit.now)
     };
-    let obstacle = cluster.and_then(|cluster| Button::Restore.obstacle(visit.role, cluster));
+    let obstacle = cluster.and_then(|cluster| Button::Restore.obstacle(visit, cluster));
     let tracks = Vec::from_iter(names.into_iter().map(track));
     let hint = if obstacle.is_none() { "click on a bar to pick a moment" } else { "" };
     card.hint(hint).aside(timeline_legend()).body(html! {

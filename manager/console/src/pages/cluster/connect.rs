@@ -1,7 +1,7 @@
 //! How clients connect. Reading a password is audited, so only a POST reads one: no link, reload or refresh does.
 
 use super::shell::{Asked, Shell, api_path, parameter};
-use crate::visit::{Visit, lacking_role};
+use crate::visit::Visit;
 use crate::widgets::{Card, command};
 use axum::Form;
 use axum::extract::Path;
@@ -9,7 +9,6 @@ use axum::response::Response;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
 use pgstead_api::view::{ClusterView, ConnectionView};
-use pgstead_types::access::tokens::Role;
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
     show(&visit, &Shell::read(&visit, &name).await, &Asked::new(), html! {}, StatusCode::OK)
@@ -33,7 +32,7 @@ fn show(visit: &Visit, shell: &Shell, asked: &Asked, answer: Markup, status: Sta
     let form = html! {
         form.pad.fields method="post" action=(shell.link("connect", &[])) {
             p.muted { "The strings contain the password. The audit records that your token has read it." }
-            @if let Some(why) = lacking_role(visit.role, Role::Owner) {
+            @if let Some(why) = visit.lacking_role("GET", "/v1/clusters/{cluster}/connection") {
                 p.note #obstacle { (why) }
                 div.buttons { button type="button" aria-disabled="true" aria-describedby="obstacle" { "Show the strings" } }
             } @else {

@@ -4,7 +4,6 @@ use super::shell::api_path;
 use crate::visit::{Part, Visit};
 use crate::widgets::units;
 use pgstead_api::view::{QueriesView, SeriesView};
-use pgstead_types::access::tokens::Role;
 
 /// Shorter waits for a row are ordinary traffic.
 const STATEMENT_AGE_MIN_MS: u64 = 10_000;
@@ -20,7 +19,7 @@ pub(super) struct LockWaits {
 
 /// A token that may not read the queries, as on a wall screen, gets the count from the history.
 pub(super) async fn read(visit: &Visit, name: &str, running: &Part<QueriesView>) -> Option<LockWaits> {
-    if visit.role >= Role::Operator {
+    if visit.lacking_role("GET", "/v1/clusters/{cluster}/queries").is_none() {
         return of_queries(running.as_ref().ok()?);
     }
     let path = api_path(name, "/series", &[("names", "sessions_waiting_lock"), ("since", "1m")]);

@@ -1,6 +1,6 @@
 //! The members' server logs: the last lines on the summary, and one member's log on its tab.
 
-use super::shell::{Asked, Shell, api_path, parameter, read_as_operator, switch};
+use super::shell::{Asked, Shell, api_path, parameter, switch};
 use crate::visit::{Part, Visit};
 use crate::widgets::{Card, Tone, empty, more, units};
 use axum::extract::{Path, Query};
@@ -22,7 +22,7 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     let from = units::parse(&format!("{since}Z")).map_or(since.to_string(), |at| at.to_string());
     let query = [("member", member), ("since", &from), ("after", after), ("tail", if is_tail { "200" } else { "" })];
     let path = api_path(&name, "/logs", &query);
-    let (shell, log) = tokio::join!(Shell::read(&visit, &name), read_as_operator::<ServerLogView>(&visit, &path));
+    let (shell, log) = tokio::join!(Shell::read(&visit, &name), visit.get::<ServerLogView>(&path));
     let chosen = log.as_ref().map_or(member, |log| &log.member.name);
     let mut members =
         Vec::from_iter(shell.cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &member.name));
@@ -122,7 +122,7 @@ pub(super) async fn read_last(visit: &Visit, name: &str, former: Option<&str>) -
     );
     let mut reads = Vec::new();
     for path in &paths {
-        reads.push(read_as_operator::<ServerLogView>(visit, path));
+        reads.push(visit.get::<ServerLogView>(path));
     }
     futures::future::join_all(reads).await
 }

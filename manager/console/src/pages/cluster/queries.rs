@@ -1,6 +1,6 @@
 //! Running and blocked queries, with each blocker above the queries that wait for it, and the top statements.
 
-use super::shell::{Asked, Shell, api_path, parameter, read_as_operator, switch};
+use super::shell::{Asked, Shell, api_path, parameter, switch};
 use crate::visit::{Part, Visit};
 use crate::widgets::{Card, Tone, badge, empty, gauge, more, scrolling, units};
 use axum::extract::{Path, Query};
@@ -22,8 +22,8 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     let (running, top) = (api_path(&name, "/queries", &member), api_path(&name, "/statements", &member));
     let (shell, queries, statements) = tokio::join!(
         Shell::read(&visit, &name),
-        read_as_operator::<QueriesView>(&visit, &running),
-        read_as_operator::<StatementsView>(&visit, &top)
+        visit.get::<QueriesView>(&running),
+        visit.get::<StatementsView>(&top)
     );
     let members = shell.cluster.iter().flat_map(|cluster| &cluster.members);
     let links = members.map(|member| (member.name.clone(), shell.link("queries", &[("member", &member.name)])));

@@ -9,8 +9,6 @@ use maud::{Markup, html};
 use pgstead_api::Code;
 use pgstead_api::percent::encode;
 use pgstead_api::view::{ClusterView, Health, Mode, Phase};
-use pgstead_types::access::tokens::Role;
-use serde::de::DeserializeOwned;
 use std::collections::BTreeMap;
 
 /// The last segment of each tab's path, its label, and whether it has anything to show of a cluster that is gone.
@@ -35,11 +33,6 @@ pub(super) fn parameter<'a>(asked: &'a Asked, name: &str) -> &'a str {
 /// The API's path for a cluster, or for a resource below it such as `/logs`.
 pub(super) fn api_path(name: &str, resource: &str, query: &[(&str, &str)]) -> String {
     paths::with_query(&format!("/v1/clusters/{}{resource}", encode(name)), query)
-}
-
-/// Reads a resource that holds clients' texts.
-pub(super) async fn read_as_operator<T: DeserializeOwned>(visit: &Visit, path: &str) -> Part<T> {
-    visit.get_as(Role::Operator, path).await
 }
 
 /// Links of which one is chosen, such as the members. Each has its label and its address.

@@ -2,7 +2,7 @@
 
 use super::leader_change::{self, KINDS, LeaderChange};
 use super::lock_waits::{self, LockWaits};
-use super::shell::{Shell, api_path, read_as_operator};
+use super::shell::{Shell, api_path};
 use super::{backups, charts, logs, members, moving, queries, verdict};
 use crate::frame::Page;
 use crate::pages::shared::resources::{self, Of};
@@ -108,12 +108,12 @@ async fn sessions_card(visit: &Visit, shell: &Shell, failover: Option<&LeaderCha
     let sampled = async {
         let failover = failover?;
         let path = api_path(&shell.name, "/oldest-sessions", &[("member", failover.old_leader()?)]);
-        let sample: OldestSessionsView = read_as_operator(visit, &path).await.ok()?;
+        let sample: OldestSessionsView = visit.get(&path).await.ok()?;
         let at = units::parse(sample.sampled_at.as_deref()?)?;
         (at <= failover.began.at).then_some(sample)
     };
     let path = api_path(&shell.name, "/queries", &[]);
-    let (sample, running) = tokio::join!(sampled, read_as_operator::<QueriesView>(visit, &path));
+    let (sample, running) = tokio::join!(sampled, visit.get::<QueriesView>(&path));
     let card = match sample {
         Some(sample) => queries::sampled_card(shell, &sample, visit.now),
         None => queries::summary_card(shell, &running),

@@ -1,0 +1,144 @@
+//! The checks and the differences of a new or changed spec. A request, its dry run and a plan share them, so that the three agree.
+//! The backend adds the checks that need the nodes.
+
+use super::{client_warnings, gateway_warnings};
+use crate::app::App;
+use crate::apply::secrets::{HIDDEN, is_secret};
+use crate::caller::Caller;
+use crate::problem::{Code, Problem};
+use crate::schema::ToSchema;
+use crate::view::SessionView;
+use pgstead_types::access::privileged;
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::settings::ENVIRONMENT;
+use pgstead_types::spec::ClusterSpec;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+/// One thing that would change.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize, ToSchema)]
+pub struct DifferenceView {
+    /// A field of the spec, or `settings.` and the name of a Postgres setting.
+    pub name: String,
+    /// `null` is the default.
+    pub before: Option<String>,
+    pub after: Option<String>,
+    /// It takes effect only when members are restarted.
+    pub needs_restart: bool,
+    /// `before` is not in the spec: pgstead derives it from the memory size.
+    #[serde(default)]
+    pub before_is_derived: bool,
+    /// The same for `after`.
+    #[serde(default)]
+    pub after_is_derived: bool,
+}
+
+/// What a change would do. Empty if the cluster already matches the request.
+#[derive(Clone, PartialEq, Eq, Debug, Default, Serialize, Deserialize, ToSchema)]
+pub struct UpdateCheckView {
+    pub differences: Vec<DifferenceView>,
+    /// The open sessions that the new rules for clients refuse. The change ends them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub ended_sessions: Vec<SessionView>,
+    /// For example, rules that match no client.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Checks the spec of a new cluster, or the changed spec of `held`. Returns false if `held` already has this spec.
+pub(super) fn check(caller: &Caller, held: Option<&ClusterRecord>, spec: &ClusterSpec) -> Result<bool, Problem> {
+    held.map_or(Ok(()), ClusterRecord::check_active).map_err(crate::backend::Rejected::from)?;
+    let before = held.map(|held| &held.spec);
+    if before.is_some_and(|before| is_same_spec(before, spec)) {
+        return Ok(false);
+    }
+    spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+    // A stored schedule is always accepted again.
+    if before.is_none_or(|before| before.backups != spec.backups) {
+        spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
+    }
+    // A dry run starts Postgres with the settings, so it needs the same role as the change.
+    caller.check_admin_for(privileged::in_spec(before, spec))?;
+    Ok(true)
+}
+
+/// Postgres ignores the case of the names of settings.
+fn is_same_spec(one: &ClusterSpec, other: &ClusterSpec) -> bool {
+    let in_lower_case = |spec: &ClusterSpec| {
+        let settings = spec.settings.iter().map(|(name, value)| (name.to_ascii_lowercase(), value.clone())).collect();
+        ClusterSpec { settings, ..spec.clone() }
+    };
+    in_lower_case(one) == in_lower_case(other)
+}
+
+/// The effects of a checked change.
+pub(super) async fn effects(
+    app: &App,
+    held: &ClusterRecord,
+    spec: &ClusterSpec,
+    at_start: &BTreeSet<String>,
+) -> Result<UpdateCheckView, Problem> {
+    let (ended_sessions, mut warnings) = client_warnings::of_change(app, held.id, &held.spec, spec).await?;
+    warnings.extend(gateway_warnings::of_change(&app.record(), Some(&held.spec), spec));
+    Ok(UpdateCheckView { differences: differences(&held.spec, spec, at_start), ended_sessions, warnings })
+}
+
+/// Secrets are hidden, because pipelines log the differences. `at_start` is the backend's answer to a check of the change.
+pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec, at_start: &BTreeSet<String>) -> Vec<DifferenceView> {
+    let needs_restart = |name: &str| match name {
+        "runtime" | "image" => at_start.contains(ENVIRONMENT),
+        other => other.strip_prefix("settings.").is_some_and(|name| at_start.contains(name)),
+    };
+    let specs = (before, after);
+    let is_derived = |spec: &ClusterSpec, fields: &Map<String, Value>, name: &String| {
+        fields.contains_key(name) && name.strip_prefix("settings.").is_some_and(|name| spec.setting(name).is_none())
+    };
+    let (before, after): (Map<String, Value>, Map<String, Value>) = (fields(before), fields(after));
+    let said = |fields: &Map<String, Value>, name: &String| match fields.get(name) {
+        None | Some(Value::Null) => None,
+        Some(Value::String(text)) => Some(text.clone()),
+        Some(other) => Some(other.to_string()),
+    };
+    let mut names: Vec<&String> = before.keys().chain(after.keys()).collect();
+    names.sort();
+    names.dedup();
+    let each = names.into_iter().map(|name| DifferenceView {
+        name: name.clone(),
+        before: said(&before, name),
+        after: said(&after, name),
+        needs_restart: needs_restart(name),
+        before_is_derived: is_derived(specs.0, &before, name),
+        after_is_derived: is_derived(specs.1, &after, name),
+    });
+    let hidden = |mut one: DifferenceView| {
+        let setting = one.name.strip_prefix("settings.");
+        for value in [&mut one.before, &mut one.after].into_iter().flatten() {
+            if setting.is_some_and(|setting| is_secret(setting, value)) {
+                *value = HIDDEN.to_string();
+            }
+        }
+        one
+    };
+    each.filter(|one| (&one.before, one.before_is_derived) != (&one.after, one.after_is_derived)).map(hidden).collect()
+}
+
+/// The spec's values by name. Each setting, role and database has an entry of its own, and so has each key of the larger tables.
+fn fields(spec: &ClusterSpec) -> Map<String, Value> {
+    let Value::Object(mut fields) = json!(spec) else { return Map::new() };
+    // An image changes the runtime without the key.
+    fields.insert("runtime".into(), spec.environment().runtime.as_str().into());
+    for (table, keys) in [
+        ("settings", json!(spec.effective_settings())),
+        ("clients", json!(spec.clients.in_words())),
+        ("autoscale", json!(spec.autoscale.in_words())),
+        ("gateway", json!(spec.gateway.in_words())),
+        ("roles", json!(spec.roles)),
+        ("databases", json!(spec.databases)),
+    ] {
+        fields.remove(table);
+        let keys = keys.as_object().into_iter().flatten();
+        fields.extend(keys.map(|(key, value)| (format!("{table}.{key}"), value.clone())));
+    }
+    fields
+}
