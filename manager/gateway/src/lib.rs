@@ -36,6 +36,7 @@ mod tls;
 mod tunnel;
 mod wakes;
 
+pub use addresses::netlink::Netlink;
 pub use gateway::Gateway;
 pub use handover::TakeOverError;
 pub use options::GatewayOptions;

@@ -1,7 +1,8 @@
 //! Records changes of access tokens, and finds out which nodes have applied them. It also makes the admin token for `access recover`.
 
 use super::node_backend::{NodeBackend, internal};
-use crate::network::peers::{Lane, PeerAddress};
+use crate::network::calls::{Call, CallError};
+use crate::network::peers::PeerAddress;
 use crate::pki;
 use async_trait::async_trait;
 use futures::future::join_all;
@@ -19,15 +20,13 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The internal route that answers when its node has applied the record's revision in the body.
-pub const APPLIED_PATH: &str = "/internal/access/applied";
-/// The internal route for `access recover`. The body is the id and the hash of the new token.
-pub const RECOVER_PATH: &str = "/internal/access/recover";
+/// Succeeds when the node has applied this revision of the record.
+pub const APPLIED: Call<u64, ()> = Call::new("/internal/access/applied", APPLY_TIME_MAX).plus_round_trips(3);
+/// `access recover`. The time limit is longer than a proposal and its confirmations, and shorter than the command's own limit.
+pub const RECOVER: Call<Presented, Recovered> = Call::new("/internal/access/recover", Duration::from_secs(10));
 
 /// A reachable node applies an entry within a few round trips. A node that is down delays each change of tokens by this much.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(1);
-/// Longer than a proposal and its confirmations, and shorter than the command's own limit.
-const RECOVER_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// The answer to `access recover`: all that a profile needs besides the secret.
 #[derive(Debug, Serialize, Deserialize)]
@@ -44,9 +43,9 @@ impl AccessService for NodeBackend {
     }
 
     async fn change_tokens(&self, change: AccessChange) -> Result<Vec<NodeId>, Rejected> {
-        if !self.consensus.record().knows_access() {
+        if !self.consensus.record().has_format(ACCESS) {
             self.await_first_reports().await;
-            self.check_known(ACCESS, "a change of tokens")?;
+            self.check_format(ACCESS, "a change of tokens")?;
         }
         if matches!(&change, AccessChange::Create { token, .. } if token.scope.project().is_some()) {
             self.await_projects_format().await?;
@@ -93,27 +92,21 @@ impl NodeBackend {
         if node.id == self.consensus.node() {
             return self.has_applied(revision).await;
         }
-        let (body, limit) =
-            (revision.to_string().into_bytes(), self.peers.with_round_trips(APPLY_TIME_MAX, 3, node.id));
-        let answer = self.peers.post_json(&PeerAddress::from(node), Lane::Api, APPLIED_PATH, body, limit).await;
-        answer.is_ok_and(|answer| answer.status().is_success())
+        self.peers.ask(&PeerAddress::from(node), APPLIED, &revision).await.is_ok()
     }
 
     async fn recover_at(&self, controller: NodeId, token: &Presented) -> Result<Recovered, Rejected> {
         let to =
             self.consensus.record().nodes.get(&controller).map(PeerAddress::from).ok_or(Rejected::NotController)?;
-        let body = serde_json::to_vec(token).map_err(internal)?;
-        let answer = self.peers.post_json(&to, Lane::Api, RECOVER_PATH, body, RECOVER_TIME_MAX).await;
-        let answer = answer.map_err(|error| Rejected::Unknown { why: error.to_string() })?;
-        let why = || String::from_utf8_lossy(answer.body()).into_owned();
-        match answer.status() {
-            status if status.is_success() => serde_json::from_slice(answer.body()).map_err(internal),
-            http::StatusCode::NOT_FOUND => Err(Rejected::Conflict {
-                why: format!("the controller at {} runs an older pgstead; upgrade it", to.host),
-            }),
-            status if status.is_client_error() => Err(Rejected::Conflict { why: why() }),
-            _ => Err(Rejected::NoQuorum { why: why() }),
-        }
+        self.peers.ask(&to, RECOVER, token).await.map_err(|error| match error.status() {
+            Some(http::StatusCode::NOT_FOUND) => {
+                Rejected::Conflict { why: format!("the controller at {} runs an older pgstead; upgrade it", to.host) }
+            }
+            Some(status) if status.is_client_error() => Rejected::Conflict { why: error.to_string() },
+            Some(_) => Rejected::NoQuorum { why: error.to_string() },
+            None if matches!(error, CallError::Line(_)) => Rejected::Unknown { why: error.to_string() },
+            None => internal(error),
+        })
     }
 
     /// Records an admin token for root on `node`, which has proved its key. A repeated request gets the same answer.

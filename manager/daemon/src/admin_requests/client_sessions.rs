@@ -1,6 +1,7 @@
 //! Collects the sessions of clients from all members of a cluster.
 
 use super::node_backend::NodeBackend;
+use super::objects::OBJECTS;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::spec::clients::{ClusterSessions, SessionSeen};
@@ -35,10 +36,7 @@ impl NodeBackend {
         if member.node == self.consensus.node() {
             return self.instances.objects(member.id, &ObjectsAsked::ListSessions).await;
         }
-        let body = serde_json::to_vec(&ObjectsAsked::ListSessions).map_err(|error| error.to_string())?;
-        let path = format!("/internal/members/{}/objects", member.id);
-        let answer = self.ask_node(member.node, &path, body).await.map_err(|why| why.to_string())?;
-        let answer = answer.ok_or_else(|| "its host runs an earlier version of pgstead".to_string())?;
-        serde_json::from_slice(&answer).map_err(|error| error.to_string())
+        let answer = self.ask_node(member.node, OBJECTS.of(member.id), &ObjectsAsked::ListSessions).await;
+        answer.map_err(|why| why.to_string())?.ok_or_else(|| "its host runs an earlier version of pgstead".to_string())
     }
 }

@@ -2,6 +2,7 @@
 
 use super::node_backend::NodeBackend;
 use crate::gateway::sessions::{NodeSessions, any_found};
+use crate::network::calls::{Answer, Call};
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::sessions::{GatewaySessions, SessionService};
@@ -11,22 +12,23 @@ use std::time::Duration;
 /// Longer than a node waits for its gateway. One silent host must not hide the sessions of the others.
 const NODE_TIME_MAX: Duration = Duration::from_secs(6);
 
+pub const LIST: Call<(), NodeSessions> = Call::new("/internal/clusters/{cluster}/sessions", NODE_TIME_MAX);
+pub const END: Call<(), Result<bool, String>> =
+    Call::new("/internal/clusters/{cluster}/sessions/{session}/end", NODE_TIME_MAX);
+pub const CANCEL: Call<(), Result<bool, String>> =
+    Call::new("/internal/clusters/{cluster}/backends/{member}/{pid}/cancel", NODE_TIME_MAX);
+
 impl NodeBackend {
-    async fn ask_gateway<T: serde::de::DeserializeOwned>(&self, node: NodeId, path: String) -> Result<T, Rejected> {
-        let late =
-            |_| Rejected::Unknown { why: format!("the node did not answer within {} s", NODE_TIME_MAX.as_secs()) };
-        let answer =
-            tokio::time::timeout(NODE_TIME_MAX, self.ask_node(node, &path, Vec::new())).await.map_err(late)??;
+    async fn ask_gateway<A: Answer>(&self, node: NodeId, call: Call<(), A>) -> Result<A, Rejected> {
         let why = "its host runs an earlier version of pgstead, and sessions end at a switchover until every host is upgraded";
-        let answer = answer.ok_or_else(|| Rejected::Conflict { why: why.into() })?;
-        serde_json::from_slice(&answer).map_err(|error| Rejected::Internal { why: error.to_string() })
+        self.ask_node(node, call, &()).await?.ok_or_else(|| Rejected::Conflict { why: why.into() })
     }
 
     async fn sessions_at(&self, node: NodeId, cluster: ClusterId) -> NodeSessions {
         if node == self.consensus.node() {
             return self.gateway.list_sessions(cluster).await;
         }
-        let why = match self.ask_gateway(node, format!("/internal/clusters/{cluster}/sessions")).await {
+        let why = match self.ask_gateway(node, LIST.of(cluster)).await {
             Ok(sessions) => return sessions,
             Err(Rejected::Unknown { why } | Rejected::Unreachable { why, .. }) => why,
             Err(other) => other.to_string(),
@@ -38,8 +40,7 @@ impl NodeBackend {
         if node == self.consensus.node() {
             return self.gateway.cancel_backend(cluster, member, pid).await;
         }
-        let path = format!("/internal/clusters/{cluster}/backends/{member}/{pid}/cancel");
-        match self.ask_gateway::<Result<bool, String>>(node, path).await {
+        match self.ask_gateway(node, CANCEL.of(cluster).of(member).of(pid)).await {
             Ok(found) => found,
             Err(Rejected::Unknown { why } | Rejected::Unreachable { why, .. }) => Err(why),
             Err(Rejected::Conflict { .. }) => Err("a host runs an earlier version of pgstead".to_string()),
@@ -77,8 +78,6 @@ impl SessionService for NodeBackend {
         if node == self.consensus.node() {
             return self.gateway.end_session(cluster, id).await.map_err(|why| Rejected::Unknown { why });
         }
-        let ended: Result<bool, String> =
-            self.ask_gateway(node, format!("/internal/clusters/{cluster}/sessions/{id}/end")).await?;
-        ended.map_err(|why| Rejected::Unknown { why })
+        self.ask_gateway(node, END.of(cluster).of(id)).await?.map_err(|why| Rejected::Unknown { why })
     }
 }

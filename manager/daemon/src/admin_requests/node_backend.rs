@@ -1,10 +1,6 @@
 //! `NodeBackend`, which every operator request uses to reach the record, the controller's view, and the other nodes.
 
-use super::in_progress::drains::Draining;
-use super::in_progress::drills::Drills;
 use super::in_progress::forks::Forks;
-use super::in_progress::rollbacks::PendingRollbacks;
-use super::in_progress::sources::SourceFindings;
 use super::new_cluster::make_secrets;
 use crate::audit::Audit;
 use crate::backups::Backups;
@@ -12,30 +8,46 @@ use crate::controller::ControllerHandle;
 use crate::gateway::health::GatewayHealth;
 use crate::member::settings_check::SettingsCheck;
 use crate::member_state::instances::Instances;
+use crate::network::calls::{Answer, Call, CallError, FOR_OPERATOR};
 use crate::network::lines::LineWatch;
-use crate::network::peers::{Lane, PeerAddress, PeerError, Peers};
+use crate::network::peers::{PeerAddress, PeerError, Peers};
 use crate::network::reachability::Reachability;
 use crate::storage::{Pools, SnapshotRequest};
-use bytes::Bytes;
 use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
-use pgstead_core::{Connection, PlacementRequest, Policy, check_regions, place};
+use pgstead_core::{PlacementRequest, Policy, check_regions, formats, place};
 use pgstead_types::memory::MemorySize;
-use pgstead_types::record::{
-    BACKUPS, ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, SURVIVAL,
-    Standing,
-};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, Standing};
 use pgstead_types::software::SoftwareUsed;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{ClusterId, Finding, MemberId, NodeId, OperationId, VolumeId, WallTime};
+use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, VolumeId, WallTime};
 use std::time::Duration;
 use tokio::sync::watch;
 use uuid::Uuid;
 
 pub(super) const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-pub(crate) const FORWARD_TIMEOUT: Duration = Duration::from_secs(65);
+pub const SNAPSHOT: Call<SnapshotRequest, SnapshotSeen> = Call::new("/internal/snapshots", FOR_OPERATOR);
+pub const REMOVE_SNAPSHOT: Call<(), ()> = Call::new("/internal/snapshots/{snapshot}/remove", FOR_OPERATOR);
+pub const REMOVE_ORPHAN: Call<(), ()> = Call::new("/internal/volumes/{volume}/remove", FOR_OPERATOR);
 pub(crate) const NODES_AGAIN: Duration = Duration::from_millis(100);
+
+fn rejected_by_node(node: NodeId, error: CallError) -> Option<Rejected> {
+    let why = error.to_string();
+    match error {
+        CallError::Line(PeerError::Connect { .. }) => Some(Rejected::Unreachable { node, why }),
+        CallError::Line(PeerError::Timeout(_) | PeerError::Broken(_)) => Some(Rejected::Unknown { why }),
+        CallError::Declined(declined) => {
+            (declined.status != http::StatusCode::NOT_FOUND).then_some(Rejected::Conflict { why })
+        }
+        CallError::Unreadable(_) => Some(Rejected::Internal { why }),
+    }
+}
+
+/// The refusal for a call that the other node does not know.
+pub(crate) fn earlier_version() -> Rejected {
+    Rejected::Conflict { why: "a host runs an earlier version of pgstead, which cannot do that; upgrade it first".into() }
+}
 
 #[derive(Clone)]
 pub struct NodeBackend {
@@ -50,18 +62,13 @@ pub struct NodeBackend {
     pub instances: Instances,
     pub storage: Pools,
     pub admissions: super::in_progress::admissions::Admissions,
-    pub draining: Draining,
-    /// Why clusters lack readers or warm standbys. Only the controller has entries.
-    pub extra_findings: watch::Sender<Vec<Finding>>,
-    pub source_findings: SourceFindings,
-    pub autoscaling: super::in_progress::scaling::Autoscaling,
-    pub rollbacks: PendingRollbacks,
+    pub replacements: super::in_progress::replacements::Replacements,
+    pub chore_findings: super::in_progress::ChoreFindings,
+    /// Every round sends, so a subscriber can wait for the next one.
+    pub autoscaler: watch::Sender<pgstead_core::Autoscaler>,
     pub forks: Forks,
-    /// Why leaders are not at home, and why members have not moved to their regions. Only the controller has entries.
-    pub region_findings: watch::Sender<Vec<Finding>>,
     pub audit: Audit,
     pub backups: Backups,
-    pub drills: Drills,
     pub history: crate::history::History,
     pub usage: crate::usage::Usage,
     pub mesh: crate::mesh::Exchange,
@@ -116,41 +123,27 @@ impl NodeBackend {
         }
     }
 
-    /// Refuses a feature if a connected node runs a build older than record format `form`. The new command would stop that node.
-    pub(crate) fn check_known(&self, form: u32, what: &str) -> Result<(), Rejected> {
-        let view = self.controller.view().ok_or(Rejected::NotController)?;
+    /// Refuses a feature until every host knows the record's format version `form`. `what` is the subject of the refusal.
+    pub(crate) fn check_format(&self, form: u32, what: &str) -> Result<(), Rejected> {
         let record = self.consensus.record();
-        let older = view
-            .observed
-            .nodes
-            .iter()
-            .filter(|(_, seen)| seen.connection == Connection::Open && seen.report.record_form < form);
-        let names: Vec<&str> =
-            older.filter_map(|(node, _)| record.nodes.get(node)).map(|node| node.name.as_str()).collect();
-        match names.is_empty() {
-            true => Ok(()),
-            false => Err(Rejected::Conflict {
-                why: format!("{what} needs this version of pgstead on every host; upgrade {} first", names.join(", ")),
-            }),
-        }
-    }
-
-    /// Refuses a feature if a connected node still runs a gateway of a build older than `form`. That gateway would ignore the feature.
-    pub(crate) fn check_gateways_know(&self, form: u32, what: &str) -> Result<(), Rejected> {
-        let view = self.controller.view().ok_or(Rejected::NotController)?;
-        let record = self.consensus.record();
-        let older = view.observed.nodes.iter().filter(|(_, seen)| {
-            seen.connection == Connection::Open && seen.report.trust.gateway_form.is_some_and(|known| known < form)
-        });
-        let names: Vec<&str> =
-            older.filter_map(|(node, _)| record.nodes.get(node)).map(|node| node.name.as_str()).collect();
-        if names.is_empty() {
+        if record.has_format(form) {
             return Ok(());
         }
-        let names = names.join(", ");
-        let why =
-            format!("{what} needs this version of pgstead in every gateway; restart the gateway on {names} first");
-        Err(Rejected::Conflict { why })
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        formats::check(form, what, &record, &view.observed).map_err(|why| Rejected::Conflict { why })
+    }
+
+    /// Like `check_format`, but first begins the version if the hosts allow it.
+    pub(crate) async fn ensure_format(&self, form: u32, what: &str) -> Result<(), Rejected> {
+        self.try_begin_format().await;
+        self.check_format(form, what)
+    }
+
+    /// Refuses a feature while a connected node runs a gateway of a build older than `form`.
+    pub(crate) fn check_gateways_know(&self, form: u32, what: &str) -> Result<(), Rejected> {
+        let view = self.controller.view().ok_or(Rejected::NotController)?;
+        formats::check_gateways(form, what, &self.consensus.record(), &view.observed)
+            .map_err(|why| Rejected::Conflict { why })
     }
 
     /// Begins the record's newest format if the hosts allow it, so that a request right after a founding or an upgrade finds it.
@@ -158,105 +151,19 @@ impl NodeBackend {
         crate::controller::record_format::try_begin(&self.consensus, &self.controller).await;
     }
 
-    /// Refuses a feature until the record has the format for regions.
-    pub(crate) fn check_knows_regions(&self, what: &str) -> Result<(), Rejected> {
-        self.check_format(pgstead_types::record::REGIONS, what, pgstead_core::why_no_regions)
-    }
-
-    /// Refuses a feature until the record has the format for projects and webhooks.
-    pub(crate) fn check_knows_console(&self, what: &str) -> Result<(), Rejected> {
-        self.check_format(pgstead_types::record::CONSOLE, what, pgstead_core::why_no_console)
-    }
-
-    /// Refuses a feature until the record has the format for standby clusters, links and upgrades of Postgres.
-    pub(crate) async fn check_knows_moving(&self, what: &str) -> Result<(), Rejected> {
-        self.try_begin_format().await;
-        self.check_format(pgstead_types::record::MOVING, what, pgstead_core::why_no_moving)
-    }
-
-    /// Refuses a feature until the record has the format for reservations, sleep, autoscaling and large deployments.
-    pub(crate) fn check_knows_fleet(&self, what: &str) -> Result<(), Rejected> {
-        self.check_format(pgstead_types::record::FLEET, what, pgstead_core::why_no_fleet)
-    }
-
-    /// Refuses a feature until the record has the format for images and containers.
-    pub(crate) fn check_knows_runtimes(&self, what: &str) -> Result<(), Rejected> {
-        self.check_format(pgstead_types::record::RUNTIMES, what, pgstead_core::why_no_runtimes)
-    }
-
-    fn check_format(
-        &self,
-        form: u32,
-        what: &str,
-        why_not: fn(&pgstead_types::record::Record, &pgstead_core::Observed) -> Option<String>,
-    ) -> Result<(), Rejected> {
-        let record = self.consensus.record();
-        if record.form >= form {
-            return Ok(());
-        }
-        let view = self.controller.view().ok_or(Rejected::NotController)?;
-        let cause = why_not(&record, &view.observed);
-        let cause = cause.unwrap_or_else(|| "the upgrade is not recorded yet; try again in a few seconds".to_string());
-        Err(Rejected::Conflict { why: format!("{what} needs this version of pgstead on every host, but {cause}") })
-    }
-
-    /// Refuses sleep while a daemon or a gateway of an older build runs. Such a gateway would never ask for the wake.
-    pub(crate) fn check_may_sleep(&self) -> Result<(), Rejected> {
-        self.check_knows_fleet("sleep")?;
-        self.check_gateways_know(pgstead_types::record::FLEET, "sleep")
-    }
-
-    /// Refuses a spec that names an unknown repository, or uses a feature that some host's build lacks.
+    /// Refuses a spec that names an unknown image or repository, or uses a feature that some host's build lacks.
     pub(crate) fn check_supported(&self, spec: &ClusterSpec) -> Result<(), Rejected> {
-        if !spec.autoscale.is_off() {
-            self.check_knows_fleet("a spec with [autoscale]")?;
+        for need in spec.formats_needed() {
+            self.check_format(need.form, &need.what)?;
+            if need.in_gateways {
+                self.check_gateways_know(need.form, &need.what)?;
+            }
         }
-        if !spec.survive.is_host() {
-            self.check_known(SURVIVAL, "a cluster that survives the loss of a zone or region")?;
-        }
-        if spec.has_newer_object_options() {
-            let what =
-                "a spec with postgres, locale, encoding or createdb, or with such a name for its database or owner,";
-            self.check_known(pgstead_types::record::SAFEGUARDS, what)?;
-        }
-        if spec.names_resource_keys() {
-            self.check_knows_fleet("a spec with cpu, cpu_limit or weight")?;
-        }
-        if spec.names_gateway_keys() {
-            let what = "a spec with [gateway], or with pool, pool_size or transactions_per_second for a role,";
-            self.check_known(pgstead_types::record::SESSIONS, what)?;
-            self.check_gateways_know(pgstead_types::record::SESSIONS, what)?;
-        }
-        if !spec.gateway.own_ports {
-            self.check_knows_fleet("a spec with gateway.own_ports")?;
-            self.check_gateways_know(pgstead_types::record::FLEET, "a spec with gateway.own_ports")?;
-        }
-        if spec.names_runtime_keys() {
-            self.check_knows_runtimes("a spec with runtime, image or egress")?;
-            self.consensus.record().check_image(spec, spec.postgres)?;
-        }
-        if spec.warm > 0 {
-            self.check_knows_fleet("a spec with warm")?;
-        }
-        if let Some(switch) = spec.switches_in_words().first() {
-            let what = format!("a spec with {switch}");
-            self.check_format(pgstead_types::record::RIGHTS, &what, pgstead_core::why_no_rights)?;
-        }
-        if spec.project.is_some() {
-            self.check_knows_console("a spec with project")?;
-        }
-        if !spec.sleep_after.is_off() {
-            self.check_may_sleep()?;
-        }
-        if spec.names_region_keys() {
-            self.check_knows_regions(
-                "a spec with leader_regions, members_in, or with reads, shared_port or edges in [gateway]",
-            )?;
-        }
-        super::server_names::check(&self.consensus.record(), spec)?;
-        super::server_names::check_among_projects(&self.consensus.record(), spec)?;
-        self.consensus.record().check_repositories(spec)?;
-        if spec.names_backups() { self.check_known(BACKUPS, "a cluster with backups") } else { Ok(()) }
+        let record = self.consensus.record();
+        record.check_image(spec, spec.postgres)?;
+        super::server_names::check(&record, spec)?;
+        super::server_names::check_among_projects(&record, spec)?;
+        Ok(record.check_repositories(spec)?)
     }
 
     pub(crate) fn cluster(&self, id: ClusterId) -> Result<ClusterRecord, Rejected> {
@@ -264,21 +171,23 @@ impl NodeBackend {
         record.clusters.get(&id).cloned().ok_or(Rejected::NotFound { what: "cluster", id: id.to_string() })
     }
 
-    /// Sends a request to an internal route of another node. Returns `None` if the node answers 404.
-    pub(crate) async fn ask_node(&self, node: NodeId, path: &str, body: Vec<u8>) -> Result<Option<Bytes>, Rejected> {
-        let record = self.consensus.record();
-        let at = record.nodes.get(&node).ok_or(Rejected::NotFound { what: "node", id: node.to_string() })?;
-        let to = PeerAddress { node, host: at.host.clone(), port: at.port };
-        let answer = self.peers.post_json(&to, Lane::Api, path, body, FORWARD_TIMEOUT).await;
-        let answer = answer.map_err(|error| match error {
-            PeerError::Connect { .. } => Rejected::Unreachable { node, why: error.to_string() },
-            PeerError::Timeout(_) | PeerError::Broken(_) => Rejected::Unknown { why: error.to_string() },
-        })?;
-        match answer.status() {
-            status if status.is_success() => Ok(Some(answer.into_body())),
-            http::StatusCode::NOT_FOUND => Ok(None),
-            _ => Err(Rejected::Conflict { why: String::from_utf8_lossy(answer.body()).into_owned() }),
+    /// Calls another node. Returns `None` if the node answers 404, as a build without the route does.
+    pub(crate) async fn ask_node<Q: serde::Serialize, A: Answer>(
+        &self,
+        node: NodeId,
+        call: Call<Q, A>,
+        request: &Q,
+    ) -> Result<Option<A>, Rejected> {
+        let to = self.address_of(node)?;
+        match self.peers.ask(&to, call, request).await {
+            Ok(answer) => Ok(Some(answer)),
+            Err(error) => rejected_by_node(node, error).map_or(Ok(None), Err),
         }
+    }
+
+    pub(crate) fn address_of(&self, node: NodeId) -> Result<PeerAddress, Rejected> {
+        let address = self.consensus.record().nodes.get(&node).map(PeerAddress::from);
+        address.ok_or_else(|| Rejected::NotFound { what: "node", id: node.to_string() })
     }
 
     /// Takes a snapshot on the given node, which may be this node.
@@ -288,14 +197,12 @@ impl NodeBackend {
             return taken.map_err(|why| Rejected::Conflict { why: crate::error_chain::chain(&why) });
         }
         let gone = || Rejected::NotFound { what: "member", id: asked.member.to_string() };
-        let body = serde_json::to_vec(&asked).map_err(internal)?;
-        let answer = self.ask_node(node, "/internal/snapshots", body).await?.ok_or_else(gone)?;
-        serde_json::from_slice(&answer).map_err(internal)
+        self.ask_node(node, SNAPSHOT, &asked).await?.ok_or_else(gone)
     }
 
     /// Calculates a new cluster's memory if its spec sets none: a share of the unassigned memory on its tightest host.
     pub(crate) fn default_memory(&self, new: &NewCluster) -> Option<MemorySize> {
-        if new.spec.memory.is_some() || self.check_known(SETTINGS_CHANGE, "").is_err() {
+        if new.spec.memory.is_some() || self.check_format(SETTINGS_CHANGE, "").is_err() {
             return None;
         }
         let view = self.controller.view()?;

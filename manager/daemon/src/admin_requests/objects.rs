@@ -1,7 +1,8 @@
 //! The operator's requests about databases, roles, extensions and passwords. The leader's Postgres executes them, and the record keeps the
 //! passwords.
 
-use super::node_backend::{NodeBackend, internal, node_of};
+use super::node_backend::{NodeBackend, earlier_version, internal, node_of};
+use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::pki;
 use pgstead_api::backend::{PasswordAsked, Rejected};
 use pgstead_types::objects::{
@@ -13,6 +14,9 @@ use pgstead_types::spec::clients::Method;
 use pgstead_types::spec::{CONSUMER_ROLE, ClusterSpec};
 use pgstead_types::{ClusterId, MemberId, Secret};
 use std::collections::BTreeMap;
+
+/// Runs a request about roles, databases or sessions on a member's Postgres.
+pub const OBJECTS: Call<ObjectsAsked, ObjectsAnswer> = Call::new("/internal/members/{member}/objects", FOR_OPERATOR);
 
 /// How long a request waits for the leader to report that it has set a password. The leader retries a failed attempt after 5 s.
 const SETTLE_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
@@ -30,7 +34,7 @@ impl NodeBackend {
             ObjectsAsked::CreateRole { name, role, password } => self.ensure_role(&held, name, role, password).await,
             ObjectsAsked::CreateDatabase { name, database } => self.ensure_database(&held, name, database).await,
             ObjectsAsked::UpdateExtension { name, database } => {
-                self.check_known(SAFEGUARDS, "to update an extension")?;
+                self.check_format(SAFEGUARDS, "to update an extension")?;
                 let list = ObjectsAsked::ListExtensions { database: Some(database.clone()) };
                 if let ObjectsAnswer::Extensions(all) = self.ask_leader(&held, list).await? {
                     let newer =
@@ -66,10 +70,10 @@ impl NodeBackend {
         password: Option<Secret>,
     ) -> Result<ObjectsAnswer, Rejected> {
         if role.createdb.is_some() {
-            self.check_known(SAFEGUARDS, "a role with createdb")?;
+            self.check_format(SAFEGUARDS, "a role with createdb")?;
         }
         if role.logs_in() {
-            self.check_known(SETTINGS_CHANGE, "to create a role with a password")?;
+            self.check_format(SETTINGS_CHANGE, "to create a role with a password")?;
         }
         if self.listed_role(held, &name).await?.is_some() {
             return self.alter_role(held, name, role, password).await;
@@ -98,7 +102,7 @@ impl NodeBackend {
     ) -> Result<ObjectsAnswer, Rejected> {
         let mut answer = ObjectsAnswer::Done { changed: false };
         // While some host runs an older build, a request to create a role behaves as in that build: it does not alter an existing role.
-        if self.check_known(SAFEGUARDS, "").is_ok() {
+        if self.check_format(SAFEGUARDS, "").is_ok() {
             answer = self.ask_leader(held, ObjectsAsked::AlterRole { name: name.clone(), role }).await?;
         }
         let Some(password) = password else { return Ok(answer) };
@@ -119,10 +123,10 @@ impl NodeBackend {
         mut database: DatabaseSpec,
     ) -> Result<ObjectsAnswer, Rejected> {
         if !database.locale_choice().is_default() {
-            self.check_known(SAFEGUARDS, "a database with a locale or an encoding")?;
+            self.check_format(SAFEGUARDS, "a database with a locale or an encoding")?;
         }
         self.check_hosts_have(held, &held.spec, &needed_by([&database]))?;
-        let asked_owner = database.owner.clone().filter(|_| self.check_known(SAFEGUARDS, "").is_ok());
+        let asked_owner = database.owner.clone().filter(|_| self.check_format(SAFEGUARDS, "").is_ok());
         database.owner.get_or_insert_with(|| held.spec.owner.clone());
         match (self.ask_leader(held, ObjectsAsked::CreateDatabase { name: name.clone(), database }).await?, asked_owner)
         {
@@ -166,12 +170,7 @@ impl NodeBackend {
         if node == self.consensus.node() {
             return self.instances.objects(leader, &asked).await.map_err(|why| Rejected::Conflict { why });
         }
-        let body = serde_json::to_vec(&asked).map_err(internal)?;
-        let older = || Rejected::Conflict {
-            why: "the leader's host runs an earlier version of pgstead, which cannot do that; upgrade it first".into(),
-        };
-        let answer = self.ask_node(node, &format!("/internal/members/{leader}/objects"), body).await?;
-        serde_json::from_slice(&answer.ok_or_else(older)?).map_err(internal)
+        self.ask_node(node, OBJECTS.of(leader), &asked).await?.ok_or_else(earlier_version)
     }
 
     /// Checks that every member's host has the extensions and locales that the new spec's databases need.
@@ -230,7 +229,7 @@ impl NodeBackend {
         asked: PasswordAsked,
     ) -> Result<bool, Rejected> {
         let held = self.cluster(cluster)?;
-        self.check_known(SETTINGS_CHANGE, "to change a password")?;
+        self.check_format(SETTINGS_CHANGE, "to change a password")?;
         let taken_over = matches!(asked, PasswordAsked::TakeOver(_));
         let password = match asked {
             PasswordAsked::Rotate => {
@@ -293,7 +292,7 @@ impl NodeBackend {
     /// Reads the leader's password verifiers, for a cluster that will replace this one. Returns `None` if the leader does not answer or a
     /// host runs a build that is too old. The recorded passwords are then used.
     pub(crate) async fn present_passwords(&self, cluster: &ClusterRecord) -> Option<BTreeMap<String, Secret>> {
-        self.check_known(SETTINGS_CHANGE, "").ok()?;
+        self.check_format(SETTINGS_CHANGE, "").ok()?;
         match self.ask_leader(cluster, ObjectsAsked::Verifiers).await {
             Ok(ObjectsAnswer::Verifiers(all)) => Some(all),
             _ => None,

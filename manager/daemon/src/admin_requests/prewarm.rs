@@ -1,14 +1,15 @@
 //! Keeps the leaders' hot blocks in the cache of this node's warm standbys. Replay alone reads only the blocks that change.
 
 use super::node_backend::NodeBackend;
+use crate::network::calls::{Call, FOR_OPERATOR};
 use pgstead_types::hot_blocks::HotBlocks;
 use pgstead_types::record::{ClusterRecord, Duty, Lifecycle, MemberRecord, Record, Standing};
-use pgstead_types::{Epoch, Incarnation, Tick};
+use pgstead_types::{Epoch, Incarnation, MemberId, Tick};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub(crate) const PATH: &str = "/internal/hot-blocks";
+pub const HOT_BLOCKS: Call<(MemberId, Option<u64>), HotBlocks> = Call::new("/internal/hot-blocks", FOR_OPERATOR);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval at which Postgres' own `autoprewarm` lists the buffers.
@@ -74,10 +75,8 @@ impl NodeBackend {
 
     async fn prewarm(&self, cluster: &ClusterRecord, member: &MemberRecord, known: Option<u64>) -> Result<u64, String> {
         let leader = cluster.leader().ok_or("the cluster has no leader")?;
-        let body = serde_json::to_vec(&(leader.id, known)).map_err(|error| error.to_string())?;
-        let answer = self.ask_node(leader.node, PATH, body).await.map_err(|why| why.to_string())?;
-        let answer = answer.ok_or("the leader's host runs an earlier version of pgstead")?;
-        let hot: HotBlocks = serde_json::from_slice(&answer).map_err(|error| error.to_string())?;
+        let hot = self.ask_node(leader.node, HOT_BLOCKS, &(leader.id, known)).await.map_err(|why| why.to_string())?;
+        let hot = hot.ok_or("the leader's host runs an earlier version of pgstead")?;
         if !hot.ranges.is_empty() {
             let bytes =
                 self.instances.get(member.id)?.load_blocks(&hot.ranges).await.map_err(|error| error.to_string())?;

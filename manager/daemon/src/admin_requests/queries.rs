@@ -2,6 +2,7 @@
 
 use super::node_backend::NodeBackend;
 use crate::member_state::instances::Instances;
+use crate::network::calls::{Call, FOR_OPERATOR};
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::queries::QueryService;
@@ -16,7 +17,8 @@ use std::time::Duration;
 /// Longer than the three calls of 2 s that the first reading of the statements may take.
 const NODE_TIME_MAX: Duration = Duration::from_secs(7);
 
-/// The body of a request to the member's node.
+pub const ASK: Call<Asked, Value> = Call::new("/internal/members/{member}/queries", FOR_OPERATOR);
+
 #[derive(Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Asked {
@@ -51,12 +53,11 @@ impl NodeBackend {
             if member.node == self.consensus.node() {
                 return answer(&self.instances, member.id, asked).await.map_err(failed);
             }
-            let path = format!("/internal/members/{}/queries", member.id);
-            match self.ask_node(member.node, &path, json!(asked).to_string().into_bytes()).await {
-                Ok(Some(body)) => serde_json::from_slice::<Value>(&body).map_err(|error| failed(error.to_string())),
+            match self.ask_node(member.node, ASK.of(member.id), &asked).await {
+                Ok(Some(value)) => Ok(value),
                 Ok(None) => Err(not_asked("its host runs an earlier version of pgstead; upgrade it first")),
                 Err(Rejected::Unreachable { .. }) => Err(not_asked("its node is unreachable; name another member")),
-                Err(Rejected::Unknown { why } | Rejected::Conflict { why }) => Err(failed(why)),
+                Err(Rejected::Unknown { why } | Rejected::Conflict { why } | Rejected::Internal { why }) => Err(failed(why)),
                 Err(other) => Err(other),
             }
         };

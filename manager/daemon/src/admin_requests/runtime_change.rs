@@ -1,7 +1,8 @@
 //! Checks a change of a cluster's runtime or image before it is recorded: the hosts, the software in use, collations, and connections.
 
-use super::node_backend::{NodeBackend, internal};
+use super::node_backend::{NodeBackend, earlier_version};
 use crate::error_chain::chain;
+use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::runtimes::collation_libraries;
 use pgstead_api::backend::{Rejected, RuntimeConsent};
 use pgstead_replication::instance::{Dependencies, Outgoing};
@@ -13,7 +14,7 @@ use pgstead_types::spec::{ClusterSpec, Destination, DestinationHost};
 use pgstead_types::{Epoch, MemberId};
 use serde::{Deserialize, Serialize};
 
-pub const PATH: &str = "/internal/runtime-change";
+pub const ASK: Call<Question, Answer> = Call::new("/internal/runtime-change", FOR_OPERATOR);
 /// The most indexes or connections that a refusal names.
 const NAMED_MAX: usize = 8;
 
@@ -107,8 +108,7 @@ impl NodeBackend {
         if asked.node == self.consensus.node() {
             return self.answer_about_runtime(question).await.map_err(conflict);
         }
-        let answer = self.ask_node(asked.node, PATH, serde_json::to_vec(&question).map_err(internal)?).await?;
-        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+        self.ask_node(asked.node, ASK, &question).await?.ok_or_else(earlier_version)
     }
 
     pub async fn answer_about_runtime(&self, question: Question) -> Result<Answer, String> {

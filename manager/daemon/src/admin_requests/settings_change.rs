@@ -1,10 +1,10 @@
 //! Checks a change of a cluster's Postgres settings on the leader's node, and finds the settings that need a restart.
 
 use super::node_backend::NodeBackend;
-use crate::member::settings_check::{NOT_CHECKED, SettingsAnswer, SettingsQuestion};
+use crate::member::settings_check::{CHECK_SETTINGS, NOT_CHECKED, SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::settings::{ENVIRONMENT, RestartWhen, Settings, apply_delay, changed};
+use pgstead_types::settings::{ENVIRONMENT, Settings, apply_delay, changed};
 use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{MemberId, NodeId};
@@ -101,12 +101,8 @@ impl NodeBackend {
             && question.image.as_ref().is_some_and(|image| !self.has_reported_image(node, &image.digest))
             && self.settings.has(&question);
         if node != self.consensus.node() && !is_checked_here {
-            let body = serde_json::to_vec(&question).map_err(|error| Rejected::Internal { why: error.to_string() })?;
-            match self.ask_node(node, "/internal/settings", body).await {
-                Ok(Some(answer)) => {
-                    return serde_json::from_slice(&answer)
-                        .map_err(|error| Rejected::Internal { why: error.to_string() });
-                }
+            match self.ask_node(node, CHECK_SETTINGS, &question).await {
+                Ok(Some(answer)) => return Ok(answer),
                 Err(Rejected::Conflict { why }) => return Err(rejection(why)),
                 Ok(None) | Err(Rejected::Unreachable { .. } | Rejected::Unknown { .. }) => {}
                 Err(other) => return Err(other),
@@ -162,17 +158,5 @@ impl NodeBackend {
             }
         };
         Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).chain(environment).collect())
-    }
-
-    /// Tests a cluster's changed Postgres settings. Passes on the requested time for the restart (`restart`) if any of them needs a
-    /// restart, and returns `None` otherwise.
-    pub(crate) async fn checked_settings(
-        &self,
-        cluster: &ClusterRecord,
-        spec: &ClusterSpec,
-        restart: Option<RestartWhen>,
-    ) -> Result<Option<RestartWhen>, Rejected> {
-        let at_start = self.settings_at_start(cluster, spec).await?;
-        Ok(restart.filter(|_| !at_start.is_empty()))
     }
 }

@@ -1,8 +1,9 @@
 //! Puts a cluster to sleep on request, and wakes it for a gateway's client or for a request that needs its Postgres.
 
-use super::node_backend::{NodeBackend, internal};
+use super::node_backend::NodeBackend;
+use crate::network::calls::Call;
 use pgstead_api::backend::{Backend, Rejected};
-use pgstead_types::record::{ClusterChange, ClusterRecord};
+use pgstead_types::record::{ClusterChange, ClusterRecord, FLEET};
 use pgstead_types::report::{ClientAccess, MemberReport, PostgresSeen};
 use pgstead_types::sleep::SleepStep;
 use pgstead_types::{ClusterId, Tick, WallTime};
@@ -12,13 +13,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-pub const WAKE_PATH: &str = "/internal/wake";
+pub const WAKE: Call<WakeRequest, ()> = Call::new("/internal/wake", Duration::from_secs(5));
 
 /// A start-up packet wakes a cluster before its password can be checked, so a node asks for at most 20 wakes a second.
 const WAKE_PAUSE: Duration = Duration::from_millis(50);
 /// A wake is asked for again after this time, while a client still waits. The controller may have changed.
 const WAKE_AGAIN: Duration = Duration::from_millis(300);
-const ASK_TIME_MAX: Duration = Duration::from_secs(5);
 /// Both waits are shorter than the time limit of an API request.
 const SLEEP_TIME_MAX: Duration = Duration::from_secs(55);
 const WAKE_TIME_MAX: Duration = Duration::from_secs(30);
@@ -75,9 +75,7 @@ impl NodeBackend {
         if !raft.am_leader {
             let relay = Backend::network(self).relay_to_controller().filter(|_| request.hops == 0);
             let next = relay.or(raft.leader).filter(|_| request.hops < 2).ok_or(Rejected::NotController)?;
-            let body = serde_json::to_vec(&WakeRequest { hops: request.hops + 1, ..request }).map_err(internal)?;
-            let asked = tokio::time::timeout(ASK_TIME_MAX, self.ask_node(next, WAKE_PATH, body)).await;
-            return asked.map_err(|_| Rejected::Unknown { why: "the controller is silent".into() })?.map(drop);
+            return self.ask_node(next, WAKE, &WakeRequest { hops: request.hops + 1, ..request }).await.map(drop);
         }
         let why = match request.by {
             Waker::Client => "a client has connected",
@@ -168,8 +166,9 @@ impl NodeBackend {
 
     /// Begins the sleep, and waits until the cluster is asleep or has a reason to stay awake.
     pub(crate) async fn sleep_and_wait(&self, id: ClusterId) -> Result<(), Rejected> {
-        self.try_begin_format().await;
-        self.check_may_sleep()?;
+        self.ensure_format(FLEET, "sleep").await?;
+        // An older gateway would never ask for the wake.
+        self.check_gateways_know(FLEET, "sleep")?;
         if !self.sleeps(id) {
             self.change(id, None, ClusterChange::Sleep { step: SleepStep::Close }).await?;
         }

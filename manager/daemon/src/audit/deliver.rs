@@ -1,18 +1,20 @@
 //! Brings the events that wait on this node into the record, through the controller.
 
 use super::outbox::Outbox;
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::calls::Call;
+use crate::network::peers::{PeerAddress, Peers};
 use crate::tasks;
 use anyhow::{Context, ensure};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
 use pgstead_types::access::audit::{AuditChange, DeferredEvent};
-use pgstead_types::record::Command;
+use pgstead_types::record::{ACCESS, Command};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The internal route on which the controller takes another node's waiting events.
-pub const DEFERRED_PATH: &str = "/internal/audit/events";
+/// The controller takes another node's waiting events.
+pub const DELIVER: Call<Vec<DeferredEvent>, ()> =
+    Call::new("/internal/audit/events", PROPOSE_TIMEOUT.saturating_add(RETRY));
 /// The events in one Raft entry. The record notices a repeated delivery only among its last 1000 events.
 const BATCH_MAX: usize = 100;
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(4);
@@ -49,14 +51,11 @@ async fn deliver(consensus: &Consensus<TokioRuntime>, peers: &Peers, events: Vec
     }
     let to =
         consensus.record().nodes.get(&controller).map(PeerAddress::from).context("the controller is not recorded")?;
-    let answer =
-        peers.post_json(&to, Lane::Api, DEFERRED_PATH, serde_json::to_vec(&events)?, PROPOSE_TIMEOUT + RETRY).await?;
-    ensure!(answer.status().is_success(), "the controller answered {}", answer.status());
-    Ok(())
+    Ok(peers.ask(&to, DELIVER, &events).await?)
 }
 
 pub(super) async fn record(consensus: &Consensus<TokioRuntime>, events: Vec<DeferredEvent>) -> anyhow::Result<()> {
-    ensure!(consensus.record().knows_access(), "the record has no audit yet");
+    ensure!(consensus.record().has_format(ACCESS), "the record has no audit yet");
     let command = Command::Audit { at: WallTime::now(), change: AuditChange::Deferred { events } };
     consensus.propose(command, PROPOSE_TIMEOUT).await??;
     Ok(())

@@ -1,7 +1,8 @@
 //! Copies the record's events into the journal, deletes old files, and fills the journal's gaps from other nodes.
 
 use super::journal::{self, Journal};
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::calls::Call;
+use crate::network::peers::{PeerAddress, Peers};
 use crate::tasks;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
@@ -13,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The internal route on which a node gives out a part of its journal.
-pub const JOURNAL_PATH: &str = "/internal/audit/journal";
+/// A node gives out a part of its journal.
+pub const READ_JOURNAL: Call<Range<u64>, Vec<EventRecord>> = Call::new("/internal/audit/journal", ASK_TIMEOUT);
 /// While the disk is slow or full, this many events wait in memory. Older ones become a gap.
 const UNWRITTEN_MAX: usize = 20_000;
 /// One read takes about as many events from the memory as a file of the journal has.
@@ -206,9 +207,7 @@ pub(super) async fn ask(
     gap: &Range<u64>,
     limit: Duration,
 ) -> anyhow::Result<Vec<EventRecord>> {
-    let answer = peers.post_json(peer, Lane::Api, JOURNAL_PATH, serde_json::to_vec(gap)?, limit).await?;
-    anyhow::ensure!(answer.status().is_success(), "it answered {}", answer.status());
-    let mut events: Vec<EventRecord> = serde_json::from_slice(answer.body())?;
+    let mut events = peers.ask(peer, READ_JOURNAL.within(limit), gap).await?;
     events.retain(|event| gap.contains(&event.sequence));
     Ok(events)
 }

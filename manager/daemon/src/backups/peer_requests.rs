@@ -1,8 +1,9 @@
 //! The requests about backups that nodes send to each other. A node sends requests to itself in the same way.
 
 use super::jobs::JobState;
-use crate::network::peers::{Lane, PeerAddress, Peers};
-use anyhow::{Context, bail, ensure};
+use crate::network::calls::{self, Raw};
+use crate::network::peers::{PeerAddress, Peers};
+use anyhow::{Context, bail};
 use pgstead_api::backups::JobAsked;
 use pgstead_backups::{Contents, Progress, Reuse};
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -13,9 +14,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub const PATH: &str = "/internal/backups";
-/// The time limit for a request to a node. It is longer than the retries against an object store, and shorter than the API's timeout.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(30);
+/// The time limit is longer than the retries against an object store, and shorter than the API's timeout.
+pub const ASK: calls::Call<Call, Raw> = calls::Call::new("/internal/backups", Duration::from_secs(30));
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -91,9 +91,7 @@ impl Nodes {
 
     pub async fn ask<T: DeserializeOwned>(&self, node: NodeId, call: &Call) -> anyhow::Result<T> {
         let to = self.consensus.record().nodes.get(&node).map(PeerAddress::from).context("the node was removed")?;
-        let answer = self.peers.post_json(&to, Lane::Api, PATH, serde_json::to_vec(call)?, ANSWER_TIME_MAX).await?;
-        ensure!(answer.status().is_success(), "{}", String::from_utf8_lossy(answer.body()));
-        Ok(serde_json::from_slice(answer.body())?)
+        Ok(serde_json::from_slice(&self.peers.ask(&to, ASK, call).await?.0)?)
     }
 
     /// Starts a job on a node, and repeats the request until the job has ended.

@@ -3,6 +3,7 @@
 
 use super::detached_threads::{blocking, stoppable};
 use super::peer_requests::Nodes;
+use crate::network::calls::{Call, CallError, Raw};
 use crate::network::peers::{Lane, PeerAddress};
 use anyhow::{Context, anyhow, ensure};
 use futures::{FutureExt, StreamExt};
@@ -19,13 +20,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-pub const PATH: &str = "/internal/pages";
+/// The time limit covers the checkpoint at the start. A broken connection is noticed within seconds.
+pub const ASK: Call<(Attempt, Asked), Raw> = Call::new("/internal/pages", Duration::from_mins(11)).on(Lane::Copy);
 
 /// How long a request is repeated while the line is broken. The next attempt must read both directories again.
 const LINE_PATIENCE: Duration = Duration::from_mins(2);
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
-/// It covers the checkpoint at the start. A broken connection is noticed within seconds.
-const ANSWER_TIME_MAX: Duration = Duration::from_mins(11);
 /// The source aborts a backup that has had no request for so long. Millions of files take minutes before the first one.
 const IDLE_MAX: Duration = Duration::from_mins(30);
 /// After so many attempts that a reachable source has failed, `pg_basebackup` begins again. It needs no daemon there, moves the member's
@@ -238,14 +238,11 @@ impl Resumption<'_> {
     }
 
     async fn ask(&self, asked: Asked) -> anyhow::Result<Vec<u8>> {
-        let (body, mut broken_since) = (serde_json::to_vec(&(self.attempt, asked))?, None);
+        let (request, mut broken_since) = ((self.attempt, asked), None);
         loop {
-            match self.nodes.peers.post_json(&self.from, Lane::Copy, PATH, body.clone(), ANSWER_TIME_MAX).await {
-                Ok(answer) if answer.status().is_success() => return Ok(answer.into_body().to_vec()),
-                Ok(answer) => {
-                    let why: String = String::from_utf8_lossy(answer.body()).chars().take(400).collect();
-                    return Err(Refused(format!("{}: {why}", answer.status())).into());
-                }
+            match self.nodes.peers.ask(&self.from, ASK, &request).await {
+                Ok(Raw(answer)) => return Ok(answer),
+                Err(CallError::Declined(declined)) => return Err(Refused(declined.why).into()),
                 Err(why) if Tick::now().since(*broken_since.get_or_insert_with(Tick::now)) > LINE_PATIENCE => {
                     self.is_line_broken.store(true, Ordering::Relaxed);
                     return Err(anyhow!("the source's node cannot be reached: {why}"));

@@ -1,6 +1,7 @@
 //! Puts one question to several nodes. A lost host is the usual reason to read the history, so a silent node must not hold up the answer.
 
 use super::handle::{History, SharedAnswers, TIME_MAX};
+use crate::network::calls::Call;
 use crate::tasks;
 use async_trait::async_trait;
 use pgstead_api::history::HistoryService;
@@ -10,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::mpsc;
 
-pub const QUESTION_PATH: &str = "/internal/history/question";
+pub const ASK: Call<Question, Answer> = Call::new("/internal/history/question", TIME_MAX);
 
 /// The wait for further nodes once one has given something. A page of the console waits 1 s in all.
 const PROMPT_TIME: Duration = Duration::from_millis(600);
@@ -68,8 +69,7 @@ impl History {
         if node == self.consensus.node() {
             return self.answer(question).await.ok();
         }
-        let body = serde_json::to_vec(&question).ok()?;
-        serde_json::from_slice(&self.post(node, QUESTION_PATH, body).await?).ok()
+        self.peers.ask(&self.address_of(node)?, ASK, &question).await.ok()
     }
 }
 

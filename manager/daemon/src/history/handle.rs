@@ -3,9 +3,8 @@
 use super::ring::Sample;
 use super::store::Store;
 use crate::host::files::Layout;
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::peers::{PeerAddress, Peers};
 use crate::tasks;
-use bytes::Bytes;
 use pgstead_api::history::messages::{Answer, Subject};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
@@ -40,7 +39,7 @@ pub struct Memory {
 #[derive(Clone)]
 pub struct History {
     pub(super) consensus: Consensus<TokioRuntime>,
-    peers: Peers,
+    pub(super) peers: Peers,
     run: PathBuf,
     pub(super) store: Arc<Store>,
     memory: Arc<Mutex<Memory>>,
@@ -140,10 +139,7 @@ impl History {
         }
     }
 
-    /// `None` if the node does not answer, or runs a build without the route.
-    pub(super) async fn post(&self, node: NodeId, path: &str, body: Vec<u8>) -> Option<Bytes> {
-        let to = PeerAddress::from(self.consensus.record().nodes.get(&node)?);
-        let answer = self.peers.post_json(&to, Lane::Api, path, body, TIME_MAX).await.ok()?;
-        answer.status().is_success().then(|| answer.into_body())
+    pub(super) fn address_of(&self, node: NodeId) -> Option<PeerAddress> {
+        self.consensus.record().nodes.get(&node).map(PeerAddress::from)
     }
 }

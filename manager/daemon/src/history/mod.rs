@@ -18,7 +18,7 @@ mod series;
 mod server_log;
 mod store;
 
-pub use asking::QUESTION_PATH;
+pub use asking::ASK;
 pub use handle::History;
-pub use parcels::{PARCEL_PATH, Parcel};
+pub use parcels::SEND;
 pub use sampling::Sampler;

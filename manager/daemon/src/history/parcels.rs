@@ -1,15 +1,16 @@
 //! The messages that a node sends to the other nodes of a cluster every 10 s. A lost one is not repeated, and leaves a gap in one copy.
 
-use super::handle::History;
+use super::handle::{History, TIME_MAX};
 use super::log_copy::NewLines;
 use super::ring::Sample;
+use crate::network::calls::Call;
 use crate::tasks;
 use pgstead_api::history::messages::{SessionSample, Subject};
 use pgstead_types::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-pub const PARCEL_PATH: &str = "/internal/history/parcel";
+pub const SEND: Call<Parcel, ()> = Call::new("/internal/history/parcel", TIME_MAX);
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -27,8 +28,8 @@ impl History {
         tasks::spawn(async move {
             if node == history.consensus.node() {
                 history.receive(parcel).await;
-            } else if let Ok(body) = serde_json::to_vec(&parcel) {
-                history.post(node, PARCEL_PATH, body).await;
+            } else if let Some(to) = history.address_of(node) {
+                let _lost = history.peers.ask(&to, SEND, &parcel).await;
             }
         });
     }

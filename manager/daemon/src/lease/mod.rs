@@ -5,7 +5,7 @@ mod election_refusals;
 mod renew_at_guard;
 
 pub use election_refusals::{PendingRefusal, RefusalQueues, Refusing};
-pub use renew_at_guard::LeaseKeeper;
+pub use renew_at_guard::{LeaseKeeper, REFUSE_ELECTIONS};
 
 use pgstead_types::Tick;
 use pgstead_types::lease::LeaseTimes;

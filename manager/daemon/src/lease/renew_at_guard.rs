@@ -3,13 +3,14 @@
 
 use super::{HeldLease, Leases, times};
 use crate::member_state::latest_reports::Reports;
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::calls::Call;
+use crate::network::peers::{PeerAddress, Peers};
 use futures::future::join_all;
 use pgstead_agent::lease::{Refusals, leads_under_lease, may_forget_lease, refusals_needed, renews_lease};
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::LeaseEnforcement;
-use pgstead_types::lease::{LeaseTimes, RefusalAnswer};
+use pgstead_types::lease::{LeaseTimes, RefusalAnswer, RefusalRequest};
 use pgstead_types::record::{ClusterRecord, EpochConfig, Record};
 use pgstead_types::report::MemberReport;
 use pgstead_types::{ClusterId, MemberId, Tick};
@@ -22,6 +23,8 @@ use tokio::sync::watch;
 const CHECK_EVERY: Duration = Duration::from_millis(500);
 /// How long the leader waits for a member to agree to refuse elections. A slower member is busy or unreachable.
 const ANSWER_TIME_MAX: Duration = Duration::from_millis(1500);
+/// A leader that cannot reach a controller asks a member to refuse elections for a limited time.
+pub const REFUSE_ELECTIONS: Call<RefusalRequest, RefusalAnswer> = Call::new("/internal/refusal", ANSWER_TIME_MAX);
 
 pub struct LeaseKeeper {
     pub cluster: ClusterId,
@@ -174,18 +177,11 @@ impl LeaseKeeper {
         needed: &Refusals,
         times: LeaseTimes,
     ) -> Option<MemberId> {
-        let node = record.nodes.get(&cluster.members.get(&member)?.node)?;
-        let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
-        let body = serde_json::to_vec(&needed.request(cluster, member, times)).ok()?;
-        let answer = self.peers.post_json(&to, Lane::Api, "/internal/refusal", body, ANSWER_TIME_MAX).await;
-        match answer.map(|answer| serde_json::from_slice::<RefusalAnswer>(answer.body())) {
-            Ok(Ok(RefusalAnswer::Refuses)) => Some(member),
-            Ok(Ok(RefusalAnswer::DoesNot { why })) => {
+        let to = PeerAddress::from(record.nodes.get(&cluster.members.get(&member)?.node)?);
+        match self.peers.ask(&to, REFUSE_ELECTIONS, &needed.request(cluster, member, times)).await {
+            Ok(RefusalAnswer::Refuses) => Some(member),
+            Ok(RefusalAnswer::DoesNot { why }) => {
                 tracing::info!(cluster = %cluster.spec.name, %member, %why, "a member does not refuse elections");
-                None
-            }
-            Ok(Err(error)) => {
-                tracing::info!(cluster = %cluster.spec.name, %member, %error, "a member did not say whether it refuses elections");
                 None
             }
             Err(error) => {

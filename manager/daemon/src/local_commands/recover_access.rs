@@ -1,11 +1,11 @@
 //! `pgstead access recover`: gives root on any host a new admin token. The command proves itself to this host's daemon with the node's
 //! key. It makes the secret itself, and sends only the hash.
 
-use crate::admin_requests::access_tokens::{RECOVER_PATH, Recovered};
+use crate::admin_requests::access_tokens::{RECOVER, Recovered};
 use crate::host::config::NodeConfig;
 use crate::host::files::{self, Layout};
 use crate::host::identity::NodeIdentity;
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::peers::{PeerAddress, Peers};
 use crate::network::tls;
 use crate::pki;
 use anyhow::{Context, bail};
@@ -72,20 +72,18 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
 async fn ask(peers: &Peers, daemon: &PeerAddress, token: &Presented) -> anyhow::Result<Recovered> {
     let begun = Tick::now();
     loop {
-        let why = match peers.post_json(daemon, Lane::Api, RECOVER_PATH, serde_json::to_vec(token)?, PATIENCE).await {
-            Ok(answer) if answer.status().is_success() => return Ok(serde_json::from_slice(answer.body())?),
-            Ok(answer) => {
-                let said = String::from_utf8_lossy(answer.body());
-                match answer.status() {
-                    http::StatusCode::NOT_FOUND => bail!("this host's daemon runs an older pgstead; restart it"),
-                    status if status.is_client_error() => bail!("no token was made: {said}"),
-                    _ => format!(
-                        "the token could not be recorded: {said}. A majority of the voters must be running. If they are \
-                         permanently lost, run `pgstead node recover-quorum` first"
-                    ),
-                }
-            }
-            Err(error) => format!("this host's daemon does not answer ({error}); start it, and try again"),
+        let error = match peers.ask(daemon, RECOVER.within(PATIENCE), token).await {
+            Ok(recovered) => return Ok(recovered),
+            Err(error) => error,
+        };
+        let why = match error.status() {
+            Some(http::StatusCode::NOT_FOUND) => bail!("this host's daemon runs an older pgstead; restart it"),
+            Some(status) if status.is_client_error() => bail!("no token was made: {error}"),
+            Some(_) => format!(
+                "the token could not be recorded: {error}. A majority of the voters must be running. If they are \
+                 permanently lost, run `pgstead node recover-quorum` first"
+            ),
+            None => format!("this host's daemon does not answer ({error}); start it, and try again"),
         };
         if Tick::now().since(begun) >= PATIENCE {
             bail!("{why}");

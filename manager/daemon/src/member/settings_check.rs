@@ -1,6 +1,7 @@
 //! Tests new Postgres settings, and the sources of imports, before they are recorded. The test runs on a member's node, with the Postgres installed there.
 
 use crate::member_state::instances::Instances;
+use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::pki;
 use crate::runtimes::Runtimes;
 use pgstead_replication::import::NodeTrial;
@@ -46,7 +47,8 @@ pub struct SettingsAnswer {
     pub of_libraries: Option<BTreeMap<String, bool>>,
 }
 
-pub const SOURCE_PATH: &str = "/internal/import-check";
+pub const CHECK_SETTINGS: Call<SettingsQuestion, SettingsAnswer> = Call::new("/internal/settings", FOR_OPERATOR);
+pub const CHECK_SOURCE: Call<SourceQuestion, SourceVerdict> = Call::new("/internal/import-check", FOR_OPERATOR);
 
 /// The controller's request that a node test whether it can be a member of an import.
 #[derive(Clone, Debug, Serialize, Deserialize)]

@@ -4,7 +4,8 @@
 
 use super::handle::{Mesh, Part};
 use super::plan::IssuedPlan;
-use crate::network::peers::{Lane, PeerAddress, Peers};
+use crate::network::calls::Call;
+use crate::network::peers::{PeerAddress, Peers};
 use crate::network::reachability::Reachability;
 use futures::future::join_all;
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -12,13 +13,13 @@ use pgstead_types::network::mesh::{MeshChange, MeshOffer, MeshState, StateAsked}
 use pgstead_types::network::settings::NetworkChange;
 use pgstead_types::record::Command;
 use pgstead_types::{NodeId, WallTime};
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-pub const OFFER_PATH: &str = "/internal/mesh/offer";
-pub const STATE_PATH: &str = "/internal/mesh/state";
+/// Gets a node's key and addresses recorded, and tells it those of the others.
+pub const OFFER: Call<Offered, Answer> = Call::new("/internal/mesh/offer", CALL_TIMEOUT);
+pub const STATE: Call<StateAsked, MeshState> = Call::new("/internal/mesh/state", CALL_TIMEOUT);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// A test of the way outside takes up to 3 s.
@@ -98,10 +99,9 @@ impl Exchange {
             known.retain(|node, _| *node != self.mesh.me && controller.is_none_or(|controller| controller == *node));
             let mut calls = Vec::new();
             for peer in known.values() {
-                calls.push(self.call(peer, OFFER_PATH, &offered, CALL_TIMEOUT));
+                calls.push(self.peers.ask(peer, OFFER, &offered));
             }
-            let answered: Vec<Option<Answer>> = join_all(calls).await;
-            answers.extend(answered.into_iter().flatten());
+            answers.extend(join_all(calls).await.into_iter().flatten());
         }
         self.mesh.note(Part::Record, answers.iter().find_map(|answer| answer.refusal.clone()));
         for answer in answers {
@@ -120,7 +120,7 @@ impl Exchange {
             if leadership.am_leader && (is_own || is_first) {
                 refusal = self.propose(MeshChange::Offer { node: offered.node, offer: offered.offer }).await;
             } else if let Some(controller) = controller.filter(|_| is_own && is_first)
-                && let Some(answer) = self.call(&controller, OFFER_PATH, &offered, CALL_TIMEOUT).await
+                && let Ok(answer) = self.peers.ask(&controller, OFFER, &offered).await
             {
                 return answer;
             }
@@ -152,18 +152,7 @@ impl Exchange {
         if peer.node == self.mesh.me {
             return Some((peer.node, self.own_state(asked).await));
         }
-        let timeout = if asked == StateAsked::WithOutside { OUTSIDE_TIMEOUT } else { CALL_TIMEOUT };
-        Some((peer.node, self.call(&peer, STATE_PATH, &asked, timeout).await?))
-    }
-
-    async fn call<T: DeserializeOwned>(
-        &self,
-        to: &PeerAddress,
-        path: &str,
-        body: &(impl Serialize + Sync),
-        timeout: Duration,
-    ) -> Option<T> {
-        let answer = self.peers.post_json(to, Lane::Api, path, serde_json::to_vec(body).ok()?, timeout).await.ok()?;
-        answer.status().is_success().then(|| serde_json::from_slice(answer.body()).ok())?
+        let call = if asked == StateAsked::WithOutside { STATE.within(OUTSIDE_TIMEOUT) } else { STATE };
+        Some((peer.node, self.peers.ask(&peer, call, &asked).await.ok()?))
     }
 }

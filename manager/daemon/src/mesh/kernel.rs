@@ -1,8 +1,8 @@
 //! Creates and removes the mesh's device, addresses, rules and routes, through rtnetlink.
 
 use super::setup::{Action, End, Object, Packets, Rule};
-use crate::tasks;
 use futures::TryStreamExt;
+use pgstead_gateway::Netlink;
 use rtnetlink::packet_route::route::{
     RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope,
 };
@@ -14,7 +14,6 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::os::unix::net::UnixDatagram;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// The kernel answers at once, but rtnetlink drops an answer that it cannot parse.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -22,21 +21,13 @@ const PROBE_PREFIX_LENGTH: u8 = 24;
 
 pub struct Kernel {
     device: String,
-    handle: rtnetlink::Handle,
-    connection: JoinHandle<()>,
-}
-
-impl Drop for Kernel {
-    fn drop(&mut self) {
-        self.connection.abort();
-    }
+    handle: Netlink,
 }
 
 impl Kernel {
     /// The device need not exist.
     pub fn connect(device: &str) -> io::Result<Self> {
-        let (connection, handle, _) = rtnetlink::new_connection()?;
-        Ok(Self { device: device.to_string(), handle, connection: tasks::spawn(connection) })
+        Ok(Self { device: device.to_string(), handle: Netlink::connect()? })
     }
 
     fn index(&self) -> io::Result<u32> {
@@ -149,10 +140,7 @@ fn rule_message(rule: &Rule) -> RuleMessage {
 }
 
 async fn answer<T>(request: impl Future<Output = Result<T, rtnetlink::Error>>) -> io::Result<T> {
-    tokio::time::timeout(ANSWER_TIMEOUT, request).await?.map_err(|error| match error {
-        rtnetlink::Error::NetlinkError(message) => message.to_io(),
-        other => io::Error::other(other.to_string()),
-    })
+    tokio::time::timeout(ANSWER_TIMEOUT, request).await?.map_err(Netlink::io_error)
 }
 
 fn tolerate(outcome: io::Result<()>, harmless: Errno) -> io::Result<()> {

@@ -18,7 +18,7 @@ mod run;
 mod setup;
 mod tunnels;
 
-pub use exchange::{Exchange, OFFER_PATH, Offered, STATE_PATH};
+pub use exchange::{Exchange, OFFER, STATE};
 pub use handle::Mesh;
 
 use crate::network::peers::PeerAddress;

@@ -10,23 +10,22 @@ use axum::response::{IntoResponse, Response};
 use pgstead_types::NodeId;
 use std::sync::Arc;
 
-/// The host whose key a request has proved.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Caller {
-    Node(NodeId),
-    Edge(NodeId),
-}
+pub(super) const NOT_ITS_OWN: &str = "this route requires the certificate of the calling node";
+
+/// The node or edge whose key a request has proved.
+#[derive(Clone, Copy)]
+pub struct Caller(pub NodeId);
 
 /// The middleware for the routes that have no secret and change nothing: pings and the directory. It adds the extension [`Caller`].
 pub async fn nodes_and_edges(State(keys): State<KeyList>, mut request: Request, next: Next) -> Response {
     let Some(connection) = request.extensions().get::<Arc<Connection>>().cloned() else { return forbidden() };
     let caller = match (connection.refusal(&keys), connection.peer) {
-        (None, Some(node)) => Caller::Node(node),
+        (None, Some(node)) => node,
         (None, None) => return forbidden(),
-        (Some(NotAPeer::Edge(edge)), _) => Caller::Edge(edge),
+        (Some(NotAPeer::Edge(edge)), _) => edge,
         (Some(why), _) => return refused(why),
     };
-    request.extensions_mut().insert(caller);
+    request.extensions_mut().insert(Caller(caller));
     next.run(request).await
 }
 
@@ -43,5 +42,5 @@ pub fn refused(why: NotAPeer) -> Response {
 
 /// The answer to a caller without the certificate of the node for which it speaks.
 pub fn forbidden() -> Response {
-    (StatusCode::FORBIDDEN, "this route requires the certificate of the calling node").into_response()
+    (StatusCode::FORBIDDEN, NOT_ITS_OWN).into_response()
 }

@@ -1,5 +1,6 @@
 //! The order in which a worker asks the keepers, and the API certificate that it gets from them.
 
+use super::calls::{Call, Raw};
 use super::peers::{Lane, PeerAddress, Peers};
 use crate::pki::node_leaf::{self, Lifetime};
 use crate::pki::presented::PublicKey;
@@ -12,8 +13,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::net::IpAddr;
 use std::time::Duration;
 
-pub const CERTIFICATE_PATH: &str = "/internal/certificate";
-const SIGN_TIMEOUT: Duration = Duration::from_secs(2);
+/// The answer is the certificate as PEM.
+pub const SIGN: Call<CertificateAsked, Raw> =
+    Call::new("/internal/certificate", Duration::from_secs(2)).plus_round_trips(3);
 
 /// Spreads the workers evenly over the keepers. A change of one keeper moves only its own workers.
 pub fn lot(worker: NodeId, keeper: NodeId) -> u64 {
@@ -66,14 +68,12 @@ pub async fn ask_to_sign(
 ) -> anyhow::Result<String> {
     let mut failure = String::new();
     for keeper in nearest_first(consensus) {
-        let limit = peers.with_round_trips(SIGN_TIMEOUT, 3, keeper.node);
-        let answer = peers.post_json(&keeper, Lane::Api, CERTIFICATE_PATH, serde_json::to_vec(asked)?, limit).await;
+        let answer = peers.ask(&keeper, SIGN, asked).await;
         // The next call is weeks away, and a keeper should not hold a second connection for each worker.
         peers.forget_connection(keeper.node, Lane::Api);
-        failure = match answer.map(|answer| (answer.status(), String::from_utf8_lossy(answer.body()).into_owned())) {
-            Ok((status, cert_pem)) if status.is_success() => return Ok(cert_pem),
-            Ok((_, why)) => format!("{}: {why}", keeper.host),
-            Err(error) => error.to_string(),
+        failure = match answer {
+            Ok(Raw(cert_pem)) => return Ok(String::from_utf8(cert_pem)?),
+            Err(why) => format!("{}: {why}", keeper.host),
         };
     }
     bail!("no keeper signs it; the last answer was: {failure}")

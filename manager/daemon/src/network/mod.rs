@@ -3,6 +3,7 @@
 pub mod address_check;
 pub mod api_certificate;
 pub mod callers;
+pub mod calls;
 pub mod credentials;
 pub mod join_token;
 pub mod json_body;

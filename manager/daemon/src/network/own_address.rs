@@ -4,7 +4,8 @@
 //! The node also announces its address while it cannot reach a controller, because the other nodes may still use an old one.
 
 use super::address_check::Greeted;
-use super::peers::{Lane, PeerAddress, Peers};
+use super::calls::Call;
+use super::peers::{PeerAddress, Peers};
 use super::reachability::Reachability;
 use crate::host::config::NodeConfig;
 use crate::host::files::Layout;
@@ -22,6 +23,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+pub const GREET: Call<NodeRecord, Greeted> = Call::new("/internal/greeting", PROPOSE_TIMEOUT);
+/// For daemons that do not know [`GREET`].
+pub const RECORD_NODE: Call<NodeRecord, ()> = Call::new("/internal/node", PROPOSE_TIMEOUT);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
 pub struct OwnAddress {
@@ -132,25 +136,18 @@ impl OwnAddress {
     }
 
     async fn greet(&self, peer: &PeerAddress, now: &NodeRecord) -> anyhow::Result<Greeted> {
-        let post = async |path: &'static str| {
-            let body = serde_json::to_vec(now)?;
-            let answer = self.peers.post_json(peer, Lane::Api, path, body, PROPOSE_TIMEOUT).await?;
-            anyhow::Ok(answer)
-        };
-        let mut answer = post("/internal/greeting").await?;
+        let mut answer = self.peers.ask(peer, GREET, now).await;
         // A daemon of an older build accepts a new address only at `/internal/node`. That route also records the node's join time from the
         // request, so use it only if this node knows its join time.
-        if answer.status() == http::StatusCode::NOT_FOUND && now.joined_at != WallTime(0) {
-            answer = post("/internal/node").await?;
+        if answer.as_ref().is_err_and(|why| why.status() == Some(http::StatusCode::NOT_FOUND))
+            && now.joined_at != WallTime(0)
+        {
+            answer = self.peers.ask(peer, RECORD_NODE, now).await.map(|()| Greeted { recorded: true, controller: None });
         }
-        match answer.status() {
-            http::StatusCode::NO_CONTENT => Ok(Greeted { recorded: true, controller: None }),
-            status if status.is_success() => Ok(serde_json::from_slice(answer.body())?),
-            status => {
-                let text = String::from_utf8_lossy(answer.body()).into_owned();
-                bail!("{}:{} answered {status}: {text}", peer.host, peer.port)
-            }
-        }
+        answer.map_err(|why| match why.status() {
+            Some(status) => anyhow::anyhow!("{}:{} answered {status}: {why}", peer.host, peer.port),
+            None => why.into(),
+        })
     }
 
     /// Forgets the addresses that other nodes have announced, once the record and Raft's membership both have them.

@@ -274,7 +274,7 @@ impl Peers {
         self.call(to, lane, request, self.with_round_trips(CONNECT_TIMEOUT, 3, to.node)).await.is_ok()
     }
 
-    /// Posts a JSON body to another node and reads the whole response, within `timeout`.
+    /// Posts a JSON body and reads the whole response, within `timeout`. Only Raft and reports need this; the others use `calls`.
     pub async fn post_json(
         &self,
         to: &PeerAddress,

@@ -1,16 +1,13 @@
 //! Connects the daemon's services with each other, and starts their tasks. `node::run` decides the order.
 
 use super::prepare_host::LocalHost;
-use crate::admin_requests::in_progress::drains::Draining;
-use crate::admin_requests::in_progress::drills::Drills;
 use crate::admin_requests::in_progress::forks::Forks;
-use crate::admin_requests::in_progress::rollbacks::PendingRollbacks;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::audit::Audit;
 use crate::backups::peer_requests::Nodes;
 use crate::backups::{self, Backups};
 use crate::controller::raft_leader_death::ExitedDaemons;
-use crate::controller::{self, ControllerHandle, certificates, raft_leader_death, raft_membership};
+use crate::controller::{self, ControllerHandle, raft_leader_death, raft_membership};
 use crate::gateway::health::GatewayHealth;
 use crate::gateway::process::GatewayFeed;
 use crate::history::{History, Sampler};
@@ -47,7 +44,7 @@ use crate::workers::fan_out::FanOut;
 use crate::workers::pass_requests;
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
-use pgstead_core::{NoticeTimes, Policy};
+use pgstead_core::Policy;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::net::TcpListener;
@@ -109,14 +106,6 @@ fn policy(host: &LocalHost) -> Policy {
     // For tests that would only sit these waits out. The order of the timeouts stays, and no safety rule depends on their lengths.
     let seconds = Duration::from_secs;
     Policy { shrink_after: seconds(11), cascade_after: seconds(3), cascade_pause: seconds(5), ..policy }
-}
-
-fn notice_times() -> NoticeTimes {
-    let seconds = Duration::from_secs;
-    match std::env::var_os("PGSTEAD_TEST_SHORT_WAITS") {
-        None => NoticeTimes::default(),
-        Some(_) => NoticeTimes { raise: seconds(2), clear: seconds(2), node_back: seconds(1) },
-    }
 }
 
 /// A random number that identifies this run of the daemon in its reports.
@@ -230,17 +219,13 @@ impl<'a> Services<'a> {
             instances: self.instances.clone(),
             storage: self.storage.clone(),
             admissions: Default::default(),
-            draining: Draining::default(),
-            extra_findings: Default::default(),
-            source_findings: Default::default(),
-            autoscaling: Default::default(),
-            rollbacks: PendingRollbacks::default(),
+            replacements: Default::default(),
+            chore_findings: Default::default(),
+            autoscaler: Default::default(),
             forks: Forks::default(),
-            region_findings: Default::default(),
             webhook_sender: Arc::default(),
             audit: self.audit.clone(),
             backups: self.backups.clone(),
-            drills: Drills::default(),
             usage: self.usage.clone(),
             kept_postgres: KeptPostgres::new(&self.host.layout, &self.host.postgres),
             runtimes: self.host.runtimes.clone(),
@@ -271,17 +256,8 @@ impl<'a> Services<'a> {
         let router = public.merge(internal_routes::router(Internal {
             fan_out: FanOut::start(&self.consensus, stop.clone()),
             backend: backend.clone(),
-            consensus: self.consensus.clone(),
-            controller: self.controller.clone(),
-            instances: self.instances.clone(),
             reports: self.reports.clone(),
             refusal_requests: self.refusal_requests.clone(),
-            storage: self.storage.clone(),
-            peers: self.peers.clone(),
-            reachability: self.reachability.clone(),
-            audit: self.audit.clone(),
-            backups: self.backups.clone(),
-            settings: self.settings.clone(),
         }));
         let router = router.merge(self.lines.router());
         let tls = tls::server(&self.host.identity.ca_pem, certificate, &self.peers.credentials().chain())?;
@@ -313,48 +289,17 @@ impl<'a> Services<'a> {
         tasks::spawn(self.lines.clone().run(stop.clone()));
     }
 
-    /// Starts the tasks that record node keys, adjust Raft's voters and renew the clusters' certificates. They act only on the controller.
-    pub fn start_controller_tasks(&self, stop: &Stop) {
-        tasks::spawn(controller::record_format::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
-        tasks::spawn(controller::node_keys::run(
-            self.consensus.clone(),
-            self.controller.clone(),
-            self.peers.clone(),
-            stop.clone(),
-        ));
-        tasks::spawn(raft_membership::run(
-            self.consensus.clone(),
-            self.peers.clone(),
-            self.lines.clone(),
-            stop.clone(),
-        ));
-        let (handle, clock) = (self.controller.clone(), self.peers.clock().clone());
-        tasks::spawn(controller::lock_outs::run(self.consensus.clone(), handle, clock, stop.clone()));
-        tasks::spawn(certificates::run(self.consensus.clone(), self.controller.clone(), stop.clone()));
-    }
-
-    /// Starts the tasks for the audit, webhooks, node drains, restore drills, the rotation of CAs, backups and rollbacks.
+    /// Starts the tasks for Raft's voters, the audit, webhooks, the controller's chores, and this node's part in operations and backups.
     pub fn start_operations_and_backups(&self, backend: NodeBackend, stop: &Stop) {
+        let (consensus, sender) = (&self.consensus, backend.webhook_sender.clone());
+        tasks::spawn(raft_membership::run(consensus.clone(), self.peers.clone(), self.lines.clone(), stop.clone()));
         self.audit.start(stop);
-        let sender = backend.webhook_sender.clone();
-        tasks::spawn(crate::webhooks::run(self.consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
-        tasks::spawn(super::record_notices::run(backend.clone(), notice_times(), stop.clone()));
-        tasks::spawn(backend.clone().run_sources(stop.clone()));
-        tasks::spawn(backend.clone().drain(stop.clone()));
-        tasks::spawn(backend.clone().run_extra_standbys(stop.clone()));
+        tasks::spawn(crate::webhooks::run(consensus.clone(), Arc::new(backend.clone()), sender, stop.clone()));
+        tasks::spawn(crate::chores::run(backend.clone(), stop.clone()));
         tasks::spawn(backend.clone().run_prewarm(stop.clone()));
-        tasks::spawn(backend.clone().run_rebalancing(stop.clone()));
-        tasks::spawn(backend.clone().run_links(stop.clone()));
         tasks::spawn(backend.clone().run_wakes(stop.clone()));
-        tasks::spawn(backend.clone().run_home_regions(stop.clone()));
-        tasks::spawn(backend.clone().run_minor_upgrades(stop.clone()));
-        tasks::spawn(backend.clone().keep_postgres_copies(stop.clone()));
-        tasks::spawn(backend.clone().run_drills(stop.clone()));
-        tasks::spawn(backend.clone().run_autoscaling(stop.clone()));
-        tasks::spawn(backend.clone().run_ca_schedule(stop.clone()));
+        tasks::spawn(backend.keep_postgres_copies(stop.clone()));
         tasks::spawn(backups::supervise(self.backups.clone(), stop.clone()));
-        tasks::spawn(backend.clone().run_upgrade_forks(stop.clone()));
-        tasks::spawn(backend.run_rollbacks(stop.clone()));
     }
 
     /// Starts the tasks that list the host's software and fetch the record's images.

@@ -1,13 +1,13 @@
 //! Reads and changes this host's IP addresses, through rtnetlink.
 
 use super::frames::Mac;
+use super::netlink::Netlink;
 use futures::TryStreamExt;
 use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags, AddressMessage, CacheInfo};
 use rtnetlink::packet_route::link::{LinkAttribute, LinkFlags, LinkMessage};
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
-use tokio::task::JoinHandle;
 
 /// The kernel removes an address this long after its last renewal. That allows for two missed renewals.
 const LIFETIME_SECONDS: u32 = 3;
@@ -32,34 +32,26 @@ pub struct Device {
 }
 
 pub struct Kernel {
-    handle: rtnetlink::Handle,
-    connection: JoinHandle<()>,
-}
-
-impl Drop for Kernel {
-    fn drop(&mut self) {
-        self.connection.abort();
-    }
+    handle: Netlink,
 }
 
 impl Kernel {
     pub fn connect() -> io::Result<Self> {
-        let (connection, handle, _) = rtnetlink::new_connection()?;
-        Ok(Self { handle, connection: tokio::spawn(connection) })
+        Ok(Self { handle: Netlink::connect()? })
     }
 
     pub async fn addresses(&self) -> io::Result<Vec<Assigned>> {
-        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(to_io)?;
+        let messages: Vec<_> = self.handle.address().get().execute().try_collect().await.map_err(Netlink::io_error)?;
         Ok(messages.into_iter().filter_map(assigned).collect())
     }
 
     pub async fn device(&self, index: u32) -> io::Result<Device> {
-        let found: Vec<_> = self.handle.link().get().match_index(index).execute().try_collect().await.map_err(to_io)?;
+        let found: Vec<_> = self.handle.link().get().match_index(index).execute().try_collect().await.map_err(Netlink::io_error)?;
         found.first().map(device).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
     pub async fn macs(&self) -> io::Result<Vec<Mac>> {
-        let all: Vec<_> = self.handle.link().get().execute().try_collect().await.map_err(to_io)?;
+        let all: Vec<_> = self.handle.link().get().execute().try_collect().await.map_err(Netlink::io_error)?;
         Ok(all.iter().filter_map(|link| device(link).mac).collect())
     }
 
@@ -75,12 +67,12 @@ impl Kernel {
         if address.is_ipv6() {
             attributes.push(AddressAttribute::Flags(AddressFlags::Nodad | AddressFlags::Noprefixroute));
         }
-        request.execute().await.map_err(to_io)
+        request.execute().await.map_err(Netlink::io_error)
     }
 
     /// An address that has just expired counts as removed.
     pub async fn remove(&self, assigned: &Assigned) -> io::Result<()> {
-        match self.handle.address().del(assigned.message.clone()).execute().await.map_err(to_io) {
+        match self.handle.address().del(assigned.message.clone()).execute().await.map_err(Netlink::io_error) {
             Err(why) if why.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
             outcome => outcome,
         }
@@ -122,11 +114,4 @@ fn device(link: &LinkMessage) -> Device {
         }
     }
     device
-}
-
-fn to_io(error: rtnetlink::Error) -> io::Error {
-    match error {
-        rtnetlink::Error::NetlinkError(message) => message.to_io(),
-        other => io::Error::other(other.to_string()),
-    }
 }

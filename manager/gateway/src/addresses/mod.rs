@@ -11,6 +11,7 @@ mod frames;
 mod keeper;
 mod keepers;
 mod kernel;
+pub mod netlink;
 pub mod sockets;
 
 pub use board::Board;

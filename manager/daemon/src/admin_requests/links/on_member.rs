@@ -2,7 +2,8 @@
 
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::member_state::instances::Instances;
-use crate::network::peers::{Lane, PeerAddress};
+use crate::network::calls::{Call, CallError, FOR_OPERATOR};
+use crate::network::peers::PeerAddress;
 use pgstead_replication::link::{self, DumpRequest, Table};
 use pgstead_types::links::Link;
 use pgstead_types::record::Leadership;
@@ -12,6 +13,9 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use std::time::Duration;
+
+/// Each request brings its own time limit.
+pub const ASK: Call<Asked, Value> = Call::new("/internal/members/{member}/link", FOR_OPERATOR);
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -66,18 +70,16 @@ impl NodeBackend {
             _ => cluster.leader(),
         };
         let member = member.ok_or_else(|| format!("cluster {} has no leader", cluster.spec.name))?;
-        if member.node == self.consensus.node() {
-            return serde_json::from_value(answer(&self.instances, member.id, asked).await?)
-                .map_err(|error| error.to_string());
-        }
-        let node = record.nodes.get(&member.node).ok_or("the member's node is removed")?;
-        let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
-        let (path, body) = (format!("/internal/members/{}/link", member.id), json!(asked).to_string().into_bytes());
-        let answer = self.peers.post_json(&to, Lane::Api, &path, body, asked.time_max()).await;
-        let answer = answer.map_err(|error| format!("node {} does not answer: {error}", node.name))?;
-        match answer.status().is_success() {
-            true => serde_json::from_slice(answer.body()).map_err(|error| error.to_string()),
-            false => Err(String::from_utf8_lossy(answer.body()).into_owned()),
-        }
+        let value = if member.node == self.consensus.node() {
+            answer(&self.instances, member.id, asked).await?
+        } else {
+            let node = record.nodes.get(&member.node).ok_or("the member's node is removed")?;
+            let call = ASK.of(member.id).within(asked.time_max());
+            self.peers.ask(&PeerAddress::from(node), call, &asked).await.map_err(|error| match error {
+                CallError::Line(why) => format!("node {} does not answer: {why}", node.name),
+                other => other.to_string(),
+            })?
+        };
+        pgstead_types::json::from_value(&value).map_err(|error| error.to_string())
     }
 }

@@ -6,7 +6,8 @@ mod preflight;
 
 use super::node_backend::NodeBackend;
 use crate::network::address_check;
-use crate::network::peers::{Lane, PeerAddress};
+use crate::network::calls::Call;
+use crate::network::peers::PeerAddress;
 use async_trait::async_trait;
 use futures::future::{join, join_all};
 use pgstead_api::backend::Rejected;
@@ -25,7 +26,8 @@ use std::time::Duration;
 /// How long the nodes refuse a node whose lock-out is not recorded yet. It covers an election and the entry. If the lock-out fails, the
 /// node returns after this time.
 pub const PROVISIONAL_CUT: Duration = Duration::from_secs(40);
-const CUT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Cuts a node off for a short time, because an operator is about to lock it out. The record then makes the cut final.
+pub const CUT: Call<(), ()> = Call::new("/internal/nodes/{node}/cut", Duration::from_secs(3));
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a request waits for Raft to drop the node, and for members to load the lock-out. Both take about a second.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -109,9 +111,8 @@ impl NodeBackend {
         self.peers.keys().cut_for(node, PROVISIONAL_CUT);
         let others = record.accepted_nodes().filter(|other| other.id != node && other.id != me);
         let others: Vec<PeerAddress> = others.map(PeerAddress::from).collect();
-        let path = format!("/internal/nodes/{node}/cut");
         // A node that misses this request learns of the lock-out from the record.
-        join_all(others.iter().map(|to| self.peers.post_json(to, Lane::Api, &path, Vec::new(), CUT_TIMEOUT))).await;
+        join_all(others.iter().map(|to| self.peers.ask(to, CUT.of(node), &()))).await;
         Ok(denied)
     }
 

@@ -1,7 +1,8 @@
 //! A host's part in minor upgrades: it keeps copies of Postgres, lists them, and checks the fork of a rehearsal.
 
-use crate::admin_requests::node_backend::{NodeBackend, internal};
+use crate::admin_requests::node_backend::{NodeBackend, earlier_version, internal};
 use crate::error_chain::chain;
+use crate::network::calls::{Call, FOR_OPERATOR};
 use crate::tasks;
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::Record;
@@ -13,7 +14,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 
-pub const PATH: &str = "/internal/minor-versions";
+pub const ASK: Call<Question, Value> = Call::new("/internal/minor-versions", FOR_OPERATOR);
 /// A look at an unchanged installation reads the times of four files.
 const LOOK_EVERY: Duration = Duration::from_secs(60);
 
@@ -25,13 +26,12 @@ pub enum Question {
 }
 
 impl NodeBackend {
-    pub(super) async fn ask_host<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Result<T, Rejected> {
-        if node == self.consensus.node() {
-            let answer = self.answer_minor(question).await.map_err(|why| Rejected::Conflict { why })?;
-            return serde_json::from_value(answer).map_err(internal);
-        }
-        let answer = self.ask_node(node, PATH, json!(question).to_string().into_bytes()).await?;
-        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+    pub(crate) async fn ask_host<T: DeserializeOwned>(&self, node: NodeId, question: Question) -> Result<T, Rejected> {
+        let answer = match node == self.consensus.node() {
+            true => self.answer_minor(question).await.map_err(|why| Rejected::Conflict { why })?,
+            false => self.ask_node(node, ASK, &question).await?.ok_or_else(earlier_version)?,
+        };
+        pgstead_types::json::from_value(&answer).map_err(internal)
     }
 
     pub async fn answer_minor(&self, question: Question) -> Result<Value, String> {

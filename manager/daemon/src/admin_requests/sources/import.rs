@@ -1,13 +1,13 @@
 //! Checks and begins a physical import. The source is changed only after every check has passed.
 
-use crate::admin_requests::node_backend::{NodeBackend, internal};
-use crate::member::settings_check::{SOURCE_PATH, SourceQuestion, SourceVerdict};
+use crate::admin_requests::node_backend::{NodeBackend, earlier_version};
+use crate::member::settings_check::{CHECK_SOURCE, SourceQuestion, SourceVerdict};
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportBody, ImportObstacleView, ImportService, ImportView};
 use pgstead_core::{ImportPlan, plan_import};
 use pgstead_replication::import::{drop_roles, ensure_roles, read_facts};
 use pgstead_replication::remote::{Remote, RemoteError};
-use pgstead_types::record::{Import, NewCluster, Record, SourceChange};
+use pgstead_types::record::{Import, MOVING, NewCluster, Record, SourceChange};
 use pgstead_types::source_facts::SourceFacts;
 use pgstead_types::{ClusterId, NodeId, software};
 
@@ -71,7 +71,7 @@ impl NodeBackend {
     }
 
     pub(super) async fn examine_import(&self, asked: &ImportBody) -> Result<Examined, Rejected> {
-        self.check_knows_moving("an import").await?;
+        self.ensure_format(MOVING, "an import").await?;
         let primary = Remote::connect_to_primary(&asked.source).await.map_err(unusable)?;
         let facts = read_facts(&asked.source, &primary).await.map_err(unusable)?;
         let (record, name) = (self.consensus.record(), &asked.spec.name);
@@ -146,8 +146,7 @@ impl NodeBackend {
         if node == self.consensus.node() {
             return self.settings.check_source(question).await.map_err(|why| Rejected::Conflict { why });
         }
-        let answer = self.ask_node(node, SOURCE_PATH, serde_json::to_vec(question).map_err(internal)?).await?;
-        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+        self.ask_node(node, CHECK_SOURCE, question).await?.ok_or_else(earlier_version)
     }
 
     fn add_node_obstacles(&self, plan: &mut ImportPlan, facts: &SourceFacts, node: NodeId, verdict: SourceVerdict) {

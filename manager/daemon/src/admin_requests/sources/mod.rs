@@ -1,18 +1,15 @@
-//! Imports and promotions: the operator's requests, and the controller's tasks that ask a source.
+//! Imports and promotions: the operator's requests, and the questions to a source.
 
-mod former_source;
 mod import;
-mod promote;
-mod promotion_task;
+pub mod promote;
 mod repository_state;
 mod source_state;
-mod supervise;
 
 use super::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportBody, ImportService, ImportView, PromoteBody};
-use pgstead_types::record::{Command, SourceChange};
+use pgstead_types::record::{Command, MOVING, SourceChange};
 use pgstead_types::{ClusterId, OperationId, WallTime};
 
 #[async_trait]
@@ -33,7 +30,7 @@ impl ImportService for NodeBackend {
         self.request_promotion(cluster, asked).await
     }
     async fn change_source(&self, cluster: ClusterId, change: SourceChange) -> Result<(), Rejected> {
-        self.check_knows_moving("a standby cluster").await?;
+        self.ensure_format(MOVING, "a standby cluster").await?;
         self.propose(Command::Source { at: WallTime::now(), cluster, change }).await.map(drop)
     }
 }

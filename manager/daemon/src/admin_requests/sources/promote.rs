@@ -1,7 +1,8 @@
 //! Checks and records an operator's request for a promotion. Every obstacle is named here, while the source still runs.
 
 use crate::admin_requests::links::on_member::Asked;
-use crate::admin_requests::node_backend::{NodeBackend, internal};
+use crate::admin_requests::node_backend::{NodeBackend, earlier_version};
+use crate::network::calls::{Call, FOR_OPERATOR};
 use pgstead_api::backend::Rejected;
 use pgstead_api::imports::{ImportService, PromoteBody};
 use pgstead_core::{Cutover, Observed, SourceSeen, obstacles_since_import};
@@ -12,6 +13,8 @@ use pgstead_types::{ClusterId, OperationId, WallTime, software};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use uuid::Uuid;
+
+pub const MINIMUMS: Call<(), BTreeMap<String, u64>> = Call::new("/internal/members/{member}/minimums", FOR_OPERATOR);
 
 /// The operator's time for stopping the source.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(15 * 60);
@@ -86,8 +89,7 @@ impl NodeBackend {
         if head.node == self.consensus.node() {
             return self.instances.standby_minimums(head.id).await.map_err(refused);
         }
-        let answer = self.ask_node(head.node, &format!("/internal/members/{}/minimums", head.id), Vec::new()).await?;
-        serde_json::from_slice(&answer.unwrap_or_default()).map_err(internal)
+        self.ask_node(head.node, MINIMUMS.of(head.id), &()).await?.ok_or_else(earlier_version)
     }
 }
 

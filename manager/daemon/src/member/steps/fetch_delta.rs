@@ -2,6 +2,7 @@
 
 use super::execute::Executor;
 use crate::member_state::instances::Instances;
+use crate::network::calls::{Call, Raw};
 use crate::network::peers::{Lane, PeerAddress};
 use crate::tasks::spawn_blocking;
 use anyhow::{Context, ensure};
@@ -10,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::time::Duration;
 
-pub const PATH: &str = "/internal/delta";
+/// The round trips are for TCP's slow start and HTTP/2's window.
+pub const FETCH: Call<DeltaRequest, Raw> =
+    Call::new("/internal/delta", Duration::from_secs(30)).on(Lane::Wal).plus_round_trips(60);
 /// The delta of a few thousand tables fits into one part.
 const PART_BYTES: u64 = 16 << 20;
-/// Sixty round trips are added, for TCP's slow start and HTTP/2's window.
-const PART_TIME_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct DeltaRequest {
@@ -40,7 +41,6 @@ impl Executor<'_> {
         let record = self.context.consensus.record();
         let node = self.cluster.members.get(&head).and_then(|member| record.nodes.get(&member.node));
         let from = PeerAddress::from(node.context("the head has left the cluster")?);
-        let limit = self.context.peers.with_round_trips(PART_TIME_MAX, 60, from.node);
         let path = self.instance.config().delta_path();
         if pgstead_nofollow::exists(&path) {
             pgstead_nofollow::remove_file(&path)?;
@@ -48,9 +48,7 @@ impl Executor<'_> {
         let mut file = pgstead_nofollow::create_new(&path)?;
         let mut request = DeltaRequest { cluster: self.cluster.id, head, standby: self.member, offset_bytes: 0 };
         while request.offset_bytes < size.0 {
-            let body = serde_json::to_vec(&request)?;
-            let (answer, part) = self.context.peers.post_json(&from, Lane::Wal, PATH, body, limit).await?.into_parts();
-            ensure!(answer.status.is_success(), "the head's node answers {}", answer.status);
+            let Raw(part) = self.context.peers.ask(&from, FETCH, &request).await.context("the head's node sends no part")?;
             ensure!(!part.is_empty(), "the head's file ends at byte {}, expected {}", request.offset_bytes, size.0);
             request.offset_bytes += part.len() as u64;
             file = spawn_blocking(move || file.write_all(&part).map(|()| file)).await??;

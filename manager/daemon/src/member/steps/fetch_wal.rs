@@ -6,6 +6,7 @@
 
 use super::execute::{ExecuteError, Executor};
 use crate::member_state::durable_notes::NotedFetch;
+use crate::network::calls::{Call, Raw};
 use crate::network::peers::{Lane, PeerAddress};
 use backon::{ConstantBuilder, Retryable};
 use pgstead_replication::instance::Segment;
@@ -14,8 +15,9 @@ use pgstead_types::{ClusterId, Epoch, MemberId, Position};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The time limit for fetching one WAL segment of 16 MiB. Sixty round trips are added, for TCP's slow start and HTTP/2's window.
-const SEGMENT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Fetches one WAL segment of 16 MiB. The round trips are for TCP's slow start and HTTP/2's window.
+pub const FETCH: Call<WalSegmentRequest, Raw> =
+    Call::new("/internal/log", Duration::from_secs(5)).on(Lane::Wal).plus_round_trips(60);
 /// The number of attempts per segment. The other node may not have seen the order in its record yet, or may be restarting.
 const TRIES: usize = 10;
 const PAUSE: Duration = Duration::from_millis(500);
@@ -89,17 +91,9 @@ impl Executor<'_> {
     async fn fetch_segment(&self, epoch: Epoch, from: MemberId, segment: &Segment) -> Result<Vec<u8>, String> {
         let record = self.context.consensus.record();
         let node = self.cluster.members.get(&from).and_then(|member| record.nodes.get(&member.node));
-        let node = node.ok_or_else(|| format!("member {from} is not on any known node"))?;
-        let to = PeerAddress { node: node.id, host: node.host.clone(), port: node.port };
+        let to = PeerAddress::from(node.ok_or_else(|| format!("member {from} is not on any known node"))?);
         let request = WalSegmentRequest { cluster: self.cluster.id, epoch, segment: segment.name.clone() };
-        let body = serde_json::to_vec(&request).map_err(|error| error.to_string())?;
-        let limit = self.context.peers.with_round_trips(SEGMENT_TIME_MAX, 60, node.id);
-        let answer = self.context.peers.post_json(&to, Lane::Wal, "/internal/log", body, limit).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.status().is_success() {
-            return Ok(answer.into_body().to_vec());
-        }
-        let why: String = String::from_utf8_lossy(answer.body()).chars().take(200).collect();
-        Err(format!("{} for segment {}: {why}", answer.status(), segment.name))
+        let answer = self.context.peers.ask(&to, FETCH, &request).await;
+        answer.map(|Raw(bytes)| bytes).map_err(|why| format!("segment {}: {why}", segment.name))
     }
 }

@@ -8,7 +8,8 @@ use crate::member::instance_config::SetupError;
 use crate::member_state::instances::Instances;
 use crate::member_state::latest_reports::Reports;
 use crate::member_state::served_copies::RENEW_EVERY;
-use crate::network::peers::{Lane, PeerAddress};
+use crate::network::calls::Call;
+use crate::network::peers::PeerAddress;
 use futures::FutureExt;
 use pgstead_agent::copy_source::{Distance, may_serve, rank_sources};
 use pgstead_replication::instance::{CloneProgress, UpstreamSource};
@@ -19,7 +20,8 @@ use pgstead_types::{BackupId, ClusterId, Epoch, Incarnation, Lsn, MemberId, Tick
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub const PATH: &str = "/internal/copy";
+pub const ADMIT: Call<CopyRequest, ()> =
+    Call::new("/internal/copy", READY_TIME_MAX.saturating_add(Duration::from_secs(1))).plus_round_trips(3);
 
 /// How long a standby gets to replay the leader's checkpoint and to admit the copier.
 const READY_TIME_MAX: Duration = Duration::from_secs(5);
@@ -118,15 +120,7 @@ impl Executor<'_> {
         let record = self.context.consensus.record();
         let node = self.cluster.members.get(&request.source).and_then(|source| record.nodes.get(&source.node));
         let to = PeerAddress::from(node.ok_or("its node is unknown")?);
-        let body = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-        let limit = self.context.peers.with_round_trips(READY_TIME_MAX + Duration::from_secs(1), 3, to.node);
-        let answer = self.context.peers.post_json(&to, Lane::Api, PATH, body, limit).await;
-        let answer = answer.map_err(|error| error.to_string())?;
-        if answer.status().is_success() {
-            return Ok(());
-        }
-        let why: String = String::from_utf8_lossy(answer.body()).chars().take(200).collect();
-        Err(format!("{}: {why}", answer.status()))
+        self.context.peers.ask(&to, ADMIT, request).await.map_err(|why| why.to_string())
     }
 
     /// A failed renewal does not end the copy. `pg_basebackup` fails within half a minute if its source is gone.

@@ -3,6 +3,7 @@
 
 use super::execute::Executor;
 use crate::member_state::instances::Instances;
+use crate::network::calls::{Call, Declined};
 use crate::network::peers::{Lane, PeerAddress};
 use crate::tasks;
 use http::StatusCode;
@@ -13,14 +14,14 @@ use pgstead_types::{ClusterId, Epoch, Incarnation, MemberId, Position, Tick};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-pub const PATH: &str = "/internal/timeline";
+/// The answer gets 2 s after the promotion. The round trips are for TCP's slow start.
+pub const FETCH: Call<TimelineRequest, TimelineStart> =
+    Call::new("/internal/timeline", PROMOTION_WAIT.saturating_add(Duration::from_secs(2))).on(Lane::Wal).plus_round_trips(12);
 
 /// How long the leader's node holds a request until its member is promoted. Standbys learn of the choice at the same time as the leader.
 const PROMOTION_WAIT: Duration = Duration::from_secs(2);
 /// How often a standby asks a leader that is still replaying. It could not stream meanwhile either, but its task observes nothing.
 const TRIES: usize = 4;
-/// The time limit for the answer, after the promotion. Twelve round trips are added, for TCP's slow start.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct TimelineRequest {
@@ -64,18 +65,10 @@ impl Executor<'_> {
     }
 
     async fn ask_for_timeline(&self, to: &PeerAddress, request: &TimelineRequest) -> Result<TimelineStart, String> {
-        let body = serde_json::to_vec(request).map_err(|error| error.to_string())?;
-        let limit = self.context.peers.with_round_trips(PROMOTION_WAIT + ANSWER_TIME_MAX, 12, to.node);
         for _ in 0..TRIES {
-            let answer = self.context.peers.post_json(to, Lane::Wal, PATH, body.clone(), limit).await;
-            let answer = answer.map_err(|error| error.to_string())?;
-            match answer.status() {
-                StatusCode::OK => return serde_json::from_slice(answer.body()).map_err(|_| "a bad answer".to_string()),
-                StatusCode::SERVICE_UNAVAILABLE => {}
-                status => {
-                    let why: String = String::from_utf8_lossy(answer.body()).chars().take(200).collect();
-                    return Err(format!("{status}: {why}"));
-                }
+            match self.context.peers.ask(to, FETCH, request).await {
+                Err(why) if why.status() == Some(StatusCode::SERVICE_UNAVAILABLE) => {}
+                answer => return answer.map_err(|why| why.to_string()),
             }
         }
         Err("the leader is not promoted yet".to_string())
@@ -83,16 +76,15 @@ impl Executor<'_> {
 }
 
 /// Answers a request on the leader's node. The standby asks again after `SERVICE_UNAVAILABLE`.
-pub async fn serve(request: &TimelineRequest, instances: &Instances) -> Result<TimelineStart, (StatusCode, String)> {
-    let refused = |why: String| (StatusCode::CONFLICT, why);
-    let (instance, begun) = (instances.get(request.leader).map_err(refused)?, Tick::now());
+pub async fn serve(request: &TimelineRequest, instances: &Instances) -> Result<TimelineStart, Declined> {
+    let (instance, begun) = (instances.get(request.leader)?, Tick::now());
     while Tick::now().since(begun) < PROMOTION_WAIT {
         let offer = instance.offer_timeline_start(request.epoch, request.standby, request.from).await;
-        match offer.map_err(|error| refused(crate::error_chain::chain(&error)))? {
+        match offer.map_err(|error| crate::error_chain::chain(&error))? {
             StartOffer::Start(start) => return Ok(start),
-            StartOffer::Nothing => return Err(refused("the standby is not admitted, or on another timeline".into())),
+            StartOffer::Nothing => return Err("the standby is not admitted, or on another timeline".to_string().into()),
             StartOffer::NotPromoted => tokio::time::sleep(Duration::from_millis(4)).await,
         }
     }
-    Err((StatusCode::SERVICE_UNAVAILABLE, "the member is not promoted yet".to_string()))
+    Err(Declined::unavailable("the member is not promoted yet"))
 }

@@ -1,5 +1,7 @@
 //! The messages with which hosts measure their lines. Hosts of different builds exchange them, so they only ever gain fields.
 
+use crate::network::calls::{Call, Raw};
+use crate::network::peers::Lane;
 use pgstead_types::NodeId;
 use pgstead_types::network::directory::DirectoryVersion;
 use pgstead_types::network::edges::EdgeStatus;
@@ -7,9 +9,13 @@ use pgstead_types::network::lines::LineSeen;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::time::Duration;
 
-pub const PING_PATH: &str = "/internal/ping";
-pub const DIRECTORY_PATH: &str = "/internal/directory";
+/// The time limit of a ping, plus four round trips for a new connection. After it, a new connection is quicker than TCP's next try.
+pub const PING: Call<Ping, Ping> =
+    Call::new("/internal/ping", Duration::from_millis(1500)).on(Lane::Ping).plus_round_trips(4);
+/// The request is the version that the caller holds. Hosts of earlier builds send none.
+pub const DIRECTORY: Call<Option<DirectoryVersion>, Raw> = Call::new("/internal/directory", Duration::from_secs(5));
 
 /// Enough for a note about a thousand hosts.
 pub const PING_BYTES_MAX: usize = 256 << 10;

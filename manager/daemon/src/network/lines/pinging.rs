@@ -3,8 +3,9 @@
 use super::directories;
 use super::handle::LineWatch;
 use super::line::{Line, PING_EVERY, Probed, Turn};
-use super::messages::{DIRECTORY_PATH, PING_BYTES_MAX, PING_PATH, Ping};
+use super::messages::{DIRECTORY, PING, PING_BYTES_MAX, Ping};
 use super::targets::{Span, lanes_for_elections, span, targets, targets_among_workers};
+use crate::network::calls::{CallError, Raw};
 use crate::network::peers::{Lane, PeerAddress, PeerError};
 use futures::StreamExt;
 use futures::future::{OptionFuture, join_all};
@@ -21,8 +22,6 @@ use tokio::task::{AbortHandle, JoinSet};
 
 /// Notes and answers grow stale without an event, so the sums are made again this often.
 const PUBLISH_EVERY: Duration = Duration::from_millis(250);
-/// The time limit of a ping, plus four round trips for a new connection. After it, a new connection is quicker than TCP's next try.
-const PING_TIMEOUT: Duration = Duration::from_millis(1500);
 /// This also limits the open probes of a line to about 15.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(2500);
 const LARGE_PING_EVERY: Duration = Duration::from_secs(10);
@@ -32,7 +31,6 @@ const LARGE_PING_BYTES: usize = 9500;
 const RESOLVE_EVERY: Duration = Duration::from_secs(10);
 /// The connections for an election reopen this soon after a node's restart.
 const KEEP_OPEN_EVERY: Duration = Duration::from_secs(2);
-const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// A peer whose directory could not be fetched or used is not asked again for this long.
 const FETCH_PAUSE: Duration = Duration::from_secs(2);
 
@@ -123,9 +121,9 @@ impl LineWatch {
             let ping = self.table().ping_for(to.node, sent);
             let mut body = serde_json::to_vec(&ping).expect("a ping is plain data");
             body.resize(body.len().max(LARGE_PING_BYTES), b' ');
-            let answer = self.peers.post_json(to, Lane::LargePing, PING_PATH, body, LARGE_PING_TIMEOUT).await;
+            let answer = self.peers.post(to, PING.on(Lane::LargePing).within(LARGE_PING_TIMEOUT).route, body).await;
             // The handshake of a new connection has large packets too.
-            let is_lost = answer.is_err();
+            let is_lost = matches!(answer, Err(CallError::Line(_)));
             if is_lost {
                 self.peers.forget_connection(to.node, Lane::LargePing);
             }
@@ -164,26 +162,27 @@ impl LineWatch {
             let sent = Tick::now();
             let ping = self.table().ping_for(to.node, sent);
             let body = serde_json::to_vec(&ping).expect("a ping is plain data");
-            let limit = self.peers.with_round_trips(PING_TIMEOUT, 4, to.node);
-            let answer = self.peers.post_json(to, Lane::Ping, PING_PATH, body, limit).await;
-            let (took, timed_out) = (Tick::now().since(sent), matches!(answer, Err(PeerError::Timeout(_))));
-            if is_open && (answer.is_ok() || timed_out) {
+            let answer = self.peers.post(to, PING.route, body).await;
+            let timed_out = matches!(answer, Err(CallError::Line(PeerError::Timeout(_))));
+            let (took, has_answered) = (Tick::now().since(sent), !matches!(answer, Err(CallError::Line(_))));
+            if is_open && (has_answered || timed_out) {
                 self.with_line(to.node, |line| line.on_ping_ended(took));
             }
             if timed_out {
                 self.peers.forget_connection(to.node, Lane::Ping);
             }
-            is_open = answer.is_ok() && self.on_answered(to.node, answer.ok(), took) != Some(Turn::Healed);
+            is_open = has_answered && self.on_answered(to.node, answer, took) != Some(Turn::Healed);
             tokio::time::sleep((sent + PING_EVERY).since(Tick::now())).await;
         }
     }
 
     /// A daemon of an older build answers 404. That measures the line, and says nothing else.
-    fn on_answered(&self, node: NodeId, answer: Option<http::Response<bytes::Bytes>>, took: Duration) -> Option<Turn> {
-        let answer =
-            answer.filter(|answer| answer.status().is_success() || answer.status() == http::StatusCode::NOT_FOUND)?;
-        let body = Some(answer.body()).filter(|body| answer.status().is_success() && body.len() <= PING_BYTES_MAX);
-        if let Some(ping) = body.and_then(|body| serde_json::from_slice::<Ping>(body).ok())
+    fn on_answered(&self, node: NodeId, answer: Result<bytes::Bytes, CallError>, took: Duration) -> Option<Turn> {
+        if answer.as_ref().is_err_and(|why| why.status() != Some(http::StatusCode::NOT_FOUND)) {
+            return None;
+        }
+        let body = answer.ok().filter(|body| body.len() <= PING_BYTES_MAX);
+        if let Some(ping) = body.and_then(|body| serde_json::from_slice::<Ping>(&body).ok())
             && self.table().on_ping(node, ping, Tick::now())
         {
             self.news.notify_one();
@@ -264,13 +263,9 @@ impl LineWatch {
     async fn fetch(&self, from: &PeerAddress) -> Result<(), String> {
         let me = self.table().me;
         let base = self.table().directories.base(me);
-        let held = serde_json::to_vec(&base.as_ref().map(|base| base.version)).expect("a version is plain data");
-        let answer = self.peers.post_json(from, Lane::Api, DIRECTORY_PATH, held, FETCH_TIMEOUT).await;
-        let answer = answer.map_err(|why| why.to_string())?;
-        if !answer.status().is_success() {
-            return Err(format!("it answered {}", answer.status()));
-        }
-        let issued = directories::read(answer.body(), from.node, base.as_deref()).map_err(|why| why.to_string())?;
+        let held = base.as_ref().map(|base| base.version);
+        let Raw(answer) = self.peers.ask(from, DIRECTORY, &held).await.map_err(|why| why.to_string())?;
+        let issued = directories::read(&answer, from.node, base.as_deref()).map_err(|why| why.to_string())?;
         self.change_directories(|table| table.directories.offer(me, issued));
         Ok(())
     }
