@@ -1,8 +1,8 @@
 //! The fields of a spec that cannot change, such as `name` and `owner`. A change may repeat their present values, so that the spec of
 //! a `GET` can be edited and sent back.
 
+use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use crate::apply::wanted::how_to_change;
-use crate::inputs::INPUTS;
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
 use pgstead_types::json;
@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 
 /// Reads the body of a request that changes the spec `held`.
 pub(crate) fn read_change(mut body: Map<String, Value>, held: &ClusterSpec) -> Result<SpecChange, Problem> {
-    for name in &INPUTS.fixed_fields {
+    for name in names_of_keys(MayChange::Never) {
         let Some(value) = body.remove(name) else { continue };
         // Compared as specs, because a spec does not write every default.
         let mut asked = json::to_value(held).expect("a spec is plain JSON");

@@ -14,8 +14,6 @@ pub(crate) static INPUTS: LazyLock<Inputs> = LazyLock::new(Inputs::read);
 pub(crate) struct Inputs {
     /// By lower-case method and path.
     pub routes: BTreeMap<(String, String), Takes>,
-    /// The fields that a spec has, and that no change can set.
-    pub fixed_fields: Vec<String>,
 }
 
 /// The input of one route.
@@ -31,7 +29,6 @@ pub(crate) struct Takes {
 #[derive(Deserialize)]
 struct Description {
     paths: BTreeMap<String, BTreeMap<String, Operation>>,
-    components: Components,
 }
 
 #[derive(Deserialize)]
@@ -50,26 +47,9 @@ struct Parameter {
     place: String,
 }
 
-#[derive(Deserialize)]
-struct Components {
-    schemas: Schemas,
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "PascalCase")]
-struct Schemas {
-    cluster_spec: Schema,
-    spec_overrides: Schema,
-}
-
-#[derive(Deserialize)]
-struct Schema {
-    properties: BTreeMap<String, IgnoredAny>,
-}
-
 impl Inputs {
     fn read() -> Self {
-        let Description { paths, components: Components { schemas } } =
+        let Description { paths } =
             serde_json::from_slice(TEXT.as_bytes()).expect("the unit tests read the same text");
         let mut routes = BTreeMap::new();
         for (path, operations) in paths {
@@ -77,9 +57,7 @@ impl Inputs {
                 routes.insert((method, path.clone()), Takes::of(&operation));
             }
         }
-        let can_change = |name: &String| schemas.spec_overrides.properties.contains_key(name);
-        let fixed_fields = schemas.cluster_spec.properties.into_keys().filter(|name| !can_change(name)).collect();
-        Self { routes, fixed_fields }
+        Self { routes }
     }
 }
 

@@ -35,6 +35,7 @@ mod runtime;
 mod sessions;
 mod shared_port;
 mod since;
+mod spec_keys;
 mod time_forms;
 mod upgrade;
 mod webhook;
@@ -43,9 +44,9 @@ pub use self::console::ConsoleArgs;
 pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
 pub use apply::{ApplyArgs, ExportArgs};
-pub use autoscale::{AutoscaleCommands, AutoscaleKeyArgs};
+pub use autoscale::AutoscaleCommands;
 pub use backups::{
-    ArchiveArgs, BackupCommands, BackupPolicyArgs, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
+    ArchiveArgs, BackupCommands, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
     TargetArgs,
 };
 pub use certificates::{CaArgs, CaCommands, CertificateCommands};
@@ -56,11 +57,9 @@ pub use connection::ConnectionArgs;
 pub use dns::DnsCommands;
 pub use findings::FindingsArgs;
 pub use follower::{DemoteArgs, FollowArgs, FollowerCommands};
-pub use gateway::GatewayKeyArgs;
 pub use history::{LogsArgs, SeriesArgs};
 pub use image::{AddImageArgs, ImageCommands};
 pub use import::{ImportArgs, PromoteArgs};
-pub use io_limits::IoLimitArgs;
 pub use lines::NetworkArgs;
 pub use link::{CreateLinkArgs, LinkCommands};
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
@@ -75,6 +74,7 @@ pub use resources::TopArgs;
 pub use runtime::parse_runtime;
 pub use sessions::SessionsArgs;
 pub use shared_port::SharedPortCommands;
+pub use spec_keys::SpecKeyArgs;
 pub use upgrade::UpgradeArgs;
 pub use webhook::WebhookCommands;
 

@@ -156,6 +156,7 @@ pub fn difference(one: &DifferenceView, action: PlanAction) -> String {
         Some(text) if is_derived => format!("{text} (derived)"),
         Some(text) => text.clone(),
         None if is_object => "not in the spec".to_string(),
+        None if ["image", "egress"].contains(&one.name.as_str()) => "none".to_string(),
         None => "default".to_string(),
     };
     let (before, after) = (said(&one.before, one.before_is_derived), said(&one.after, one.after_is_derived));

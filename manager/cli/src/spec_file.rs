@@ -1,5 +1,6 @@
 //! A cluster's spec in TOML or JSON, from a file or standard input, as editors and shells of any system write it.
 
+use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use crate::exit::Failure;
 use pgstead_api::SpecChange;
 use pgstead_types::json;
@@ -36,7 +37,7 @@ pub fn read_change(path: &Path, input: &mut dyn BufRead, held: &ClusterSpec) -> 
     // pgstead chose this value when it created the cluster, and a saved spec includes it.
     said.remove("memory_default");
     let present = serde_json::to_value(held).map_err(|error| unusable(path, &error.to_string()))?;
-    for fixed in ["database", "owner", "on_leader_crash", "postgres", "locale", "encoding"] {
+    for fixed in names_of_keys(MayChange::Never) {
         let is_kept = |said: &Value| present.get(fixed).map_or(*said == "failover", |held| held == said);
         if said.remove(fixed).is_some_and(|said| !is_kept(&said)) {
             let advice = pgstead_api::how_to_change(fixed, &held.name);

@@ -20,19 +20,15 @@ mod timeouts;
 pub use agenda::{Agenda, ProposalEnd, Turn};
 pub use assessments::addresses::address_findings;
 pub use assessments::evacuation::{
-    Evacuation, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, request_to_leave,
+    Evacuation, evacuation_reason, may_leave, obstacle_to_leaving, request_to_leave,
 };
 pub use assessments::evidence::evidence_for;
 pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
-pub use assessments::gateways::{
-    may_begin_console, may_begin_fleet, may_begin_moving, may_begin_regions, may_begin_rights, may_begin_runtimes,
-    may_keep_sessions, sessions_not_kept, why_no_console, why_no_fleet, why_no_moving, why_no_regions, why_no_rights,
-    why_no_runtimes,
-};
+pub use assessments::formats::{self, sessions_not_kept};
 pub use assessments::link_status::LinkStatus;
-pub use assessments::planned_stop::{obstacle_to_restart, outlasts_drains};
+pub use assessments::planned_stop::obstacle_to_restart;
 pub use assessments::replays::replay_findings;
 pub use assessments::room::calc_room;
 pub use assessments::slots::slots_just_made;
@@ -49,6 +45,7 @@ pub use quorum::{Missing, electable};
 pub use rebalance::{BusyNodes, Rebalancer};
 pub use situations::certificate_stage::{decide_stages, has_stages_left, stage_findings};
 pub use situations::cutover::{Cutover, SourceSeen};
+pub use situations::drains::{DrainAction, DrainStep, Drains, drain_findings};
 pub use situations::forced_failover::{CandidateSeen, ForcedCheck, check_forced};
 pub use situations::handover;
 pub use situations::import_plan::{ImportObstacle, ImportPlan, obstacles_since_import, plan_import};

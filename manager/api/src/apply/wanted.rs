@@ -1,5 +1,6 @@
 //! Works out the spec that a request to replace a spec means, and names the spec that a plan was made for.
 
+use pgstead_types::spec::keys::MayChange;
 use super::secrets::{HIDDEN, hidden};
 use crate::problem::{Code, Problem};
 use pgstead_types::access::retries::request_sha256;
@@ -10,9 +11,6 @@ use serde_json::json;
 
 /// The hash of a cluster that does not exist.
 const NO_SPEC: &str = "none";
-
-/// The keys that are fixed when a cluster is created, besides its name and the values that pgstead chooses.
-const FIXED: [&str; 5] = ["database", "owner", "locale", "encoding", "on_leader_crash"];
 
 /// A sentence to append to the refusal of a fixed field, if a command of its own changes that field.
 pub fn how_to_change(field: &str, cluster: &str) -> String {
@@ -56,15 +54,16 @@ pub(crate) fn wanted(mut asked: ClusterSpec, held: Option<&ClusterRecord>) -> Re
     if asked.environment() == held.spec.environment() {
         asked.runtime = held.spec.runtime;
     }
-    let (before, after) = (json!(held.spec), json!(asked));
-    let fixed = FIXED.into_iter().find(|key| before[*key] != after[*key]).map(|key| (key, before[key].clone()));
     let major =
         asked.postgres.filter(|major| *major != held.postgres_major).map(|_| ("postgres", json!(held.postgres_major)));
+    let asked = ClusterSpec { postgres: held.spec.postgres, memory_default: held.spec.memory_default, ..asked };
+    let fixed = asked.changed_keys(&held.spec).into_iter().find(|key| key.may_change == MayChange::Never);
+    let fixed = fixed.map(|key| (key.name, json!(held.spec)[key.name].clone()));
     if let Some((key, present)) = fixed.or(major) {
         let expected = if present.is_null() { format!("no key {key}") } else { format!("{key} = {present}") };
         let (name, advice) = (&asked.name, how_to_change(key, &asked.name));
         let why = format!("{key} of cluster {name} cannot be changed by its spec; expected {expected}{advice}");
         return Err(Problem::new(Code::Conflict, why));
     }
-    Ok(ClusterSpec { postgres: held.spec.postgres, memory_default: held.spec.memory_default, ..asked })
+    Ok(asked)
 }

@@ -6,7 +6,7 @@
 use crate::view::AcceptedView;
 use pgstead_types::access::audit::Requester;
 use pgstead_types::access::retries::{ANSWER_BYTES_MAX, KeptAnswer, Progress, RetryKey};
-use pgstead_types::record::{ClusterChange, Command, Record};
+use pgstead_types::record::{ACCESS, ClusterChange, Command, Record};
 use pgstead_types::{ClusterId, OperationId};
 use serde::Serialize;
 use serde_json::Value;
@@ -84,7 +84,7 @@ pub async fn on_behalf_of<F: Future>(by: Requester, work: F) -> F::Output {
 /// command is returned unchanged.
 pub fn attributed(command: Command, record: &Record) -> Command {
     let is_new_kind = matches!(command, Command::Access { .. } | Command::Audit { .. } | Command::Trust { .. });
-    let is_wanted = (record.knows_access() || is_new_kind) && !matches!(command, Command::Requested { .. });
+    let is_wanted = (record.has_format(ACCESS) || is_new_kind) && !matches!(command, Command::Requested { .. });
     let Some(context) = current().filter(|_| is_wanted) else { return command };
     let progress = {
         let mut state = context.state();

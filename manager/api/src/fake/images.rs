@@ -5,7 +5,7 @@ use crate::backend::{Backend, Rejected};
 use crate::images::{AddingView, ContainersByNode, ImageService, ImageSource};
 use async_trait::async_trait;
 use pgstead_types::images::{CollationLibraries, ContainersSeen, Image, ImageChange, ImageLayer};
-use pgstead_types::record::Command;
+use pgstead_types::record::{Command, RUNTIMES};
 use pgstead_types::software::Installation;
 use pgstead_types::{Bytes, WallTime};
 
@@ -20,7 +20,7 @@ impl ImageService for Fake {
         if self.record().image(name).is_ok() {
             return Ok(added(false));
         }
-        if !self.record().knows_runtimes() {
+        if !self.record().has_format(RUNTIMES) {
             self.apply(&Command::BeginRuntimes { at: WallTime(0) })?;
         }
         let extensions = [("plpgsql", "1.0"), ("postgis", "3.5.2")];

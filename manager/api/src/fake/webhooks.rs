@@ -5,13 +5,13 @@ use crate::backend::{Backend, Rejected};
 use crate::webhooks::{WebhookService, WebhookTestView};
 use async_trait::async_trait;
 use pgstead_types::WallTime;
-use pgstead_types::record::Command;
+use pgstead_types::record::{CONSOLE, Command};
 use pgstead_types::webhooks::recorded::{Webhook, WebhookChange};
 
 #[async_trait]
 impl WebhookService for Fake {
     async fn change_webhooks(&self, change: WebhookChange) -> Result<(), Rejected> {
-        if !self.record().knows_console() {
+        if !self.record().has_format(CONSOLE) {
             self.apply(&Command::BeginConsole { at: WallTime(0) })?;
         }
         Ok(self.apply(&Command::Webhook { at: WallTime::now(), change })?)

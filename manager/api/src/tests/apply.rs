@@ -184,3 +184,36 @@ fn an_exported_spec_is_described_as_the_body_of_a_put() {
     let page = &whole["components"]["schemas"]["Page_ExportedView"]["properties"]["items"]["items"];
     assert!(body["$ref"].is_string() && page["properties"]["spec"]["$ref"] == body["$ref"], "{page}");
 }
+
+#[tokio::test]
+async fn an_update_its_dry_run_and_a_plan_agree() {
+    for (change, refusal) in [
+        (json!({ "durability": "available", "early_copies": false }), None),
+        (json!({ "settings": { "max_connections": "200" }, "roles": { "etl": {} } }), None),
+        (json!({ "members": 2 }), None),
+        (json!({ "sync_replicas": 5 }), Some("standbys")),
+        (json!({ "backups": "monthly keep 12m" }), Some("12 minutes")),
+        (json!({ "settings": { "max_connections": "many" } }), Some("invalid value")),
+        // Only the record refuses this one.
+        (json!({ "gateway": { "own_ports": false, "shared_port": true } }), Some("own_ports")),
+    ] {
+        let fake = Fake::new(1);
+        let api = router(&fake);
+        let held = || fake.record().clusters[&APP].spec.clone();
+        let (before, mut whole) = (held(), json!(held()));
+        whole.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+        let planned = plan(&api, &whole).await;
+        let dry = post(&api, "/v1/clusters/app/check-update", &change.to_string()).await;
+        assert_eq!(held(), before, "{change}");
+        let done = send_as(&api, TOKEN, "PATCH", "/v1/clusters/app", &change).await;
+        let Some(refusal) = refusal else {
+            assert!(done.status.is_success(), "{}", done.text);
+            assert_eq!(planned.json()["differences"], dry.json()["differences"], "{change}");
+            let names = dry.json()["differences"].as_array().unwrap().len();
+            assert_eq!(names, held().changed_keys(&before).len(), "{}", dry.text);
+            continue;
+        };
+        let said = [planned, dry, done].map(|answer| (answer.status, answer.json()["detail"].to_string()));
+        assert!(said[0].1.contains(refusal) && said[0] == said[1] && said[1] == said[2], "{said:?}");
+    }
+}

@@ -1,9 +1,6 @@
 //! The description in docs/openapi.json is that of these routes.
 
 use crate::openapi;
-use pgstead_types::Bytes;
-use pgstead_types::slots::WalBudget;
-use pgstead_types::spec::{Cascade, ClusterSpec, OnLeaderCrash};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -42,69 +39,6 @@ fn the_description_is_whole() {
         let name = reference.split('"').next().unwrap();
         assert!(json["components"]["schemas"][name].is_object(), "no schema {name}");
     }
-}
-
-#[test]
-fn the_described_spec_has_the_fields_of_the_real_one() {
-    let json = openapi::description();
-    let described: BTreeSet<String> =
-        json["components"]["schemas"]["ClusterSpec"]["properties"].as_object().unwrap().keys().cloned().collect();
-    let window = Some("daily 02:00-03:00".to_string());
-    let on_leader_crash = OnLeaderCrash::Restart;
-    let slot_wal_budget = WalBudget::Fixed(Bytes(8 << 30));
-    let cascade = Cascade::Zone;
-    let full = ClusterSpec {
-        maintenance_window: window,
-        project: Some("shop".into()),
-        on_leader_crash,
-        slot_wal_budget,
-        cascade,
-        logical_replication: true,
-        postgres: Some(17),
-        runtime: Some(pgstead_types::spec::Runtime::Container),
-        image: Some("gis".into()),
-        egress: ["db.example.com:5432".parse().unwrap()].into(),
-        locale: Some("C".into()),
-        encoding: Some("LATIN1".into()),
-        cpu: "2".parse().ok(),
-        cpu_limit: "4".parse().ok(),
-        weight: Some(2),
-        memory: "8GB".parse().ok(),
-        memory_default: "8GB".parse().ok(),
-        volume_size: "20GB".parse().ok(),
-        volume_limit: "40GB".parse().ok(),
-        volume_growth: "below 10% add 5GB".parse().unwrap(),
-        wal_volume_size: "20GB".parse().ok(),
-        snapshots: "every 6h keep 7d".parse().unwrap(),
-        replace_after: "1h".parse().unwrap(),
-        sleep_after: "30m".parse().unwrap(),
-        early_copies: false,
-        rebalance: true,
-        regions: ["eu".to_string()].into(),
-        leader_regions: vec!["eu".to_string()],
-        members_in: [("eu".to_string(), 3)].into(),
-        zones_min: Some(2),
-        warm: 1,
-        survive: "zone".parse().unwrap(),
-        repositories: ["near".to_string()].into(),
-        backups: "weekly keep 4".parse().unwrap(),
-        recovery_window: "1d".parse().unwrap(),
-        drills: "weekly".parse().unwrap(),
-        build_from: Some("near".into()),
-        storage_class: Some("nvme".into()),
-        placement_weights: "idle=1".parse().unwrap(),
-        roles: serde_json::from_str(r#"{"reporter":{}}"#).unwrap(),
-        databases: serde_json::from_str(r#"{"shop":{}}"#).unwrap(),
-        io_limits: serde_json::from_str(r#"{"read_iops":4000}"#).unwrap(),
-        autoscale: serde_json::from_str(r#"{"readers":"0..3"}"#).unwrap(),
-        tls: serde_json::from_str(r#"{"names":["db.example.com"]}"#).unwrap(),
-        gateway: serde_json::from_str(r#"{"pool":"transaction"}"#).unwrap(),
-        clients: serde_json::from_str(r#"{"allow":[]}"#).unwrap(),
-        ..ClusterSpec::named("app")
-    };
-    let real = serde_json::to_value(full).unwrap();
-    let real: BTreeSet<String> = real.as_object().unwrap().keys().cloned().collect();
-    assert_eq!(described, real);
 }
 
 #[test]

@@ -2,26 +2,13 @@
 
 use super::backups::moment;
 use super::certificates::CertificateCommands;
-use super::common::setting;
-use super::home::HomeArgs;
-use super::{
-    AutoscaleKeyArgs, BackupPolicyArgs, ConnectionArgs, GatewayKeyArgs, IoLimitArgs, PasswordArgs, PlacementArgs,
-    RestoreArgs, TargetArgs, WaitArgs,
-};
+use super::spec_keys::{SpecKeyArgs, for_running_cluster};
+use super::{ConnectionArgs, PasswordArgs, RestoreArgs, TargetArgs, WaitArgs};
 use clap::{Args, Subcommand, ValueEnum};
 use jiff::tz::TimeZone;
 use pgstead_api::parse_duration;
-use pgstead_types::memory::{MemorySize, MemoryWanted};
-use pgstead_types::placement::PlacementWeights;
 use pgstead_types::record::KEEP_DEFAULT;
-use pgstead_types::replace_after::ReplaceAfter;
 use pgstead_types::settings::RestartWhen;
-use pgstead_types::size::VolumeSize;
-use pgstead_types::slots::WalBudget;
-use pgstead_types::snapshot_schedule::SnapshotSchedule;
-use pgstead_types::spec::{Cascade, Durability};
-use pgstead_types::survival::Survive;
-use pgstead_types::volume_growth::VolumeGrowth;
 use pgstead_types::{SnapshotId, WallTime};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -229,7 +216,7 @@ pub struct SwitchoverArgs {
     /// Start only within the cluster's next maintenance window
     #[arg(long, conflicts_with_all = ["at", "dry_run", "timeout"])]
     pub in_window: bool,
-    /// Cancel a scheduled switchover
+    /// Cancel the switchover that is under way, unless its leader has begun to stop; or else the scheduled one
     #[arg(long, conflicts_with_all = ["to", "at", "in_window", "undo", "overrule", "dry_run", "timeout"])]
     pub cancel: bool,
     /// Switch back to the member that led before the last switchover
@@ -251,8 +238,11 @@ pub struct FailoverArgs {
     #[arg(value_name = "CLUSTER")]
     pub name: String,
     /// The member to promote: the reachable member whose WAL is furthest ahead
-    #[arg(long, value_name = "MEMBER")]
-    pub to: String,
+    #[arg(long, value_name = "MEMBER", required_unless_present = "cancel")]
+    pub to: Option<String>,
+    /// Cancel a forced failover that still waits for its leader
+    #[arg(long, conflicts_with_all = ["to", "accept_data_loss", "timeout"])]
+    pub cancel: bool,
     /// Accept the loss of acknowledged commits that only the missing members have
     #[arg(long)]
     pub accept_data_loss: bool,
@@ -267,29 +257,6 @@ pub struct FailoverArgs {
 pub struct CreateArgs {
     /// 1 to 40 lower-case letters, digits and hyphens, beginning with a letter
     pub name: String,
-    /// Create the cluster in this project [default: the project of your token, or default]
-    #[arg(long, value_name = "PROJECT")]
-    pub project: Option<String>,
-    /// Number of members, including the leader: 1 to 7 [default: 3]
-    #[arg(long, value_name = "N")]
-    pub members: Option<u8>,
-    /// Number of warm standbys beyond --members: 0 to 3. They serve no clients, and replace a lost member without a copy
-    #[arg(long, value_name = "N")]
-    pub warm: Option<u8>,
-    /// How many standbys must have a commit on disk before it is acknowledged [default: 1; 0 with one member or
-    /// asynchronous durability]
-    #[arg(long, value_name = "K")]
-    pub sync_replicas: Option<u8>,
-    /// What happens when too few standbys are available. strict: commits wait. available: after a short delay, commits
-    /// continue with fewer standbys or none, and pgstead reports it. asynchronous: commits never wait; a failover may
-    /// lose those that no standby has received, and pgstead reports how much [default: strict]
-    #[arg(long, value_name = "HOW", value_parser = durability)]
-    pub durability: Option<Durability>,
-    /// zone: in each zone other than the leader's, one standby replicates from the leader and the others replicate from
-    /// it, provided that the sync set keeps one more standby than a commit needs. none: all standbys replicate from the
-    /// leader [default: none]
-    #[arg(long, value_name = "HOW", value_parser = cascade)]
-    pub cascade: Option<Cascade>,
     /// The database to create for the application [default: app]
     #[arg(long, value_name = "NAME")]
     pub database: Option<String>,
@@ -299,8 +266,6 @@ pub struct CreateArgs {
     /// The major version of Postgres, such as 17 [default: the newest that enough nodes have]
     #[arg(long, value_name = "MAJOR")]
     pub postgres: Option<u16>,
-    #[command(flatten)]
-    pub runtime: super::runtime::RuntimeArgs,
     /// The default locale of the databases, such as en_US.UTF-8; every member's host must have it [default: C.UTF-8]
     #[arg(long, value_name = "LOCALE")]
     pub locale: Option<String>,
@@ -308,72 +273,8 @@ pub struct CreateArgs {
     /// [default: UTF8, or that of the locale]
     #[arg(long, value_name = "ENCODING")]
     pub encoding: Option<String>,
-    /// A Postgres setting; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
-    pub set: Vec<(String, String)>,
-    /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
-    /// fails queries that need more [default: settings for a quarter of the hosts' remaining memory, and no limit]
-    #[arg(long, value_name = "SIZE")]
-    pub memory: Option<MemorySize>,
     #[command(flatten)]
-    pub resources: super::resources::ResourceArgs,
-    /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"
-    #[arg(long, value_name = "WINDOW")]
-    pub maintenance_window: Option<String>,
-    /// How much WAL a replication slot may retain on the leader: a size such as 8GB, or auto for a share of the
-    /// volume's space. Slots that exceed it are invalidated, the furthest behind first [default: auto]
-    #[arg(long, value_name = "SIZE")]
-    pub slot_wal_budget: Option<WalBudget>,
-    /// Create a role for consumers of logical slots (change data capture, subscriptions). On Postgres 17 and later, a
-    /// slot survives a change of leader if it was created with failover => true. On older versions it survives if it
-    /// was created before the standbys last started
-    #[arg(long)]
-    pub logical_replication: bool,
-    /// Size of each member's volume, such as 200GB; lvm pools only [default: the pool's setting]
-    #[arg(long, value_name = "SIZE")]
-    pub volume_size: Option<VolumeSize>,
-    /// Grow a nearly full volume automatically, up to this size
-    #[arg(long, value_name = "SIZE")]
-    pub volume_limit: Option<VolumeSize>,
-    /// When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
-    /// size to add
-    #[arg(long, value_name = "RULE")]
-    pub volume_growth: Option<VolumeGrowth>,
-    /// Give each member a separate WAL volume of this size, such as 20GB, so that WAL and data cannot use up each
-    /// other's space; lvm pools only
-    #[arg(long, value_name = "SIZE")]
-    pub wal_volume_size: Option<VolumeSize>,
-    /// How often to snapshot the leader's volume and how long to keep the snapshots, such as "every 6h keep 7d". In a
-    /// dir pool each snapshot is a copy
-    #[arg(long, value_name = "SCHEDULE")]
-    pub snapshots: Option<SnapshotSchedule>,
-    /// How long a node may be lost before its member is replaced on another node, such as 1h; or off [default: 10m]
-    #[arg(long, value_name = "TIME")]
-    pub replace_after: Option<ReplaceAfter>,
-    /// Begin to copy a member's successor when its node has been silent for a minute. A new cluster has true
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub early_copies: Option<bool>,
-    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. A
-    /// new cluster has false
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub rebalance: Option<bool>,
-    /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
-    #[arg(long, value_name = "TIME")]
-    pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
-    /// A DNS name or address by which clients reach the gateways, such as that of a load balancer; may be repeated.
-    /// Certificates are valid for it, and connection strings use the first one
-    #[arg(long = "server-name", value_name = "NAME")]
-    pub server_names: Vec<String>,
-    #[command(flatten)]
-    pub placement: PlacementArgs,
-    #[command(flatten)]
-    pub backup: BackupPolicyArgs,
-    #[command(flatten)]
-    pub io_limits: IoLimitArgs,
-    #[command(flatten)]
-    pub gateway: GatewayKeyArgs,
-    #[command(flatten)]
-    pub autoscale: AutoscaleKeyArgs,
+    pub keys: SpecKeyArgs,
     /// A spec in TOML or JSON, or - for standard input; other options override it
     #[arg(long, value_name = "FILE")]
     pub file: Option<PathBuf>,
@@ -452,126 +353,28 @@ pub struct RollbackArgs {
 }
 
 #[derive(Args, Clone, Debug)]
+#[command(mut_args = for_running_cluster)]
 pub struct UpdateArgs {
     /// Name or id
     #[arg(value_name = "CLUSTER")]
     pub name: String,
-    /// Move the cluster to this project. Only an admin may
-    #[arg(long, value_name = "PROJECT")]
-    pub project: Option<String>,
-    /// Number of members, including the leader: 1 to 7. The data and the snapshots of removed members are deleted
-    #[arg(long, value_name = "N")]
-    pub members: Option<u8>,
-    /// Number of warm standbys beyond --members: 0 to 3. They serve no clients, and replace a lost member without a copy
-    #[arg(long, value_name = "N")]
-    pub warm: Option<u8>,
-    /// How many standbys must have a commit on disk before it is acknowledged
-    #[arg(long, value_name = "K")]
-    pub sync_replicas: Option<u8>,
-    /// What happens when too few standbys are available. strict: commits wait. available: after a short delay, commits
-    /// continue with fewer standbys. asynchronous: commits never wait. A change to or from asynchronous pauses clients
-    /// briefly
-    #[arg(long, value_name = "HOW", value_parser = durability)]
-    pub durability: Option<Durability>,
-    /// How much WAL a replication slot may retain on the leader: a size such as 8GB, or auto for a share of the
-    /// volume's space. Slots that exceed it are invalidated, the furthest behind first
-    #[arg(long, value_name = "SIZE")]
-    pub slot_wal_budget: Option<WalBudget>,
-    /// zone: in each zone other than the leader's, one standby replicates to the others. none: all standbys replicate
-    /// from the leader
-    #[arg(long, value_name = "HOW", value_parser = cascade)]
-    pub cascade: Option<Cascade>,
-    /// Create a role for consumers of logical slots. They can create slots after the next `cluster restart`; false
-    /// locks them out
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub logical_replication: Option<bool>,
-    /// Size of each member's volume, such as 200GB. Volumes grow while Postgres runs, and never shrink
-    #[arg(long, value_name = "SIZE")]
-    pub volume_size: Option<VolumeSize>,
-    /// Grow a nearly full volume automatically, up to this size
-    #[arg(long, value_name = "SIZE")]
-    pub volume_limit: Option<VolumeSize>,
-    /// When and how much a volume grows, such as "below 20% add 25%": a threshold of free space, then a percentage or
-    /// size to add
-    #[arg(long, value_name = "RULE")]
-    pub volume_growth: Option<VolumeGrowth>,
-    /// Size of the separate WAL volume, such as 20GB, for new members and members that already have one. Other members
-    /// do not get one
-    #[arg(long, value_name = "SIZE")]
-    pub wal_volume_size: Option<VolumeSize>,
-    /// How often to snapshot the leader's volume and how long to keep the snapshots, such as "every 6h keep 7d"; or off
-    #[arg(long, value_name = "SCHEDULE")]
-    pub snapshots: Option<SnapshotSchedule>,
-    /// How long a node may be lost before its member is replaced on another node, such as 1h; or off
-    #[arg(long, value_name = "TIME")]
-    pub replace_after: Option<ReplaceAfter>,
-    /// Begin to copy a member's successor when its node has been silent for a minute. A new cluster has true
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub early_copies: Option<bool>,
-    /// Let the controller switch over or move standbys to take load off busy nodes, within the maintenance window if there is one. A
-    /// new cluster has false
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub rebalance: Option<bool>,
-    /// How long the cluster may be without a session before it is stopped until the next login, such as 30m; or off
-    #[arg(long, value_name = "TIME")]
-    pub sleep_after: Option<pgstead_types::sleep::SleepAfter>,
-    /// A DNS name or address by which clients reach the gateways; may be repeated. These names replace the present ones
-    #[arg(long = "server-name", value_name = "NAME", conflicts_with = "no_server_names")]
-    pub server_names: Vec<String>,
+    #[command(flatten)]
+    pub keys: SpecKeyArgs,
     /// Remove all server names
-    #[arg(long)]
+    #[arg(long, conflicts_with = "server_names")]
     pub no_server_names: bool,
-    /// Place new members in this region only; may be repeated. Members that are elsewhere stay until they are moved
-    #[arg(long = "region", value_name = "REGION", conflicts_with = "any_region")]
-    pub regions: Vec<String>,
     /// Place new members in any region
-    #[arg(long)]
+    #[arg(long, conflicts_with = "regions")]
     pub any_region: bool,
-    #[command(flatten)]
-    pub home: HomeArgs,
-    /// Place new members so that the cluster spans at least N zones; 1 removes the requirement
-    #[arg(long, value_name = "N")]
-    pub zones_min: Option<u8>,
-    /// zone or region: only standbys outside of the leader's acknowledge commits. host: any standby does
-    #[arg(long, value_name = "LOSS")]
-    pub survive: Option<Survive>,
-    /// Create the volumes of new members in pools of this class. Existing volumes do not move
-    #[arg(long, value_name = "CLASS")]
-    pub storage_class: Option<String>,
-    /// Weights for a node's score, 0 to 100 each, for any of latency, free, health and idle
-    #[arg(long, value_name = "TERM=N,…")]
-    pub placement_weights: Option<PlacementWeights>,
-    #[command(flatten)]
-    pub backup: BackupPolicyArgs,
-    #[command(flatten)]
-    pub io_limits: IoLimitArgs,
-    #[command(flatten)]
-    pub gateway: GatewayKeyArgs,
-    #[command(flatten)]
-    pub autoscale: AutoscaleKeyArgs,
-    /// Change a Postgres setting; may be repeated. Postgres checks the value first
-    #[arg(long, value_name = "NAME=VALUE", value_parser = setting)]
-    pub set: Vec<(String, String)>,
     /// Reset a Postgres setting to its default; may be repeated
     #[arg(long, value_name = "NAME")]
     pub unset: Vec<String>,
-    /// Memory for each member, such as 8GB. pgstead derives Postgres settings from it unless you set them, and
-    /// fails queries that need more. `none` removes the limit and the derived settings
-    #[arg(long, value_name = "SIZE")]
-    pub memory: Option<MemoryWanted>,
-    #[command(flatten)]
-    pub resources: super::resources::ResourceArgs,
-    #[command(flatten)]
-    pub runtime: super::runtime::RuntimeArgs,
     #[command(flatten)]
     pub consent: super::runtime::RuntimeConsentArgs,
     /// When to restart members, one at a time, for settings that need a restart, a runtime or an image: now, or in-window for
     /// the next maintenance window. Otherwise those changes wait for `pgstead cluster restart`
     #[arg(long, value_name = "WHEN")]
     pub restart: Option<RestartAsked>,
-    /// When planned work may disturb clients, in UTC, such as "Sun 02:00-04:00"; or none
-    #[arg(long, value_name = "WINDOW")]
-    pub maintenance_window: Option<String>,
     /// A spec in TOML or JSON; other options override it. Omitted fields are unchanged, but a settings table replaces
     /// all settings
     #[arg(long, value_name = "FILE")]
@@ -610,18 +413,6 @@ fn next_moment(text: &str, now: WallTime, zone: &TimeZone) -> Result<String, Str
     let today = moment(text, now, zone)?;
     let tomorrow = || moment(text, now.plus(Duration::from_secs(24 * 3600)), zone);
     Ok(if today < now.into() { tomorrow()? } else { today }.to_string())
-}
-
-fn cascade(text: &str) -> Result<Cascade, String> {
-    let all = [Cascade::None, Cascade::Zone];
-    let found = all.into_iter().find(|cascade| cascade.as_str() == text);
-    found.ok_or_else(|| format!("expected one of {}", all.map(Cascade::as_str).join(", ")))
-}
-
-fn durability(text: &str) -> Result<Durability, String> {
-    let all = [Durability::Strict, Durability::Available, Durability::Asynchronous];
-    let found = all.into_iter().find(|durability| durability.as_str() == text);
-    found.ok_or_else(|| format!("expected one of {}", all.map(Durability::as_str).join(", ")))
 }
 
 #[cfg(test)]

@@ -1,7 +1,6 @@
 //! The options for a cluster's CPU, and `pgstead top`.
 
 use clap::Args;
-use pgstead_api::SpecChange;
 use pgstead_types::resources::{BadCpus, Cpus};
 use pgstead_types::spec::SHARE_WEIGHT_MAX;
 
@@ -27,12 +26,6 @@ fn cpus(text: &str) -> Result<Cpus, BadCpus> {
 fn weight(text: &str) -> Result<u16, String> {
     let number = text.parse().ok().filter(|weight| (1..=SHARE_WEIGHT_MAX).contains(weight));
     number.or((text == "none").then_some(0)).ok_or_else(|| format!("expected 1 to {SHARE_WEIGHT_MAX}, or none"))
-}
-
-impl ResourceArgs {
-    pub fn as_change(&self) -> SpecChange {
-        SpecChange { cpu: self.cpu, cpu_limit: self.cpu_limit, weight: self.weight, ..SpecChange::default() }
-    }
 }
 
 #[derive(Args, Clone, Debug)]

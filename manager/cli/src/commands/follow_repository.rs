@@ -25,9 +25,9 @@ pub async fn create(
         .filter(|(repository, source)| !repository.is_empty() && !source.is_empty())
         .ok_or_else(|| Failure::usage("--follow-repository needs a repository and a cluster in it, such as far/app"))?;
     let (spec, name) = (crate::spec::read(args, screen.input)?, &args.name);
-    let mut change = args.runtime.over(changes_of(&spec)?);
-    change.durability = args.durability.or(change.durability);
-    let members = args.members.or(change.members_asked()).unwrap_or(if delay.is_some() { 1 } else { spec.members });
+    let mut change = args.keys.runtime.over(changes_of(&spec)?);
+    change.durability = args.keys.durability.or(change.durability);
+    let members = args.keys.members.or(change.members_asked()).unwrap_or(if delay.is_some() { 1 } else { spec.members });
     let body = RestoreBody {
         purpose: RestorePurpose::Standby,
         name: Some(name.clone()),

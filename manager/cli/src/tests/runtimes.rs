@@ -61,7 +61,7 @@ async fn a_change_of_image_needs_consent_and_a_restart() {
         assert!(refused.message.contains("--allow-collation-change"), "{refused}");
     }
     let said = all.run("cluster update app --image gis --allow-collation-change --no-wait").await;
-    for line in ["image: none -> gis (takes effect when", "runtime: process -> container (takes effect when"] {
+    for line in ["image: none -> gis (needs a restart", "runtime: process -> container (needs a restart"] {
         assert!(said.result.is_ok() && said.err.contains(line), "{}{:?}", said.err, said.result);
     }
     assert_eq!(all.spec_of("app").image.as_deref(), Some("gis"));

@@ -1,7 +1,7 @@
 //! The stored form of the entries for projects, notices and standby clusters, and of the snapshots of versions 13 and 14 that they lead to.
 
 use super::envelope::{SnapshotEnvelope, StoredSnapshot};
-use pgstead_types::record::{ClusterChange, Command, Record};
+use pgstead_types::record::{ClusterChange, Command, REGIONS, Record, SESSIONS};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ fn the_entries_of_the_console_format_keep_their_stored_form() {
 #[test]
 fn the_console_format_migrates_a_released_snapshot_to_version_13() {
     let record = migrated();
-    assert!(record.knows_regions() && record.knows_sessions(), "each format includes the earlier ones");
+    assert!(record.has_format(REGIONS) && record.has_format(SESSIONS), "each format includes the earlier ones");
     let cluster = *record.clusters.keys().next().unwrap();
     let snapshot = SnapshotEnvelope::Known(Arc::new(record));
     let stored = json!(snapshot);

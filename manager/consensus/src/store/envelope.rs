@@ -8,7 +8,7 @@ use crate::type_config::{
     Snapshot, SnapshotMeta, UnknownChange, Vote,
 };
 use openraft::vote::RaftLeaderId;
-use pgstead_types::record::{Command, Record};
+use pgstead_types::record::{ACCESS, Command, FORM, REGIONS, Record};
 use pgstead_types::{NodeId, json};
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -54,25 +54,10 @@ const WITH_ACCESS: u32 = 10;
 /// The version of a snapshot with the state that gateways need to keep sessions, or with a spec that sets their options.
 const WITH_SESSIONS: u32 = 11;
 
-/// The version of a snapshot that may have network settings and home regions.
-const WITH_REGIONS: u32 = 12;
-
-/// The version of a snapshot that may have projects, webhooks, and events with fields for programs.
-const WITH_CONSOLE: u32 = 13;
-
-/// The version of a snapshot that may have standby clusters, followers, links, and upgrades of Postgres.
-const WITH_MOVING: u32 = 14;
-
-/// The version of a snapshot that may have reservations, sleeping clusters, autoscaling, and nodes that are no Raft members.
-const WITH_FLEET: u32 = 15;
-
-/// The version of a snapshot that may have images and isolated clusters.
-const WITH_RUNTIMES: u32 = 16;
-
-/// The version of a snapshot whose later entries need the rules of [`pgstead_types::record::RIGHTS`].
-const WITH_RIGHTS: u32 = 17;
+/// From the record's format version [`REGIONS`] on, a snapshot's version is this much higher than the record's.
+const ABOVE_FORMAT: u32 = 5;
 /// The newest that this build reads.
-pub(super) const SNAPSHOT_NEWEST: u32 = WITH_RIGHTS;
+pub(super) const SNAPSHOT_NEWEST: u32 = FORM + ABOVE_FORMAT;
 
 const BLANK: &str = "blank";
 const MEMBERSHIP: &str = "membership";
@@ -288,14 +273,9 @@ impl Serialize for SnapshotEnvelope {
         match self {
             Self::Known(record) => {
                 let version = match () {
-                    () if record.knows_rights() => WITH_RIGHTS,
-                    () if record.knows_runtimes() => WITH_RUNTIMES,
-                    () if record.knows_fleet() => WITH_FLEET,
-                    () if record.knows_moving() => WITH_MOVING,
-                    () if record.knows_console() => WITH_CONSOLE,
-                    () if record.knows_regions() => WITH_REGIONS,
+                    () if record.has_format(REGIONS) => record.form + ABOVE_FORMAT,
                     () if record.has_sessions_state() => WITH_SESSIONS,
-                    () if record.knows_access() => WITH_ACCESS,
+                    () if record.has_format(ACCESS) => WITH_ACCESS,
                     () if record.has_safeguards() => WITH_SAFEGUARDS,
                     () if !record.survives().is_host() => WITH_SURVIVAL,
                     () if record.has_backups() => WITH_BACKUPS,

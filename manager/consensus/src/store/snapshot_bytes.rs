@@ -1,7 +1,7 @@
 //! The bytes of a snapshot: JSON, which is compressed if the record is large.
 
 use super::envelope::{LogPosition, RECORD, SNAPSHOT_NEWEST, SnapshotEnvelope, StoredMembership, StoredSnapshot};
-use pgstead_types::record::Record;
+use pgstead_types::record::{FLEET, Record};
 use serde::Deserialize;
 use std::io::{self, BufWriter, Read};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const JSON_BYTES_MAX: u64 = 2 << 30;
 
 /// Whether the snapshot is compressed, and is sent in chunks. Older builds read neither.
 pub(crate) fn is_large(record: &Record) -> bool {
-    record.knows_fleet() && record.clusters.len() + record.nodes.len() >= LARGE_FROM
+    record.has_format(FLEET) && record.clusters.len() + record.nodes.len() >= LARGE_FROM
 }
 
 pub(crate) fn encode(snapshot: &StoredSnapshot) -> io::Result<Vec<u8>> {

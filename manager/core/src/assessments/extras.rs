@@ -4,7 +4,7 @@ use crate::assessments::evacuation::standby_silence;
 use crate::assessments::{health, missing_software};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, Duty, EXTRAS_MAX, Lifecycle, MemberRecord, Record, Standing};
+use pgstead_types::record::{ClusterRecord, Duty, EXTRAS_MAX, FLEET, Lifecycle, MemberRecord, Record, Standing};
 use std::collections::BTreeSet;
 
 /// Whether the cluster should begin to copy a reader or a warm standby now. It copies one at a time, so that the first serves soon.
@@ -44,7 +44,7 @@ fn takes_extras(record: &Record, cluster: &ClusterRecord) -> bool {
     let is_idle = cluster.creating.is_none() && cluster.switchover.is_none() && cluster.restart.is_none();
     let is_being_replaced =
         cluster.aside.is_some() || cluster.takes_place.is_some() || record.running_upgrade_of(cluster.id).is_some();
-    record.knows_fleet()
+    record.has_format(FLEET)
         && cluster.lifecycle == Lifecycle::Active
         && cluster.is_confirmed()
         && !cluster.sleeps()

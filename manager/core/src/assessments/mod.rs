@@ -8,6 +8,7 @@ pub mod evidence;
 pub(crate) mod extras;
 pub mod far_standbys;
 pub mod following;
+pub mod formats;
 pub mod gateways;
 pub mod health;
 pub mod healthy_since;

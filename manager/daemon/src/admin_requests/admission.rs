@@ -52,7 +52,7 @@ impl NodeBackend {
         }
     }
 
-    /// For a dry run: refuses a spec that the cluster's present nodes have no room for.
+    /// Refuses a spec that the cluster's present nodes have no room for.
     pub(crate) fn check_room_for(&self, held: &ClusterRecord, spec: &ClusterSpec) -> Result<(), Rejected> {
         let before = self.consensus.record();
         let mut after = Record::clone(&before);

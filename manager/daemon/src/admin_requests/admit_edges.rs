@@ -5,7 +5,7 @@ use crate::pki::presented::NodeRoot;
 use pgstead_api::backend::{JoinAnswer, JoinRequest, Peer, Rejected};
 use pgstead_types::network::edges::EdgeRecord;
 use pgstead_types::network::settings::NetworkChange;
-use pgstead_types::record::{Command, NodeRecord};
+use pgstead_types::record::{Command, NodeRecord, REGIONS};
 use pgstead_types::{TokenId, WallTime};
 use rustls::pki_types::ServerName;
 
@@ -17,7 +17,7 @@ impl NodeBackend {
         root: &NodeRoot,
         request: JoinRequest,
     ) -> Result<JoinAnswer, Rejected> {
-        self.check_knows_regions("an edge")?;
+        self.check_format(REGIONS, "an edge")?;
         // The host goes into the certificates of all gateways, so it must not make their signing fail.
         if ServerName::try_from(request.host.as_str()).is_err() {
             return Err(Rejected::Invalid {

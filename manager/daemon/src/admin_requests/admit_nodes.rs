@@ -10,7 +10,7 @@ use pgstead_api::backend::{JoinAnswer, JoinRequest, NewJoinToken, Peer, Rejected
 use pgstead_api::servers::servers_of;
 use pgstead_types::access::tokens::AccessChange;
 use pgstead_types::network::settings::NetworkChange;
-use pgstead_types::record::{Command, JoinToken, NodeRecord, Record, SESSIONS};
+use pgstead_types::record::{ACCESS, Command, JoinToken, NodeRecord, Record, SESSIONS};
 use pgstead_types::spec::check_name;
 use pgstead_types::trust::authority::Authorities;
 use pgstead_types::{AccessTokenId, NodeId, TokenId, WallTime};
@@ -59,7 +59,7 @@ impl NodeBackend {
         let secret_sha256 = pki::sha256_hex(secret.expose().as_bytes());
         let at = WallTime::now();
         // Only the newer entry names the maker. Before it is known, `admin` is the only access token.
-        let command = match record.knows_access() {
+        let command = match record.has_format(ACCESS) {
             _ if admits == Admits::Edge => {
                 Command::Network { at, change: NetworkChange::AddEdgeToken { id, secret_sha256, expires_at, by } }
             }
@@ -154,7 +154,7 @@ fn check_form(record: &Record, known: Option<u32>) -> Result<(), Rejected> {
 
 /// The joining host's root. `None` while hosts of older builds may be in the deployment; the key is then recorded later.
 fn root_of(record: &Record, request: &JoinRequest, key: &PublicKey) -> Result<Option<NodeRoot>, Rejected> {
-    if !record.knows_access() {
+    if !record.has_format(ACCESS) {
         return Ok(None);
     }
     let invalid = |why: String| Rejected::Invalid { why };

@@ -41,7 +41,7 @@ impl FollowerService for NodeBackend {
     }
 
     async fn change_followers(&self, cluster: ClusterId, change: FollowerChange) -> Result<(), Rejected> {
-        self.check_knows_moving("a follower").await?;
+        self.ensure_format(MOVING, "a follower").await?;
         self.propose(Command::Follower { at: WallTime::now(), cluster, change }).await.map(drop)
     }
 

@@ -10,7 +10,7 @@ use pgstead_api::followers::HandoverService;
 use pgstead_core::handover::{Obstacle, check_follow, decide_demotion};
 use pgstead_replication::remote::Remote;
 use pgstead_types::handover::{DataLoss, Published, SHOW_PUBLISHED};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, HandoverStep, Refusal, ServerSource, Source};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, HandoverStep, MOVING, Refusal, ServerSource, Source};
 use pgstead_types::server_address::{HostPort, ServerAddress};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, OperationId, Secret, Tick, WallTime};
@@ -32,7 +32,7 @@ impl HandoverService for NodeBackend {
         source: ServerSource,
         owner_password: Secret,
     ) -> Result<(ClusterId, OperationId), Rejected> {
-        self.check_knows_moving("a standby cluster").await?;
+        self.ensure_format(MOVING, "a standby cluster").await?;
         ask_source(&source.address).await.map_err(conflict)?;
         let mut new = self.checked_cluster(spec, |record, spec| record.check_project(None, spec)).await?;
         new.secrets.owner_password = owner_password;
@@ -67,7 +67,7 @@ impl HandoverService for NodeBackend {
     }
 
     async fn follow(&self, id: ClusterId, source: ServerSource, loss: DataLoss) -> Result<(), Rejected> {
-        self.check_knows_moving("a standby cluster").await?;
+        self.ensure_format(MOVING, "a standby cluster").await?;
         let (published, began) = (ask_source(&source.address).await.map_err(conflict)?, Tick::now());
         loop {
             let cluster = self.cluster(id)?;

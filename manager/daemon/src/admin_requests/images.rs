@@ -8,7 +8,7 @@ use pgstead_api::backend::Rejected;
 use pgstead_api::images::{AddingView, ContainersByNode, ImageService, ImageSource};
 use pgstead_core::Connection;
 use pgstead_types::images::ImageChange;
-use pgstead_types::record::Command;
+use pgstead_types::record::{Command, RUNTIMES};
 use pgstead_types::{Tick, WallTime};
 use uuid::Uuid;
 
@@ -63,10 +63,9 @@ impl ImageService for NodeBackend {
 
 impl NodeBackend {
     async fn check_takes_images(&self) -> Result<(), Rejected> {
-        if !self.consensus.record().knows_runtimes() {
+        if !self.consensus.record().has_format(RUNTIMES) {
             self.await_first_reports().await;
-            self.try_begin_format().await;
-            self.check_knows_runtimes("an image")?;
+            self.ensure_format(RUNTIMES, "an image").await?;
         }
         let Some(why) = self.runtimes.refusal().await else { return Ok(()) };
         let record = self.consensus.record();

@@ -1,31 +1,15 @@
-//! Moves members to other nodes, on an operator's request or because their node is draining or lost. The record holds each move and each
-//! drain. The current controller starts the moves that a drain needs.
+//! Moves members to other nodes, on an operator's request or for a chore. The record holds each move.
 
-use super::in_progress::drains::Key;
-use super::leader_changes::AskedBy;
 use super::node_backend::NodeBackend;
-use pgstead_api::backend::{Accepted, Rejected, SwitchoverAsked};
-use pgstead_core::{
-    Evacuation, Facts, PlacementRequest, evacuation_reason, is_being_copied, may_leave, obstacle_to_leaving, place,
-    request_to_leave,
-};
+use pgstead_api::backend::{Accepted, Rejected};
+use pgstead_core::{Facts, PlacementRequest, obstacle_to_leaving, place, request_to_leave};
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, NodeRecord, Record, SAFEGUARDS, SEVERAL_MOVES,
+    ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Record, SAFEGUARDS, SEVERAL_MOVES,
     Standing,
 };
-use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, Tick, VolumeId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
-use tokio::sync::watch;
+use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, VolumeId};
+use std::collections::BTreeSet;
 use uuid::Uuid;
-
-/// How often the controller checks draining and lost nodes for members to move.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The most moves away from one node at a time. Each move copies all of a cluster's data from its leader.
-const MOVES_MAX: usize = 2;
-/// The pause after an attempt to move a member, for each cluster of the deployment. A placement reads all clusters, and after the loss of
-/// a zone thousands of members are due at once.
-const PAUSE_PER_CLUSTER: Duration = Duration::from_micros(5);
 
 impl NodeBackend {
     pub(crate) async fn begin_move(
@@ -61,10 +45,10 @@ impl NodeBackend {
             let change = held.move_entry(operation, member, added);
             match change {
                 ClusterChange::AlsoMoveMember { .. } => {
-                    self.check_known(SEVERAL_MOVES, "to replace several members of a cluster at once")?;
+                    self.check_format(SEVERAL_MOVES, "to replace several members of a cluster at once")?;
                 }
                 ClusterChange::ReplaceMember { .. } => {
-                    self.check_known(SAFEGUARDS, "replacing a member while another operation is pending")?;
+                    self.check_format(SAFEGUARDS, "replacing a member while another operation is pending")?;
                 }
                 _ => {}
             }
@@ -135,117 +119,9 @@ impl NodeBackend {
                 why: format!("the member being moved is {}, not the one you named", name(first.member)),
             });
         };
-        let (operation, why) = (moving.operation, "it was cancelled".to_string());
+        let (operation, why) = (moving.operation, pgstead_types::record::CANCELLED.to_string());
         self.change(cluster, None, ClusterChange::CancelMove { operation, why }).await?;
         Ok(Accepted { operation, cluster })
-    }
-
-    /// Moves members off draining and lost nodes until `stop`. It acts only while this node is the controller.
-    pub async fn drain(self, mut stop: watch::Receiver<bool>) {
-        loop {
-            tokio::select! {
-                () = crate::stop_signal::stopped(&mut stop) => return,
-                () = self.drain_all() => {}
-            }
-            tokio::select! {
-                () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-            }
-        }
-    }
-
-    async fn drain_all(&self) {
-        let record = self.consensus.record();
-        let leaving = self.leaving(&record);
-        self.draining.retain(|key| {
-            leaving.contains_key(&key.node)
-                && record.clusters.get(&key.cluster).is_some_and(|held| held.member_on(key.node).is_some())
-        });
-        for node in leaving.into_keys() {
-            let clusters: Vec<ClusterId> = record.clusters_on(node).map(|(cluster, _)| cluster.id).collect();
-            for cluster in clusters {
-                self.drain_member(node, cluster).await;
-            }
-            tokio::task::yield_now().await;
-        }
-    }
-
-    /// Starts to take one member off a draining or lost node, by a move or, for a leader, a switchover. It reads the record afresh, because
-    /// handling the node's previous member may have taken a while.
-    async fn drain_member(&self, node: NodeId, cluster: ClusterId) {
-        let record = self.consensus.record();
-        let (Some(view), Some(cluster)) = (self.controller.view(), record.clusters.get(&cluster)) else { return };
-        let why = record.nodes.get(&node).and_then(|node| evacuation_reason(node, &view.observed, &self.policy));
-        let (Some(why), Some(member)) = (why, cluster.member_on(node)) else { return };
-        let leads = cluster.leadership.leader() == Some(member.id);
-        let key = Key { node, cluster: cluster.id, leads };
-        if !may_leave(cluster, member, why, &view.observed, &self.policy) {
-            self.draining.is_not_due(key);
-            self.copy_early(&record, cluster, member).await;
-            return;
-        }
-        drop(view);
-        if self.draining.waits_still(key, Tick::now()) {
-            return;
-        }
-        let copied = record.clusters_on(node).filter(|(cluster, member)| is_being_copied(cluster, member));
-        let has_warm =
-            self.successors(&record, cluster, member).iter().any(|extra| cluster.duty(extra.id) == Duty::Warm);
-        if copied.count() >= MOVES_MAX && !has_warm {
-            self.draining.is_not_due(key);
-            return;
-        }
-        let revision = Some(cluster.revision);
-        let begun = match leads && cluster.spec.members > 1 {
-            true => self.hand_over(&record, cluster, member).await,
-            false => self.begin_move(cluster.id, member.id, None, revision).await,
-        };
-        match begun {
-            Ok(_) => {
-                let (cluster, member) = (&cluster.spec.name, &member.name);
-                tracing::info!(%cluster, %member, ?why, leads, "it has to leave its node");
-                self.draining.begun(key, Tick::now());
-            }
-            Err(why) => self.draining.refused(key, why.to_string(), Tick::now()),
-        }
-        tokio::time::sleep(PAUSE_PER_CLUSTER * u32::try_from(record.clusters.len()).unwrap_or(0)).await;
-    }
-
-    /// Starts a switchover to a member whose node is reachable and still accepts members.
-    async fn hand_over(
-        &self,
-        record: &Record,
-        cluster: &ClusterRecord,
-        leader: &MemberRecord,
-    ) -> Result<Accepted, Rejected> {
-        let facts = self.facts()?;
-        let stays = |node: &NodeId| {
-            facts.is_reachable(*node) && record.nodes.get(node).is_some_and(|node| node.service.is_open())
-        };
-        let others = cluster.full_members().filter(|member| member.id != leader.id && stays(&member.node));
-        let mut others: Vec<&MemberRecord> = others.collect();
-        others.sort_by_key(|member| record.nodes.get(&member.node).map(|node| cluster.spec.home_rank(&node.region)));
-        let mut refused = None;
-        for member in others {
-            let asked = SwitchoverAsked { to: Some(member.id), when: None, overrule: false };
-            match self.begin_switchover(cluster.id, asked, AskedBy::Drain, Some(cluster.revision)).await {
-                Err(why) => refused = Some(why),
-                begun => return begun,
-            }
-        }
-        let none = || Rejected::Conflict {
-            why: "it leads, and no other member is on a reachable node that accepts members; bring a node back, or \
-                 uncordon one"
-                .into(),
-        };
-        Err(refused.unwrap_or_else(none))
-    }
-
-    /// Returns the nodes that members must leave, each with the reason. The result is empty unless this node is the controller.
-    fn leaving(&self, record: &Record) -> BTreeMap<NodeId, Evacuation> {
-        let Some(view) = self.controller.view() else { return BTreeMap::new() };
-        let why = |node: &NodeRecord| Some((node.id, evacuation_reason(node, &view.observed, &self.policy)?));
-        record.nodes.values().filter_map(why).collect()
     }
 }
 

@@ -3,17 +3,17 @@
 use super::node_backend::NodeBackend;
 use pgstead_api::backend::Rejected;
 use pgstead_types::Bytes;
-use pgstead_types::record::{ClusterRecord, Refusal};
+use pgstead_types::record::{CONSOLE, ClusterRecord, Refusal};
 use pgstead_types::spec::ClusterSpec;
 
 impl NodeBackend {
     /// Refuses a project or a project's token until every host knows projects.
     pub(super) async fn await_projects_format(&self) -> Result<(), Rejected> {
-        if !self.consensus.record().knows_console() {
+        if !self.consensus.record().has_format(CONSOLE) {
             self.await_first_reports().await;
             self.try_begin_format().await;
         }
-        self.check_knows_console("a project")
+        self.check_format(CONSOLE, "a project")
     }
 
     /// Refuses a new spec for `held` that its project has no room for. The record checks the quotas again.

@@ -1,14 +1,30 @@
-//! The checks of a new or changed spec that need the nodes. A request and its dry run share them.
+//! The checks of a new or changed spec that need the nodes. A request, its dry run and a plan share them.
 
+use super::new_cluster::passwords_for;
+use pgstead_types::settings::RestartWhen;
 use super::client_rules;
 use super::node_backend::NodeBackend;
 use super::settings_change::refuse_apply_delay;
 use pgstead_api::backend::{Rejected, RuntimeConsent};
 use pgstead_core::{PlacementRequest, place};
-use pgstead_types::ClusterId;
-use pgstead_types::record::{ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
+use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::record::{ClusterChange, ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeSet;
+
+/// A request to change a cluster's spec.
+pub(crate) struct UpdateAsked<'a> {
+    pub operation: OperationId,
+    pub spec: &'a ClusterSpec,
+    pub restart: Option<RestartWhen>,
+    pub consent: RuntimeConsent,
+}
+
+impl<'a> UpdateAsked<'a> {
+    pub fn dry(spec: &'a ClusterSpec, consent: RuntimeConsent) -> Self {
+        Self { operation: OperationId::from_uuid(uuid::Uuid::now_v7()), spec, restart: None, consent }
+    }
+}
 
 impl NodeBackend {
     /// Places an empty cluster and tests its settings. `check_project` decides whether its project admits it.
@@ -25,30 +41,44 @@ impl NodeBackend {
         // pgstead's own defaults need no test.
         let asks = new.spec.memory.or(new.spec.memory_default).is_some() || !new.spec.settings.is_empty();
         new.spec.memory_default = new.spec.memory_default.or_else(|| self.default_memory(&new));
-        if new.spec.memory.is_some() || !new.spec.roles.is_empty() || !new.spec.databases.is_empty() {
-            self.check_known(SETTINGS_CHANGE, "a cluster with memory, roles or databases in its spec")?;
-        }
         if asks {
             self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await?;
         }
         Ok(new)
     }
 
-    /// Checks a change, except against quotas. Returns the changed settings that need a restart.
-    pub(crate) async fn check_change(
+    /// The one list of checks for an update, its dry run and a plan. Returns the entry for the record, and the changed settings that need
+    /// a restart.
+    pub(crate) async fn checked_update(
         &self,
-        held: &ClusterRecord,
-        spec: &ClusterSpec,
-        consent: RuntimeConsent,
-    ) -> Result<BTreeSet<String>, Rejected> {
-        self.check_extensions(held, spec)?;
+        cluster: ClusterId,
+        UpdateAsked { operation, spec, restart, consent }: UpdateAsked<'_>,
+        check_quotas: fn(&Self, &ClusterRecord, &ClusterSpec) -> Result<(), Rejected>,
+    ) -> Result<(ClusterChange, BTreeSet<String>), Rejected> {
         self.try_begin_format().await;
+        let held = self.cluster(cluster)?;
         self.check_supported(spec)?;
+        check_quotas(self, &held, spec)?;
         client_rules::check_spec(spec, held.secrets.trust.stage)?;
-        self.check_spread(held, spec)?;
-        self.check_room_for(held, spec)?;
-        self.check_runtime_change(held, spec, consent).await?;
-        self.settings_at_start(held, spec).await
+        self.check_spread(&held, spec)?;
+        self.check_room_for(&held, spec)?;
+        self.check_runtime_change(&held, spec, consent).await?;
+        let at_start = self.settings_at_start(&held, spec).await?;
+        self.check_extensions(&held, spec)?;
+        let added = self.placed_more(cluster, spec).await?;
+        let added = (spec.members != held.spec.members || !added.is_empty()).then_some(added);
+        let consumer_password = spec.logical_replication.then(crate::pki::random_secret);
+        let spec = Box::new(spec.clone());
+        let change = match added {
+            _ if spec.changes_settings_of(&held.spec) => {
+                self.check_format(SETTINGS_CHANGE, "to change the settings of a running cluster")?;
+                let (restart, passwords) = (restart.filter(|_| !at_start.is_empty()), passwords_for(&spec));
+                ClusterChange::ChangeSettings { operation, spec, added, consumer_password, restart, passwords }
+            }
+            None => ClusterChange::UpdateSpec { operation, spec, consumer_password },
+            Some(added) => ClusterChange::ChangeMembers { operation, spec, added, consumer_password },
+        };
+        Ok((change, at_start))
     }
 
     /// A plan reports the refusal of `Record::check_project` separately, because the same file may change the project first.
@@ -62,11 +92,10 @@ impl NodeBackend {
             self.checked_cluster(spec.clone(), |_, _| Ok(())).await?;
             return Ok(BTreeSet::new());
         };
-        let held = self.cluster(cluster)?;
-        if self.consensus.record().check_project(Some(&held), spec).is_ok() {
-            self.check_quotas(&held, spec)?;
-        }
-        self.placed_more(cluster, spec).await?;
-        self.check_change(&held, spec, consent).await
+        let checked = self.checked_update(cluster, UpdateAsked::dry(spec, consent), |backend, held, spec| {
+            let is_admitted = backend.consensus.record().check_project(Some(held), spec).is_ok();
+            if is_admitted { backend.check_quotas(held, spec) } else { Ok(()) }
+        });
+        Ok(checked.await?.1)
     }
 }

@@ -1,29 +1,12 @@
-//! Accepts requests for major upgrades, and forks the cluster whenever an upgrade needs a copy. The controller decides all other steps.
+//! Accepts requests for major upgrades. A chore forks the cluster, and the controller decides all other steps.
 
-use super::forking::Becomes;
 use super::node_backend::NodeBackend;
-use super::rollback::free_name;
-use crate::tasks;
-use pgstead_api::backend::{Accepted, ForkAsked, ForkOf, Rejected};
-use pgstead_types::record::{Command, Record};
+use pgstead_api::backend::{Accepted, Rejected};
+use pgstead_types::record::{Command, MOVING};
 use pgstead_types::spec::ClusterSpec;
-use pgstead_types::upgrades::{Upgrade, UpgradeAsked, UpgradeChange, UpgradeKind, UpgradeStage};
+use pgstead_types::upgrades::{UpgradeAsked, UpgradeChange, UpgradeKind};
 use pgstead_types::{ClusterId, OperationId, WallTime};
-use std::collections::BTreeMap;
-use std::time::Duration;
-use tokio::sync::watch;
-use tokio::task::JoinHandle;
 use uuid::Uuid;
-
-/// While an upgrade needs a copy, a node checks this often whether it is the controller.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A failed fork is repeated, with doubling pauses. Together they outlast a failover and the removal of the rehearsal's volume.
-const FORK_ATTEMPTS: u32 = 5;
-const FORK_PAUSE_FIRST: Duration = Duration::from_secs(1);
-
-fn forking(record: &Record) -> impl Iterator<Item = &Upgrade> {
-    record.upgrades.values().filter(|upgrade| upgrade.stage == UpgradeStage::Forking && !upgrade.awaits_operator)
-}
 
 impl NodeBackend {
     pub(crate) async fn begin_upgrade(
@@ -32,7 +15,7 @@ impl NodeBackend {
         asked: UpgradeAsked,
         image: Option<String>,
     ) -> Result<Accepted, Rejected> {
-        self.check_knows_moving("an upgrade").await?;
+        self.ensure_format(MOVING, "an upgrade").await?;
         if asked.kind == UpgradeKind::Undo {
             self.check_kept_could_serve(of).await?;
         }
@@ -64,62 +47,5 @@ impl NodeBackend {
     pub(crate) async fn abandon_upgrade(&self, operation: OperationId, why: String) -> Result<(), Rejected> {
         let change = UpgradeChange::Abandon { why, obstacles: Vec::new() };
         self.propose(Command::Upgrade { at: WallTime::now(), operation, change }).await.map(drop)
-    }
-
-    /// Makes the copies for upgrades until `stop`. It acts only while this node is the controller.
-    pub async fn run_upgrade_forks(self, mut stop: watch::Receiver<bool>) {
-        let mut record = self.consensus.watch_record();
-        let mut tasks: BTreeMap<OperationId, JoinHandle<()>> = BTreeMap::new();
-        loop {
-            tokio::select! {
-                () = crate::stop_signal::stopped(&mut stop) => return,
-                changed = record.wait_until(|record| forking(record).next().is_some()) => if changed.is_err() { return },
-            }
-            tasks.retain(|_, task| !task.is_finished());
-            for upgrade in forking(&self.consensus.record()).filter(|_| self.controller.view().is_some()) {
-                let (backend, wanted) = (self.clone(), upgrade.clone());
-                tasks.entry(upgrade.operation).or_insert_with(|| tasks::spawn(backend.fork_or_abandon(wanted)));
-            }
-            tokio::time::sleep(CHECK_INTERVAL).await;
-        }
-    }
-
-    async fn fork_or_abandon(self, upgrade: Upgrade) {
-        let is_wanted =
-            || self.controller.view().is_some() && forking(&self.consensus.record()).any(|it| *it == upgrade);
-        let mut attempt = 1;
-        while is_wanted() {
-            let Err(why) = self.fork_for(&upgrade).await else { return };
-            tracing::warn!(cluster = %upgrade.of, attempt, %why, "cannot fork for an upgrade");
-            if attempt >= FORK_ATTEMPTS && is_wanted() {
-                // If this fails too, the upgrade still needs its copy, and the attempts begin again.
-                let _ =
-                    self.abandon_upgrade(upgrade.operation, format!("the cluster could not be forked: {why}")).await;
-                return;
-            }
-            tokio::time::sleep(FORK_PAUSE_FIRST * (1 << (attempt - 1))).await;
-            attempt += 1;
-        }
-    }
-
-    async fn fork_for(&self, upgrade: &Upgrade) -> Result<(), Rejected> {
-        let old = self.cluster(upgrade.of)?;
-        let leader = old.leadership.leader().filter(|_| old.is_confirmed());
-        let leader = leader.ok_or_else(|| Rejected::Conflict { why: "it has no leader".to_string() })?;
-        let (operation, major) = (upgrade.operation, upgrade.asked.to_major);
-        let (suffix, members, becomes) = match upgrade.is_rehearsing() {
-            true => ("rehearsal", 1, Becomes::Rehearsal { operation }),
-            false => ("upgrade", old.spec.members, Becomes::Upgraded { operation, major }),
-        };
-        let asked = ForkAsked {
-            at: None,
-            id: None,
-            name: free_name(&self.consensus.record(), &old.spec.name, suffix)?,
-            members,
-            of: ForkOf::Member(leader),
-            keeps_passwords: !upgrade.is_rehearsing(),
-            renumbered: false,
-        };
-        self.make_fork(old.id, asked, becomes).await.map(drop)
     }
 }

@@ -5,16 +5,15 @@ use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::webhooks::{WebhookService, WebhookTestView};
 use pgstead_types::WallTime;
-use pgstead_types::record::Command;
+use pgstead_types::record::{CONSOLE, Command};
 use pgstead_types::webhooks::recorded::{Webhook, WebhookChange};
 
 #[async_trait]
 impl WebhookService for NodeBackend {
     async fn change_webhooks(&self, change: WebhookChange) -> Result<(), Rejected> {
-        if !self.consensus.record().knows_console() {
+        if !self.consensus.record().has_format(CONSOLE) {
             self.await_first_reports().await;
-            self.try_begin_format().await;
-            self.check_knows_console("a webhook")?;
+            self.ensure_format(CONSOLE, "a webhook").await?;
         }
         self.propose(Command::Webhook { at: WallTime::now(), change }).await.map(drop)
     }

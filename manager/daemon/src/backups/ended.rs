@@ -2,7 +2,7 @@
 //! They are only in memory: a daemon that ends before the next report loses the event, but never the backup.
 
 use pgstead_types::backups::BackupEnd;
-use pgstead_types::record::Record;
+use pgstead_types::record::{CONSOLE, Record};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -24,7 +24,7 @@ impl EndedBackups {
     /// Forgets the results that the record has, or cannot take in its format, and returns the others.
     pub(super) fn unrecorded(&self, record: &Record) -> Vec<BackupEnd> {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        waiting.retain(|end| record.knows_console() && !record.has_backup_end(end));
+        waiting.retain(|end| record.has_format(CONSOLE) && !record.has_backup_end(end));
         waiting.iter().cloned().collect()
     }
 }

@@ -7,7 +7,7 @@ use crate::member_state::durable_notes::Noted;
 use crate::member_state::instances::Instances;
 use anyhow::Context;
 use pgstead_images::Digest;
-use pgstead_types::record::Record;
+use pgstead_types::record::{RUNTIMES, Record};
 use pgstead_types::{MemberId, NodeId};
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub fn sweep(
     let has_uploads = images.uploads.expire();
     // Only now: an earlier record may lack an image whose job has ended since.
     let record = record();
-    if !images.spared_for().is_zero() || !record.knows_runtimes() {
+    if !images.spared_for().is_zero() || !record.has_format(RUNTIMES) {
         return Ok(Some(AGAIN_LATER));
     }
     let mut kept = Vec::new();

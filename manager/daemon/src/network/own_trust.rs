@@ -13,7 +13,7 @@ use crate::pki::{self, validity};
 use anyhow::Context;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
-use pgstead_types::record::Record;
+use pgstead_types::record::{ACCESS, Record};
 use pgstead_types::trust::authority::Authority;
 use pgstead_types::trust::seen::TrustSeen;
 use std::collections::BTreeSet;
@@ -210,7 +210,7 @@ pub fn seen(peers: &Peers, record: &Record) -> TrustSeen {
     let is_recorded = record.trust.node_keys.contains_key(&me) && peers.keys().lists(me, &own.key);
     TrustSeen {
         serial: peers.trust_loaded(),
-        root_pem: (record.knows_access() && !is_recorded).then(|| own.signer.root_pem().to_string()),
+        root_pem: (record.has_format(ACCESS) && !is_recorded).then(|| own.signer.root_pem().to_string()),
         unrecorded_removals: peers.keys().removed_except(&record.removed_nodes, REMOVALS_MAX),
         clock: Some(peers.clock().uncorrected()),
         ..TrustSeen::default()

@@ -8,7 +8,7 @@ use crate::tasks;
 use http::StatusCode;
 use pgstead_agent::lease::renews_lease;
 use pgstead_types::lease::LeaseGrant;
-use pgstead_types::record::Record;
+use pgstead_types::record::{FLEET, Record};
 use pgstead_types::report::NodeReport;
 use pgstead_types::report::update::{ReportEncoder, ReportUpdate, UPDATE_PATH, awaits_positions, calc_gauge_pause};
 use pgstead_types::{NodeId, Tick};
@@ -127,7 +127,7 @@ impl Delivery {
     fn request(&self, report: NodeReport, leader: NodeId, record: &Record, now: Tick) -> Option<Request> {
         let sequence = report.sequence;
         let mut limit = self.peers.with_round_trips(SEND_TIMEOUT, 1, leader);
-        let (path, body) = if record.knows_fleet() {
+        let (path, body) = if record.has_format(FLEET) {
             let update = self.encode(report, record, now);
             if update.is_whole() {
                 limit += WHOLE_TIMEOUT_PER_NODE * u32::try_from(record.nodes.len()).unwrap_or(0);

@@ -17,6 +17,7 @@ mod shared_events;
 mod state;
 mod transitions;
 
+pub use crate::formats::*;
 pub use activity::{Activity, Request};
 pub use chores::Chore;
 pub use command::{ClusterChange, Command, NewCluster, SourceChange};
@@ -37,7 +38,7 @@ pub use state::leadership::{
 };
 pub use state::member::{Departed, MemberRecord, Moving, Standing};
 pub use state::minor_version;
-pub use state::operations::{EventRecord, OperationKind, OperationRecord, OperationState};
+pub use state::operations::{CANCELLED, EventRecord, OperationKind, OperationRecord, OperationState};
 pub use state::pending_requests::{
     Aside, Deleted, PastSwitchover, Planned, PreviousEnvironment, Restart, ScheduledSwitchover, Switchover, TakesPlace,
     Unproven,
@@ -48,6 +49,7 @@ pub use state::sessions::KeptSessions;
 pub use state::sources::{Import, Promotion};
 pub use state::{event_data, notices};
 pub use transitions::apply::Applied;
+pub use transitions::cancellation::Cancellable;
 pub use transitions::extras::EXTRAS_MAX;
 pub use transitions::members::DEPARTED_MAX;
 pub use transitions::operator_requests::ASKED_BY_MAX;
@@ -76,36 +78,6 @@ use std::sync::Arc;
 pub const EVENTS_MAX: usize = 1000;
 /// Limits the ended operations in the record, to keep it small. The number of clusters limits the running operations.
 pub const OPERATIONS_MAX: usize = 500;
-
-/// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
-/// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = RIGHTS;
-/// The format version in which rights and backups follow a cluster's name through an undo, and events name the rights that they grant.
-pub const RIGHTS: u32 = 12;
-/// The format version for images, and for clusters that run in containers.
-pub const RUNTIMES: u32 = 11;
-/// The format version for reservations, sleep, autoscaling, and deployments in which most nodes hold only a part of the record.
-pub const FLEET: u32 = 10;
-/// The format version for standby clusters, followers, links, and upgrades of Postgres.
-pub const MOVING: u32 = 9;
-/// The format version for projects, webhooks, and events with fields for programs.
-pub const CONSOLE: u32 = 8;
-/// The format version for the network settings, home regions, and the keys of a spec that choose where clients are served.
-pub const REGIONS: u32 = 7;
-/// The format version for the table `[gateway]`, the limits of roles, and planned changes that keep sessions.
-pub const SESSIONS: u32 = 6;
-/// The format version for access tokens, the audit, node keys, rotation of CAs, and rules for clients.
-pub const ACCESS: u32 = 5;
-/// The format version for entries and fields that pgstead 0.2.0 does not know. [`Record::has_safeguards`] finds them in a record.
-pub const SAFEGUARDS: u32 = 4;
-/// The format version for specs that survive the loss of a zone or a region.
-pub const SURVIVAL: u32 = 3;
-/// The format version for repositories, restores, and the backup options of a spec.
-pub const BACKUPS: u32 = 2;
-/// The format version for changes of Postgres settings, planned restarts, and changes of passwords.
-pub const SETTINGS_CHANGE: u32 = 1;
-/// The format version for several member moves at once ([`ClusterChange::AlsoMoveMember`]).
-pub const SEVERAL_MOVES: u32 = 1;
 
 /// The deployment's whole replicated state.
 #[derive(Clone, PartialEq, Debug, Default, Serialize, Deserialize)]
@@ -279,10 +251,6 @@ impl NodeRecord {
 }
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`ACCESS`]. A node of an older build cannot follow it any more.
-    pub fn knows_access(&self) -> bool {
-        self.form >= ACCESS
-    }
     /// The CAs that prove the API to its clients. `None` before the deployment is founded.
     pub fn authorities(&self) -> Option<Authorities<'_>> {
         let deployment = self.deployment.as_ref()?;

@@ -9,6 +9,7 @@ mod creation;
 mod error;
 pub mod gateway;
 mod isolation;
+pub mod keys;
 mod limits;
 pub mod locale;
 mod names;
@@ -21,33 +22,21 @@ mod runtime;
 mod spread;
 pub mod tls;
 
-use crate::autoscale::Autoscale;
-use crate::backups::{BackupSchedule, DrillSchedule, REPOSITORIES_MAX, RecoveryWindow};
+use crate::backups::REPOSITORIES_MAX;
 use crate::position::Bytes;
-use crate::resources::Cpus;
 use crate::settings::{CONNECTIONS_DEFAULT, Settings};
 use crate::slots::WalBudget;
-use crate::spec_values::io_limits::IoLimits;
 use crate::spec_values::maintenance_window::{BadWindow, Window};
-use crate::spec_values::memory::MemorySize;
-use crate::spec_values::placement_weights::{PlacementWeights, REGIONS_MAX};
-use crate::spec_values::replace_after::ReplaceAfter;
-use crate::spec_values::size::VolumeSize;
-use crate::spec_values::sleep_after::SleepAfter;
-use crate::spec_values::snapshot_schedule::SnapshotSchedule;
-use crate::spec_values::volume_growth::VolumeGrowth;
-use crate::survival::Survive;
-use clients::ClientRules;
-use gateway::{GatewaySpec, RoleLimits};
-use objects::{Databases, Roles, check_objects};
+use crate::spec_values::placement_weights::REGIONS_MAX;
+use gateway::RoleLimits;
+use objects::check_objects;
 use owned_settings::{FEEDBACK, check_setting};
-use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
-use tls::TlsSpec;
+use std::collections::BTreeMap;
 
 pub use crate::spec_values::members_in::{MembersIn, members_in_as_text, members_of, parse_members_in};
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
+pub use keys::ClusterSpec;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MAX};
 pub use names::check_name;
 pub use project::DEFAULT_PROJECT;
@@ -64,250 +53,8 @@ pub const GATEWAY_ROLE: &str = "pgstead_gateway";
 /// Postgres' default for `max_wal_size`.
 const MAX_WAL_SIZE: Bytes = Bytes(1 << 30);
 
-/// The desired configuration of a cluster. Unknown keys are refused.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub struct ClusterSpec {
-    /// The cluster's name, which is unique in the deployment.
-    pub name: String,
-    /// The project whose quotas and tokens apply to the cluster. `None` is the project `default`; see [`Self::set_project`].
-    #[serde(default, deserialize_with = "project::read", skip_serializing_if = "Option::is_none")]
-    pub project: Option<String>,
-    /// The number of members, including the leader: 1 to 7.
-    #[serde(default = "three")]
-    pub members: u8,
-    /// The number of warm standbys beyond `members`: 0 to 3. They stream, serve no clients and stay outside the sync set.
-    #[serde(default, skip_serializing_if = "is_zero")]
-    pub warm: u8,
-    /// `k`: standbys that must have a commit on disk before it is acknowledged. Default 1, and 0 for one member.
-    #[serde(default)]
-    pub sync_replicas: Option<u8>,
-    /// The behaviour of commits when fewer than `sync_replicas` standbys are reachable.
-    #[serde(default)]
-    pub durability: Durability,
-    /// With `zone` or `region`, only standbys outside the leader's zone or region acknowledge commits. The default, `host`, is not stored.
-    #[serde(default, skip_serializing_if = "Survive::is_host")]
-    pub survive: Survive,
-    /// The database made for the application. Default `app`.
-    #[serde(default = "app")]
-    pub database: String,
-    /// The role that owns the application's database and logs in with a password. Default `app`.
-    #[serde(default = "app")]
-    pub owner: String,
-    /// The major version of Postgres. Without it, placement chooses the newest that enough nodes have.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub postgres: Option<u16>,
-    /// What surrounds each member's Postgres. Default: `container` with an image, and otherwise `process`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub runtime: Option<Runtime>,
-    /// The name of the image that members run from. Without one, they run from their hosts' packages.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub image: Option<String>,
-    /// The destinations that an isolated Postgres may connect to, besides those that pgstead itself needs.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub egress: BTreeSet<Destination>,
-    /// The locale for `initdb`, and therefore the default of all databases.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub locale: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encoding: Option<String>,
-    /// The reaction when the leader's Postgres crashes on a healthy node. The default is not stored, so that older voters can read the
-    /// spec.
-    #[serde(default, skip_serializing_if = "OnLeaderCrash::is_default")]
-    pub on_leader_crash: OnLeaderCrash,
-    /// Whether standbys may stream from other standbys. The default is not stored, so that older voters can read the spec.
-    #[serde(default, skip_serializing_if = "Cascade::is_none")]
-    pub cascade: Cascade,
-    /// Postgres settings, as in `postgresql.conf`, without those that the cluster's safety rests on.
-    #[serde(default)]
-    pub settings: BTreeMap<String, String>,
-    /// The CPUs that each member reserves on its node. A member may use more while they are idle.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu: Option<Cpus>,
-    /// The most CPUs that each member may use, even on an idle node.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cpu_limit: Option<Cpus>,
-    /// The cluster's share of a contended node, relative to other clusters. Default 1.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub weight: Option<u16>,
-    /// The memory for each member's Postgres, such as `8GB`. Settings such as `shared_buffers` are derived from it, unless they are set
-    /// explicitly.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub memory: Option<MemorySize>,
-    /// The memory size that pgstead chose from the hosts' memory, used if `memory` is not set. It is not enforced as a limit.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub memory_default: Option<MemorySize>,
-    /// When planned work may disturb clients, in UTC, such as `Sun 02:00-04:00`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub maintenance_window: Option<String>,
-    /// Whether the controller may switch the leader over, or move a standby, to take load off a busy node.
-    #[serde(default, skip_serializing_if = "is_not")]
-    pub rebalance: bool,
-    /// The amount of WAL that a replication slot may retain: `auto`, or a size such as `8GB`.
-    #[serde(default, skip_serializing_if = "WalBudget::is_default")]
-    pub slot_wal_budget: WalBudget,
-    /// Enables logical replication: a role for consumers, and `wal_level = logical` from the next restart on.
-    /// From Postgres 17 on, slots that are created for failover survive it.
-    #[serde(default, skip_serializing_if = "is_not")]
-    pub logical_replication: bool,
-    /// The size to which members' volumes are created or grown, such as `200GB`. Without it, the pool decides. Volumes never shrink.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volume_size: Option<VolumeSize>,
-    /// The size up to which a nearly full volume grows automatically. Without it, volumes do not grow automatically.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub volume_limit: Option<VolumeSize>,
-    /// When a volume grows automatically, and by how much: `below 20% add 25%`. The step may also be a size such as `50GB`.
-    #[serde(default, skip_serializing_if = "VolumeGrowth::is_default")]
-    pub volume_growth: VolumeGrowth,
-    /// The size of a separate WAL volume for each member, such as `20GB`, so that WAL and data cannot fill each other's space.
-    /// Only members that are created afterwards get one. Existing WAL volumes grow to this size.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub wal_volume_size: Option<VolumeSize>,
-    /// The schedule of automatic snapshots of the leader's volume: `off`, or for example `every 6h keep 7d`.
-    #[serde(default, skip_serializing_if = "SnapshotSchedule::is_off")]
-    pub snapshots: SnapshotSchedule,
-    /// The names of the repositories that receive the cluster's WAL and base backups. Without one, the cluster has no backups.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub repositories: BTreeSet<String>,
-    /// How often backups are taken and which are kept: `daily keep 14d`.
-    #[serde(default, skip_serializing_if = "BackupSchedule::is_default")]
-    pub backups: BackupSchedule,
-    /// How far back every moment can be restored: `7d`.
-    #[serde(default, skip_serializing_if = "RecoveryWindow::is_default")]
-    pub recovery_window: RecoveryWindow,
-    /// The interval of automatic restore drills: `off`, or for example `weekly`.
-    #[serde(default, skip_serializing_if = "DrillSchedule::is_default")]
-    pub drills: DrillSchedule,
-    /// The repository that new standbys get their data from. Without one they copy the leader or a standby.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub build_from: Option<String>,
-    /// The time after which a member on an unreachable node is replaced by a new member on another node: `10m`, or `off`.
-    #[serde(default, skip_serializing_if = "ReplaceAfter::is_default")]
-    pub replace_after: ReplaceAfter,
-    /// Whether the successor of a member on a silent node is copied before `replace_after` has passed.
-    #[serde(default = "yes", skip_serializing_if = "Clone::clone")]
-    pub early_copies: bool,
-    /// The time without a session after which the cluster is stopped until its next login: `30m`, or `off`.
-    #[serde(default, skip_serializing_if = "SleepAfter::is_off")]
-    pub sleep_after: SleepAfter,
-    /// Members are placed only in these regions. An empty list allows all regions.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub regions: BTreeSet<String>,
-    /// The home regions of the leader, the preferred one first. The leader returns there by a switchover.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub leader_regions: Vec<String>,
-    /// The number of members in each region. The counts add up to `members`, and no member is placed in another region.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub members_in: MembersIn,
-    /// The minimum number of zones over which the members are spread.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub zones_min: Option<u8>,
-    /// The storage class of the pools for members' volumes. The default is the class of each node's first pool.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub storage_class: Option<String>,
-    /// The weights of the terms in a node's placement score: any of `latency=10,free=30,health=20,idle=40`.
-    #[serde(default, skip_serializing_if = "PlacementWeights::is_default")]
-    pub placement_weights: PlacementWeights,
-    /// Limits on the disk I/O of each member's Postgres. By default there are none.
-    #[serde(default, skip_serializing_if = "IoLimits::is_none")]
-    pub io_limits: IoLimits,
-    /// The bounds within which the controller chooses the readers, CPU and memory.
-    #[serde(default, skip_serializing_if = "Autoscale::is_off")]
-    pub autoscale: Autoscale,
-    /// Roles that pgstead creates besides the owner. Other roles are not touched.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub roles: Roles,
-    /// Databases that pgstead creates, with their extensions. Other databases are not touched.
-    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub databases: Databases,
-    /// The names under which clients reach the cluster, besides the names of the hosts.
-    #[serde(default, skip_serializing_if = "TlsSpec::is_default")]
-    pub tls: TlsSpec,
-    /// Which clients are admitted, and how each role logs in.
-    #[serde(default, skip_serializing_if = "ClientRules::is_default")]
-    pub clients: ClientRules,
-    /// How gateways keep, pool and limit the sessions of clients.
-    #[serde(default, skip_serializing_if = "GatewaySpec::is_default")]
-    pub gateway: GatewaySpec,
-}
-
-fn is_not(asked: &bool) -> bool {
-    !asked
-}
-fn is_zero(count: &u8) -> bool {
-    *count == 0
-}
-fn yes() -> bool {
-    true
-}
-fn three() -> u8 {
-    3
-}
-fn app() -> String {
-    "app".to_string()
-}
-
 impl ClusterSpec {
-    /// A spec with every default.
-    pub fn named(name: &str) -> Self {
-        Self {
-            name: name.to_string(),
-            project: None,
-            members: three(),
-            warm: 0,
-            tls: TlsSpec::default(),
-            clients: ClientRules::default(),
-            gateway: GatewaySpec::default(),
-            sync_replicas: None,
-            durability: Durability::Strict,
-            survive: Survive::Host,
-            database: app(),
-            owner: app(),
-            postgres: None,
-            runtime: None,
-            image: None,
-            egress: BTreeSet::new(),
-            locale: None,
-            encoding: None,
-            on_leader_crash: OnLeaderCrash::default(),
-            cascade: Cascade::default(),
-            settings: BTreeMap::new(),
-            cpu: None,
-            cpu_limit: None,
-            weight: None,
-            memory: None,
-            memory_default: None,
-            maintenance_window: None,
-            rebalance: false,
-            slot_wal_budget: WalBudget::Auto,
-            logical_replication: false,
-            volume_size: None,
-            volume_limit: None,
-            volume_growth: VolumeGrowth::default(),
-            wal_volume_size: None,
-            snapshots: SnapshotSchedule::Off,
-            repositories: BTreeSet::new(),
-            backups: BackupSchedule::default(),
-            recovery_window: RecoveryWindow::default(),
-            drills: DrillSchedule::default(),
-            build_from: None,
-            replace_after: ReplaceAfter::default(),
-            early_copies: true,
-            sleep_after: SleepAfter::default(),
-            regions: BTreeSet::new(),
-            leader_regions: Vec::new(),
-            members_in: MembersIn::new(),
-            zones_min: None,
-            storage_class: None,
-            placement_weights: PlacementWeights::default(),
-            io_limits: IoLimits::default(),
-            autoscale: Autoscale::default(),
-            roles: Roles::new(),
-            databases: Databases::new(),
-        }
-    }
-
-    /// The switches for automatic work that differ from their defaults. They need the format version [`crate::record::RIGHTS`].
+    /// The switches for automatic work that differ from their defaults.
     pub fn switches_in_words(&self) -> Vec<&'static str> {
         let all = [(self.rebalance, "rebalance = true"), (!self.early_copies, "early_copies = false")];
         all.into_iter().filter_map(|(is_set, text)| is_set.then_some(text)).collect()
@@ -330,11 +77,6 @@ impl ClusterSpec {
     /// Whether the spec has a key of `[gateway]` or a limit of a role. Such a spec needs the record format `SESSIONS`.
     pub fn names_gateway_keys(&self) -> bool {
         !self.gateway.is_default() || self.roles.values().any(|role| !role.limits().is_default())
-    }
-
-    /// Whether the spec has a key that needs the record format `REGIONS`.
-    pub fn names_region_keys(&self) -> bool {
-        self.names_home() || self.gateway.reads.is_some() || self.gateway.shared_port || self.gateway.edges
     }
 
     pub fn backups_in_words(&self) -> String {

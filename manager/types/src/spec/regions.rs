@@ -103,10 +103,10 @@ mod tests {
     #[test]
     fn unused_keys_are_not_stored_and_need_no_newer_format() {
         let plain = spec(json!({ "leader_regions": [], "members_in": {} }));
-        assert!(!plain.names_region_keys() && !serde_json::to_string(&plain).unwrap().contains("region"));
+        assert!(!plain.names_home() && !serde_json::to_string(&plain).unwrap().contains("region"));
         assert_eq!((plain.members_allowed_in("eu"), plain.home_rank("eu")), (None, 0));
-        assert!(spec(json!({ "leader_regions": ["eu"] })).names_region_keys());
-        assert!(spec(json!({ "members_in": { "eu": 3 } })).names_region_keys());
+        assert!(spec(json!({ "leader_regions": ["eu"] })).names_home());
+        assert!(spec(json!({ "members_in": { "eu": 3 } })).names_home());
     }
 
     #[test]

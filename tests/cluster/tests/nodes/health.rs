@@ -158,7 +158,7 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
     let done = update(&library).await?.output()?;
     ensure!(!done.contains("restart"), "{done}");
     let dry = update(&["--memory", "1234MB", "--dry-run"]).await?.output()?;
-    ensure!(dry.contains("-> 308MB (derived) (takes effect when members are restarted)"), "{dry}");
+    ensure!(dry.contains("-> 308MB (derived) (needs a restart)"), "{dry}");
 
     let root = superuser(&bed, 1, "postgres").await?;
     let version: String = root.query_one("SHOW server_version", &[]).await?.get(0);

@@ -1,7 +1,6 @@
 //! Answers the operator's requests about backups on the controller. `crate::backups` does the work on the members' nodes.
 
 mod api_errors;
-pub mod drills;
 mod find_archives;
 mod last_wal;
 mod list_clusters;
@@ -108,7 +107,7 @@ impl BackupService for NodeBackend {
 
     async fn record_note(&self, cluster: ClusterId, note: BackupNote) {
         let record = async {
-            self.check_known(SAFEGUARDS, "this event")?;
+            self.check_format(SAFEGUARDS, "this event")?;
             self.propose(Command::NoteBackups { at: WallTime::now(), cluster, note: note.clone() }).await
         };
         if let Err(why) = record.await {

@@ -31,7 +31,7 @@ impl NodeBackend {
         location: Location,
         key: Option<RecoveryKey>,
     ) -> Result<(), Rejected> {
-        self.check_known(BACKUPS, "a repository")?;
+        self.check_format(BACKUPS, "a repository")?;
         let Survey { location, .. } = self.survey(location).await?;
         let held = self.consensus.record().repositories.get(&name).cloned();
         let is_new = held.is_none();
@@ -54,7 +54,7 @@ impl NodeBackend {
         }
         // While some host still runs an older build, record the repository without the encrypted copy of its key (`wrapped_key`), as
         // version 0.2.0 would. A finding later asks the operator for the key.
-        repository.wrapped_key.take_if(|_| self.check_known(SAFEGUARDS, "").is_err());
+        repository.wrapped_key.take_if(|_| self.check_format(SAFEGUARDS, "").is_err());
         self.try_and_record(repository, "Add it again with the same recovery key").await
     }
 
@@ -62,13 +62,13 @@ impl NodeBackend {
         self.check_hosts_know(&location)?;
         let asked = location.clone();
         let mut survey = in_time(&location, move || survey(&asked)).await.map_err(refused)?;
-        survey.location.literal_prefix &= survey.found.is_some() || self.check_known(SAFEGUARDS, "").is_ok();
+        survey.location.literal_prefix &= survey.found.is_some() || self.check_format(SAFEGUARDS, "").is_ok();
         Ok(survey)
     }
 
     fn check_hosts_know(&self, location: &Location) -> Result<(), Rejected> {
         match location.has_safeguards() {
-            true => self.check_known(SAFEGUARDS, "a repository with these options for S3"),
+            true => self.check_format(SAFEGUARDS, "a repository with these options for S3"),
             false => Ok(()),
         }
     }
@@ -78,7 +78,7 @@ impl NodeBackend {
         let (record, facts) = (self.consensus.record(), self.facts()?);
         // A repository that no cluster uses may be read-only, for restores alone.
         let is_used = record.clusters.values().any(|cluster| cluster.spec.repositories.contains(&repository.name));
-        let call = match (is_used || repository.location.append_only, self.check_known(SAFEGUARDS, "")) {
+        let call = match (is_used || repository.location.append_only, self.check_format(SAFEGUARDS, "")) {
             (false, _) => Call::Find(repository.clone()),
             // Check only that the hosts can access the repository, not that its `FORMAT` object is intact. The operator may need to record
             // a new access key in order to repair that object.
@@ -127,7 +127,7 @@ impl StoreService for NodeBackend {
         let Repaired { record: repaired, written, has_new_recovery_key } =
             in_time(&held.location, move || repair(&asked, key.as_ref())).await.map_err(refused)?;
         let record = self.consensus.record();
-        if repaired != held && self.check_known(SAFEGUARDS, "").is_ok() {
+        if repaired != held && self.check_format(SAFEGUARDS, "").is_ok() {
             // Read the repository's location from the record again, because it may have changed during the repair.
             let location = record.repository(name)?.location.clone();
             let repository = RepositoryRecord { location, ..repaired };

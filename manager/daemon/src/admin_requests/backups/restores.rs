@@ -16,7 +16,7 @@ use pgstead_backups::{Catalog, Error, Plan, plan_across};
 use pgstead_core::{PlacementRequest, place};
 use pgstead_types::backups::{Moment, Target};
 use pgstead_types::placement::Against;
-use pgstead_types::record::{ClusterRecord, Command, NewCluster, Record, Restored, TakesPlace};
+use pgstead_types::record::{ClusterRecord, Command, MOVING, NewCluster, Record, Restored, TakesPlace};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{BackupId, Bytes, ClusterId, NodeId, OperationId, WallTime};
 use std::collections::BTreeSet;
@@ -42,7 +42,7 @@ struct Planned {
 
 impl NodeBackend {
     /// A scheduled drill has no `caller`.
-    pub(super) async fn begin_restore(
+    pub(crate) async fn begin_restore(
         &self,
         source: &str,
         target: Option<Target>,
@@ -51,7 +51,7 @@ impl NodeBackend {
     ) -> Result<RestoreView, Rejected> {
         let (is_standby, delay) = (asked.purpose == RestorePurpose::Standby, standby_plan::delay_of(&asked));
         if is_standby {
-            self.check_knows_moving("a standby cluster").await?;
+            self.ensure_format(MOVING, "a standby cluster").await?;
         }
         let planned = match self.best_plan(source, target, &asked).await {
             Err(Rejected::Conflict { why }) => {
@@ -99,7 +99,7 @@ impl NodeBackend {
             .new_cluster(spec.clone(), placement)
             .map_err(|why| self.with_lacking_software(why, &spec, placement))?;
         if let Some(major) = old_major {
-            self.check_knows_moving("a restore across an upgrade").await?;
+            self.ensure_format(MOVING, "a restore across an upgrade").await?;
             put_old_version_first(&record, &mut new, major)?;
         }
         if live.is_none() {
@@ -303,7 +303,7 @@ impl NodeBackend {
     }
 
     /// Checks that each node's pool has space for the restore, plus a reserve for the other clusters in that pool.
-    pub(super) fn check_room(
+    pub(crate) fn check_room(
         &self,
         record: &Record,
         spec: &ClusterSpec,

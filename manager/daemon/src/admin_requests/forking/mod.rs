@@ -11,7 +11,7 @@ use crate::tasks;
 use futures::FutureExt;
 use pgstead_api::backend::{Accepted, Backend, ForkAsked, ForkOf, Rejected};
 use pgstead_core::{PlacementRequest, place};
-use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, Record, TakesPlace};
+use pgstead_types::record::{Command, Forked, OperationKind, OperationRecord, RIGHTS, Record, TakesPlace};
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::gateway::GatewaySpec;
@@ -59,7 +59,7 @@ impl NodeBackend {
         };
         let origin = self.cluster(source)?;
         match (&becomes, &asked.of) {
-            (Becomes::Itself, _) if held.is_kept_by_upgrade() && self.consensus.record().knows_rights() => {}
+            (Becomes::Itself, _) if held.is_kept_by_upgrade() && self.consensus.record().has_format(RIGHTS) => {}
             (Becomes::Source { .. }, ForkOf::Snapshot(_, snapshot)) if origin.is_kept_by_upgrade() => {
                 let why = format!(
                     "a rollback cannot cross a major upgrade; `pgstead cluster fork {} NAME --snapshot {}` gives that data",

@@ -6,7 +6,7 @@ use pgstead_api::links::{LogicalImportBody, LogicalImportView};
 use pgstead_replication::link::{Survey, survey};
 use pgstead_types::links::{Link, LinkEnd, Purpose};
 use pgstead_types::objects::{Kind, check_object};
-use pgstead_types::record::{Command, NewCluster};
+use pgstead_types::record::{Command, MOVING, NewCluster};
 use pgstead_types::software::{self, SoftwareUsed, locale_key};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::spec::clients::Method;
@@ -21,7 +21,7 @@ impl NodeBackend {
         &self,
         asked: &LogicalImportBody,
     ) -> Result<(LogicalImportView, Command), Rejected> {
-        self.check_knows_moving("an import").await?;
+        self.ensure_format(MOVING, "an import").await?;
         let found = survey(&asked.source, &asked.also_databases, &asked.allow_superusers).await;
         let mut found = found.map_err(|error| Rejected::Conflict { why: error.to_string() })?;
         let spec = fitted(asked.spec.clone(), &mut found);

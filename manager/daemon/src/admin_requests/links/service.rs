@@ -8,14 +8,14 @@ use pgstead_api::links::{
 };
 use pgstead_replication::link::check_source_is_closed;
 use pgstead_types::links::{Link, LinkChange, LinkState};
-use pgstead_types::record::Command;
+use pgstead_types::record::{Command, MOVING};
 use pgstead_types::{Tick, WallTime};
 use std::time::Duration;
 
 #[async_trait]
 impl LinkService for NodeBackend {
     async fn change_link(&self, change: LinkChange) -> Result<(), Rejected> {
-        self.check_knows_moving("a link").await?;
+        self.ensure_format(MOVING, "a link").await?;
         if let LinkChange::ForcePromote { id } = change
             && let Some(link) = self.consensus.record().links.get(&id)
         {

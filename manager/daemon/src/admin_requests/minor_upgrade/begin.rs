@@ -7,7 +7,7 @@ use crate::admin_requests::rollback::free_name;
 use pgstead_api::backend::{Accepted, Rejected, RuntimeConsent};
 use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade, MinorVersion, version_numbers};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Source};
+use pgstead_types::record::{ClusterChange, ClusterRecord, MOVING, Source};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, OperationId};
 use uuid::Uuid;
@@ -44,7 +44,7 @@ fn images_of<'a>(spec: &'a ClusterSpec, asked: &'a MinorUpgradeBody) -> Result<(
 
 impl NodeBackend {
     pub(crate) async fn begin_minor(&self, id: ClusterId, asked: MinorUpgradeBody) -> Result<Accepted, Rejected> {
-        self.check_knows_moving("a minor upgrade").await?;
+        self.ensure_format(MOVING, "a minor upgrade").await?;
         let cluster = self.cluster(id)?;
         cluster.check_active()?;
         self.consensus.record().check_not_upgrading(id)?;

@@ -10,19 +10,18 @@ use pgstead_api::network::NetworkService;
 use pgstead_types::WallTime;
 use pgstead_types::network::mesh::{MeshState, StateAsked};
 use pgstead_types::network::settings::NetworkChange;
-use pgstead_types::record::Command;
+use pgstead_types::record::{Command, FLEET, REGIONS};
 
 #[async_trait]
 impl NetworkService for NodeBackend {
     async fn change_network(&self, change: NetworkChange) -> Result<u64, Rejected> {
-        self.try_begin_format().await;
-        self.check_knows_regions("this network feature")?;
+        self.ensure_format(REGIONS, "this network feature").await?;
         if let NetworkChange::AddPorts(range) = &change {
-            self.check_knows_fleet("a further range of ports")?;
+            self.check_format(FLEET, "a further range of ports")?;
             ephemeral_ports::check(*range).map_err(|why| Rejected::Conflict { why })?;
         }
         if matches!(change, NetworkChange::LimitKeepers { .. }) {
-            self.check_knows_fleet("a limit of keepers")?;
+            self.check_format(FLEET, "a limit of keepers")?;
         }
         self.propose(Command::Network { at: WallTime::now(), change }).await
     }
@@ -75,8 +74,7 @@ impl NetworkService for NodeBackend {
         ttl: std::time::Duration,
         by: pgstead_types::AccessTokenId,
     ) -> Result<pgstead_api::backend::NewJoinToken, Rejected> {
-        self.try_begin_format().await;
-        self.check_knows_regions("an edge")?;
+        self.ensure_format(REGIONS, "an edge").await?;
         self.new_join_token(ttl, by, crate::network::join_token::Admits::Edge).await
     }
 

@@ -1,5 +1,6 @@
 //! Node keys in the record: admission, enforcement, removal, and a quorum recovery.
 
+use crate::record::ACCESS;
 use super::*;
 use crate::trust::authority::{Rotation, RotationPhase};
 use crate::trust::change::TrustChange;
@@ -55,7 +56,7 @@ fn recover(record: &mut Record, lost: &[u128]) {
 fn keys_are_enforced_only_when_every_node_has_one_and_a_key_is_never_replaced() {
     let mut record = world();
     record.apply(&trust(TrustChange::Begin)).unwrap();
-    assert!(record.knows_access() && record.trust == Default::default());
+    assert!(record.has_format(ACCESS) && record.trust == Default::default());
     record.apply(&record_key(1)).unwrap();
     record.apply(&record_key(2)).unwrap();
     assert_eq!(refusal(&mut record, &trust(TrustChange::EnforceKeys)), "node n3 has no recorded key yet");

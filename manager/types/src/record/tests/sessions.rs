@@ -1,5 +1,6 @@
 //! What the record tells gateways: which commits a leader has, and the phase of a planned change.
 
+use crate::record::SESSIONS;
 use super::*;
 use crate::routes::sessions::LeaderPhase;
 
@@ -34,7 +35,7 @@ fn an_older_record_vouches_for_no_earlier_epoch() {
     let mut record = confirmed();
     change(&mut record, begin(2)).unwrap();
     change(&mut record, choice(2, 2, &[1, 3], 3)).unwrap();
-    assert!(record.clusters[&APP].sessions.is_none() && !record.knows_sessions());
+    assert!(record.clusters[&APP].sessions.is_none() && !record.has_format(SESSIONS));
     record.apply(&Command::KeepSessions { at: WallTime(0) }).unwrap();
     assert_eq!(since(&record), (2, 2));
 

@@ -1,7 +1,7 @@
 //! Chooses the ended operations that leave the record when a new operation starts.
 
 use crate::ids::{ClusterId, OperationId};
-use crate::record::{OPERATIONS_MAX, OperationState, Record};
+use crate::record::{FLEET, OPERATIONS_MAX, OperationState, Record};
 
 /// In a full list, a cluster with this many ended operations gives up its own oldest, and not another cluster's.
 const OWN_MAX: usize = 20;
@@ -15,7 +15,7 @@ impl Record {
         }
         // Ids are v7 UUIDs, which sort by time, so the first ended operation is the oldest.
         let ended = || self.operations.values().filter(|held| held.state != OperationState::Running);
-        let gone: Vec<OperationId> = if self.knows_fleet() {
+        let gone: Vec<OperationId> = if self.has_format(FLEET) {
             // Running operations take no room. A burst of them would otherwise push out each result before its client has read it.
             let kept = OPERATIONS_MAX + self.clusters.len() / CLUSTERS_PER_OPERATION;
             let surplus = (ended().count() + 1).saturating_sub(kept);

@@ -16,14 +16,9 @@ use crate::spec::gateway::{GatewaySpec, Reads};
 use std::collections::BTreeSet;
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`SESSIONS`]. A node of an older build cannot follow it any more.
-    pub fn knows_sessions(&self) -> bool {
-        self.form >= SESSIONS
-    }
-
     /// Whether the record has state that a build without the format version [`SESSIONS`] would drop or refuse.
     pub fn has_sessions_state(&self) -> bool {
-        self.knows_sessions() || self.clusters.values().any(|cluster| cluster.spec.names_gateway_keys())
+        self.has_format(SESSIONS) || self.clusters.values().any(|cluster| cluster.spec.names_gateway_keys())
     }
 
     pub(super) fn keep_sessions(&mut self) {

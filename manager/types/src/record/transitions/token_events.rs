@@ -2,7 +2,7 @@
 
 use crate::access::changed_value::ChangedValue;
 use crate::access::tokens::{AccessChange, AccessToken, Scope, Tokens};
-use crate::record::Record;
+use crate::record::{RIGHTS, Record};
 use crate::record::event_data::EventData;
 use crate::text::shortened;
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ impl Record {
         };
         let before = self.access_tokens();
         let [old, new] = [&*before, after].map(|tokens| id.and_then(|id| tokens.by_id.get(&id)));
-        let Some(token) = new.or(old).filter(|_| self.knows_rights()) else {
+        let Some(token) = new.or(old).filter(|_| self.has_format(RIGHTS)) else {
             return vec![(text, EventData::default())];
         };
         let project = self.project_of_token(token, &before);
@@ -93,7 +93,7 @@ impl Record {
     /// The words that follow a token's role in an event.
     pub(super) fn scope_in_words(&self, scope: &Scope) -> String {
         match scope {
-            _ if !self.knows_rights() => String::new(),
+            _ if !self.has_format(RIGHTS) => String::new(),
             Scope::Deployment => " for the deployment".to_string(),
             Scope::Project { .. } | Scope::Cluster { .. } => format!(" for {}", self.name_of_scope(scope)),
         }

@@ -14,11 +14,6 @@ use crate::record::{REGIONS, Record};
 use crate::time::WallTime;
 
 impl Record {
-    /// Whether the record has applied an entry of the format version [`REGIONS`]. A node of an older build cannot follow it any more.
-    pub fn knows_regions(&self) -> bool {
-        self.form >= REGIONS
-    }
-
     pub(super) fn change_network(&mut self, at: WallTime, change: &NetworkChange) -> Result<(), Refusal> {
         match change {
             NetworkChange::SetSharedPort { port: None } => self.check_all_have_own_ports("the shared port")?,
@@ -50,9 +45,7 @@ impl Record {
             NetworkChange::AdmitEdge { token, id, edge } => self.admit_edge(at, *token, *id, edge)?,
             NetworkChange::RemoveEdge { id } => self.remove_edge(at, *id)?,
         }
-        // Each format version includes the earlier ones.
-        self.keep_sessions();
-        self.form = self.form.max(REGIONS);
+        self.begin_format(REGIONS);
         Ok(())
     }
 }

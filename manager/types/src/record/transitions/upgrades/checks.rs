@@ -4,7 +4,7 @@ use crate::ids::ClusterId;
 use crate::maintenance_window::Window;
 use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::{ClusterChange, ClusterRecord, Record, StandbyStep, Successor};
+use crate::record::{ClusterChange, ClusterRecord, MOVING, Record, StandbyStep, Successor};
 use crate::time::WallTime;
 use crate::upgrades::{Upgrade, UpgradeAsked, UpgradeKind, UpgradeStage};
 
@@ -71,7 +71,7 @@ impl Record {
     pub fn check_upgrade(&self, old: &ClusterRecord, asked: &UpgradeAsked) -> Result<(), Refusal> {
         let (name, from, to) = (&old.spec.name, old.postgres_major, asked.to_major);
         let is_undo = asked.kind == UpgradeKind::Undo;
-        self.check_knows_moving()?;
+        self.check_format(MOVING)?;
         if let Some(running) = self.running_upgrade_of(old.id).filter(|it| !is_undo || it.can_be_abandoned()) {
             return Err(self.busy_with(running));
         }
@@ -169,7 +169,7 @@ impl Record {
         };
         let conflicts = match change {
             UpdateSpec { .. } | ChangeMembers { .. } | ChangeSettings { .. } | ChangePassword { .. } => true,
-            RequestDelete { .. } | DeleteForNow { .. } | CancelPlace { .. } => true,
+            RequestDelete { .. } | DeleteForNow { .. } | CancelPlace { .. } | AbandonRollback { .. } => true,
             Standby { step } => !matches!(
                 step,
                 StandbyStep::NoteCopied { .. } | StandbyStep::ChangeHead { .. } | StandbyStep::NoteSealed { .. }

@@ -1,0 +1,45 @@
+//! Begins the format versions of the record, and refuses an entry whose version has not begun.
+
+use crate::network::settings::NetworkChange;
+use crate::record::command::Command;
+use crate::record::refusal::{Refusal, conflict};
+use crate::record::{CONSOLE, FLEET, MOVING, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS};
+use crate::time::WallTime;
+
+impl Command {
+    /// The entry that begins a format version, and all earlier ones. Versions before [`SESSIONS`] begin with their first use.
+    /// Each has a kind of its own, because an older voter must stop at it.
+    pub fn begin_format(form: u32, at: WallTime) -> Option<Self> {
+        Some(match form {
+            SESSIONS => Self::KeepSessions { at },
+            REGIONS => Self::Network { at, change: NetworkChange::Begin },
+            CONSOLE => Self::BeginConsole { at },
+            MOVING => Self::BeginMoving { at },
+            FLEET => Self::BeginFleet { at },
+            RUNTIMES => Self::BeginRuntimes { at },
+            RIGHTS => Self::BeginRights { at },
+            _ => return None,
+        })
+    }
+}
+
+impl Record {
+    /// Whether the record has applied an entry of this format version, or of a later one. A node of an older build cannot follow it any
+    /// more. The record does not note the versions before [`crate::record::ACCESS`].
+    pub fn has_format(&self, form: u32) -> bool {
+        self.form >= form
+    }
+
+    pub fn check_format(&self, form: u32) -> Result<(), Refusal> {
+        match self.has_format(form) {
+            true => Ok(()),
+            false => Err(conflict("this needs the current version of pgstead on every host; upgrade the hosts first")),
+        }
+    }
+
+    /// For [`REGIONS`] and later versions. Each includes the earlier ones.
+    pub(super) fn begin_format(&mut self, form: u32) {
+        self.keep_sessions();
+        self.form = self.form.max(form);
+    }
+}
