@@ -8,6 +8,7 @@ mod admin_requests;
 mod audit;
 mod backend;
 mod backups;
+mod chores;
 mod controller;
 mod edge;
 mod error_chain;

@@ -6,6 +6,7 @@ pub mod certificate_stage;
 pub mod change_leader;
 pub mod cutover;
 pub mod deletion;
+pub mod drains;
 pub mod election;
 pub(crate) mod extras;
 pub mod fetch_wal;

@@ -87,6 +87,9 @@ pub struct NodeBackend {
 impl NodeBackend {
     /// Only [`Self::propose`] calls this, after its check for room.
     pub(super) async fn propose_admitted(&self, command: Command) -> Result<u64, Rejected> {
+        if let Some((form, what)) = command.format_needed() {
+            self.ensure_format(form, what).await?;
+        }
         let command = pgstead_api::audit::context::attributed(command, &self.consensus.record());
         match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
             Ok(Ok(applied)) => Ok(applied.revision),

@@ -140,7 +140,7 @@ impl NodeBackend {
                 || !successors(record, cluster, old, observed, &self.policy).is_empty()
                 || place(record, &facts, &cluster.spec, request).refused.is_none()
         };
-        self.draining.replacements.refresh(&lost, observed.now, &can_replace)
+        self.replacements.refresh(&lost, observed.now, &can_replace)
     }
 
     /// Explains a placement. It waits and decides exactly as the real request would.

@@ -1,45 +1,18 @@
-//! Plans rebalancing for an operator, and takes one step at a time for the clusters whose specs allow that.
+//! Plans rebalancing, for an operator or for the chore, and checks that its switchovers do no harm.
 
 use super::node_backend::NodeBackend;
 use crate::tasks;
 use pgstead_api::backend::Rejected;
 use pgstead_core::{BusyNodes, Rebalancer};
-use pgstead_types::rebalance::{RebalancePlan, RebalanceStep, Relief, ShareChange};
-use pgstead_types::record::{ClusterChange, OperationState};
-use pgstead_types::{ClusterId, OperationId};
+use pgstead_types::rebalance::{RebalancePlan, RebalanceStep, Relief};
+use pgstead_types::record::ClusterRecord;
+use pgstead_types::{ClusterId, Finding, MemberId, Severity};
 use std::collections::BTreeMap;
-use std::time::Duration;
-use tokio::sync::watch;
-use uuid::Uuid;
 
-const SAMPLE_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a plan is made, if leaders turn out to have unlogged rows or long transactions.
 const PLANS_MAX: usize = 4;
 
 impl NodeBackend {
-    /// Runs until `stop`. It acts only on the controller.
-    pub async fn run_rebalancing(self, mut stop: watch::Receiver<bool>) {
-        let (mut busy, mut last) = (BusyNodes::default(), None);
-        loop {
-            tokio::select! {
-                () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(SAMPLE_INTERVAL) => {}
-            }
-            let (record, Ok(observed)) = (self.consensus.record(), self.observed_now()) else { continue };
-            let is_used = record.clusters.values().any(|held| held.spec.rebalance);
-            let is_due =
-                is_used && Rebalancer { record: &record, observed: &observed, policy: &self.policy }.sample(&mut busy);
-            let is_running =
-                |id: OperationId| record.operations.get(&id).is_some_and(|held| held.state == OperationState::Running);
-            if is_due && !last.is_some_and(is_running) {
-                match self.take_first_step(&busy).await {
-                    Ok(begun) => last = begun,
-                    Err(why) => tracing::warn!(%why, "cannot rebalance now"),
-                }
-            }
-        }
-    }
-
     /// Only a leader's Postgres knows its unlogged rows. So each planned switchover is checked there, and its cluster is skipped if it fails.
     pub(crate) async fn planned_rebalance(&self, automatic: Option<&BusyNodes>) -> Result<RebalancePlan, Rejected> {
         self.await_first_reports().await;
@@ -68,30 +41,17 @@ impl NodeBackend {
         checked.await.err().map(|why| (step.cluster, why.to_string()))
     }
 
-    async fn take_first_step(&self, busy: &BusyNodes) -> Result<Option<OperationId>, Rejected> {
-        let record = self.consensus.record();
-        let Some(step) = self.planned_rebalance(Some(busy)).await?.steps.first().copied() else { return Ok(None) };
-        let Some(revision) = record.clusters.get(&step.cluster).map(|cluster| cluster.revision) else {
-            return Ok(None);
+    /// Refuses a switchover that an operator would be warned of, or that would empty unlogged tables.
+    pub(crate) async fn check_harmless(&self, cluster: &ClusterRecord, to: MemberId) -> Result<(), Rejected> {
+        let findings = self.checked_switchover(cluster.id, Some(to)).await?.findings;
+        let is_obstacle = |finding: &&Finding| {
+            finding.severity >= Severity::Warning
+                || finding.code.is_about_unlogged_rows()
         };
-        let operation = match step.action {
-            Relief::Move(member) => {
-                self.begin_move(step.cluster, member, Some(step.to.node), Some(revision)).await?.operation
-            }
-            Relief::SwitchOver(to) => {
-                let operation = OperationId::from_uuid(Uuid::now_v7());
-                self.change(step.cluster, Some(revision), ClusterChange::RequestSwitchover { operation, to }).await?;
-                operation
-            }
-        };
-        let [from, to] = [step.from, step.to].map(|ShareChange { node, before_percent, after_percent }| {
-            let name = record.nodes.get(&node).map_or("?", |held| held.name.as_str());
-            format!("{name} from {before_percent}% to {after_percent}%")
-        });
-        let why = format!("operation {operation} is to change the dominant share of {from}, and of {to}");
-        if let Err(why) = self.change(step.cluster, None, ClusterChange::NoteRebalanced { why }).await {
-            tracing::warn!(%why, %operation, "cannot record the reason for a step of rebalancing");
-        }
-        Ok(Some(operation))
+        let Some(obstacle) = findings.iter().find(is_obstacle) else { return Ok(()) };
+        let (name, target) = (&cluster.spec.name, cluster.members.get(&to).map_or("?", |member| member.name.as_str()));
+        let why =
+            format!("{}. To decide yourself, run `pgstead cluster switchover {name} --to {target}`", obstacle.message);
+        Err(Rejected::Conflict { why })
     }
 }

@@ -1,12 +1,10 @@
-//! The tasks that act only on the node that leads Raft: the controller's loop, lease grants, voter changes and certificate renewal.
+//! The tasks that act only on the node that leads Raft: the controller's loop, lease grants and voter changes. `chores` has the rest.
 
 pub mod certificates;
 pub mod clocks;
 mod handle;
 mod keepers;
 mod lease_grants;
-pub mod lock_outs;
-pub mod node_keys;
 pub mod raft_leader_death;
 pub mod raft_membership;
 pub mod record_format;

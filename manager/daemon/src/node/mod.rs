@@ -3,7 +3,6 @@
 mod open_pools;
 mod open_raft_store;
 mod prepare_host;
-mod record_notices;
 mod start_services;
 
 pub use prepare_host::{bind_port, lock};
@@ -57,7 +56,6 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     open_raft_store::found_deployment(&host, &consensus).await?;
     tasks::spawn(excerpt.run(services.leases.clone(), stop.clone()));
     services.start_network_tasks(&stop);
-    services.start_controller_tasks(&stop);
     services.start_operations_and_backups(backend, &stop);
 
     let (gateway, lines) = (services.gateway.clone(), services.lines.clone());

@@ -25,7 +25,7 @@ const DAEMON: &[&[&str]] = &[
     &["controller", "member"],
     &["reporting"],
     &["admin_requests"],
-    &["workers"],
+    &["workers", "chores"],
     &["backend", "internal_routes"],
     &["node", "edge", "local_commands"],
 ];

@@ -14,6 +14,7 @@ const COVERED: &[&str] = &[
     "manager/daemon/src/member/",
     "manager/daemon/src/member_state/",
     "manager/daemon/src/admin_requests/",
+    "manager/daemon/src/chores/",
 ];
 const EXEMPT: &[&str] = &[
     // The guard runs as Postgres' user.

@@ -1,4 +1,4 @@
-//! The operator's requests about CAs and own certificates, and the task that rotates a CA before it expires.
+//! The operator's requests about CAs and own certificates.
 //! `waits`, `schedule` and `own` decide, without I/O. This file proposes their results.
 
 mod ca_view;
@@ -20,13 +20,7 @@ use pgstead_types::trust::authority::RotationStep;
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::{ClusterId, NodeId, Tick, WallTime};
 use std::collections::BTreeSet;
-use std::time::Duration;
-use tokio::sync::watch;
 use waits::{Heard, Reports};
-
-/// The deadlines of a CA are days apart.
-const CHECK_EVERY: Duration = Duration::from_secs(600);
-const CHECK_EVERY_IN_TESTS: Duration = Duration::from_secs(1);
 
 #[async_trait]
 impl CertificateService for NodeBackend {
@@ -112,29 +106,9 @@ impl NodeBackend {
         Ok(TrustChange::StepCa { cluster, step, serial })
     }
 
-    /// Takes the steps of rotations that are due. It acts only on the controller.
-    pub async fn run_ca_schedule(self, mut stop: watch::Receiver<bool>) {
-        let every = if self.peers.clock().is_moved_by_test() { CHECK_EVERY_IN_TESTS } else { CHECK_EVERY };
-        loop {
-            tokio::select! {
-                () = crate::stop_signal::stopped(&mut stop) => return,
-                () = tokio::time::sleep(every) => {}
-            }
-            if !self.consensus.leadership().am_leader {
-                continue;
-            }
-            let (record, now) = (self.consensus.record(), self.peers.clock().now());
-            for (cluster, step) in schedule::decide_due_steps(&record, &self.ca_dates, now) {
-                // An expiring CA must not wait for a host that is off.
-                let reports = self.trust_reports().unwrap_or_default();
-                let is_off = |node: &NodeId| !reports.get(node).is_some_and(|heard| heard.reachable);
-                let without: BTreeSet<NodeId> = record.nodes.keys().copied().filter(is_off).collect();
-                let ca = record.describe_ca(cluster);
-                match self.take_ca_step(cluster, step, without).await {
-                    Ok(()) => tracing::info!(?step, "the rotation of {ca} took a step without a request"),
-                    Err(why) => tracing::warn!(?step, %why, "the rotation of {ca} cannot take its next step yet"),
-                }
-            }
-        }
+    /// The nodes that the controller does not hear.
+    pub(crate) fn nodes_off(&self, record: &Record) -> BTreeSet<NodeId> {
+        let reports = self.trust_reports().unwrap_or_default();
+        record.nodes.keys().copied().filter(|node| !reports.get(node).is_some_and(|heard| heard.reachable)).collect()
     }
 }

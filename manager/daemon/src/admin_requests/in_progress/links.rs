@@ -2,8 +2,7 @@
 
 use pgstead_api::links::VerificationView;
 use pgstead_core::LinkStatus;
-use pgstead_types::record::Record;
-use pgstead_types::{Finding, LinkId, Tick};
+use pgstead_types::LinkId;
 use std::collections::BTreeMap;
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -18,9 +17,5 @@ pub struct Links {
 impl Links {
     pub fn status_of(&self, link: LinkId) -> LinkStatus {
         self.status.borrow().get(&link).cloned().unwrap_or_default()
-    }
-
-    pub fn findings(&self, record: &Record) -> Vec<Finding> {
-        record.links.values().flat_map(|link| self.status_of(link.id).findings(record, link, Tick::now())).collect()
     }
 }

@@ -16,7 +16,7 @@ const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
 /// Only the controller has entries.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Replacements(Arc<Mutex<Answers>>);
+pub struct Replacements(Arc<Mutex<Answers>>);
 
 #[derive(Debug, Default)]
 struct Answers {

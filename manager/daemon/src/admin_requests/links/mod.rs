@@ -1,8 +1,7 @@
 //! Links, logical imports and verifications. The controller does their SQL itself, over the members' port.
 
-mod drive;
 mod import;
 pub mod on_member;
 mod service;
-mod sides;
+pub mod sides;
 mod verify;

@@ -18,7 +18,7 @@ const FENCED_TIME_MAX: Duration = Duration::from_secs(300);
 
 /// Where the sides are. Sessions and running jobs end when it changes, because they may wait for a dead leader.
 #[derive(Clone, PartialEq)]
-pub(super) struct Route {
+pub struct Route {
     pub addresses: [Option<ServerAddress>; 2],
     leaders: [Option<(Epoch, bool)>; 2],
 }
@@ -55,7 +55,7 @@ impl SchemaSource for LeaderOf {
     }
 }
 
-pub(super) struct Worker {
+pub struct Worker {
     pub route: Route,
     /// The revision for which the last job was a successful `Prepare`.
     pub prepared: Option<u64>,

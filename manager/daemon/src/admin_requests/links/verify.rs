@@ -46,7 +46,7 @@ impl NodeBackend {
         })
     }
 
-    pub(super) fn verify_when_due(&self, link: &Link) {
+    pub(crate) fn verify_when_due(&self, link: &Link) {
         if link.purpose != Purpose::TwoWay || !link.state.is_steady() {
             return;
         }
@@ -65,10 +65,18 @@ impl NodeBackend {
 
 impl Verification {
     async fn run(mut self, subject: Verifiable) {
-        self.view.error = match &subject {
-            Verifiable::Link(link) => self.of_link(link).await.err(),
-            Verifiable::Standby(cluster, source) => self.of_standby(*cluster, source).await.err(),
+        let mut leadership = self.backend.consensus.watch_leadership();
+        let compared = async {
+            match &subject {
+                Verifiable::Link(link) => self.of_link(link).await,
+                Verifiable::Standby(cluster, source) => self.of_standby(*cluster, source).await,
+            }
         };
+        let error = tokio::select! {
+            compared = compared => compared.err(),
+            _ = leadership.wait_until(|now| !now.am_leader) => Some("the controller has changed meanwhile".to_string()),
+        };
+        self.view.error = error;
         // An incomplete run cannot clear an earlier difference.
         if let Verifiable::Link(link) = subject
             && (self.view.error.is_none() || !self.view.differing.is_empty())

@@ -7,7 +7,7 @@ use pgstead_replication::import::observe_hosts;
 use pgstead_types::record::{ClusterRecord, Source};
 
 impl NodeBackend {
-    pub(super) async fn observe_source(&self, cluster: &ClusterRecord) -> SourceSeen {
+    pub(crate) async fn observe_source(&self, cluster: &ClusterRecord) -> SourceSeen {
         match cluster.source() {
             Some(Source::Server(server)) if !server.is_pgstead => {
                 SourceSeen::Hosts(observe_hosts(&server.address).await)

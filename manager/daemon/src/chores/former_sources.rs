@@ -1,14 +1,17 @@
 //! Looks after a server that an import no longer follows: drops the import's slot there, and reports if the server takes writes
 //! beside the promoted cluster.
 
+use super::runner::{Chore, Next};
 use crate::admin_requests::node_backend::NodeBackend;
+use async_trait::async_trait;
 use pgstead_api::imports::ImportService;
 use pgstead_replication::import::{drop_roles, drop_slot};
 use pgstead_replication::remote::{Remote, RemoteError};
 use pgstead_types::record::{Import, Lifecycle, Record, SourceChange};
 use pgstead_types::server_address::HostPort;
-use pgstead_types::{ClusterId, Finding};
+use pgstead_types::{ClusterId, Finding, FindingCode};
 use std::time::Duration;
+use uuid::Uuid;
 
 /// Each round is one login to each host.
 const VISIT_EVERY: Duration = Duration::from_secs(5);
@@ -19,24 +22,29 @@ struct Visit {
     failure: Option<RemoteError>,
 }
 
-impl NodeBackend {
-    /// Returns when the import is forgotten, or follows its source again.
-    pub(super) async fn watch_former_source(&self, id: ClusterId) {
-        loop {
-            let record = self.consensus.record();
-            let Some(import) = record.imports.get(&id).filter(|import| !record.is_importing(import)) else { return };
-            let visits = import.address.hosts.iter().map(|host| visit(&record, import, host));
-            let visits = futures::future::join_all(visits).await;
-            let finding = judge(&self.consensus.record(), import, &visits);
-            if finding.is_none()
-                && !record.clusters.contains_key(&import.cluster)
-                && let Err(why) = self.change_source(id, SourceChange::ForgetImport).await
-            {
-                tracing::info!(cluster = %import.name, %why, "the end of the import was not recorded");
-            }
-            self.source_findings.set(id, finding);
-            tokio::time::sleep(VISIT_EVERY).await;
+#[derive(Default)]
+pub struct FormerSource;
+
+#[async_trait]
+impl Chore for FormerSource {
+    fn subjects(record: &Record) -> Vec<Uuid> {
+        let former = record.imports.iter().filter(|(_, import)| !record.is_importing(import));
+        former.filter(|(id, _)| !record.promotions.contains_key(id)).map(|(id, _)| id.as_uuid()).collect()
+    }
+
+    async fn step(&mut self, node: &NodeBackend, id: Uuid) -> Option<Next> {
+        let (record, id) = (node.consensus.record(), ClusterId::from_uuid(id));
+        let import = record.imports.get(&id).filter(|import| !record.is_importing(import))?;
+        let visits = import.address.hosts.iter().map(|host| visit(&record, import, host));
+        let visits = futures::future::join_all(visits).await;
+        let finding = judge(&node.consensus.record(), import, &visits);
+        if finding.is_none()
+            && !record.clusters.contains_key(&import.cluster)
+            && let Err(why) = node.change_source(id, SourceChange::ForgetImport).await
+        {
+            tracing::info!(cluster = %import.name, %why, "the end of the import was not recorded");
         }
+        Some(Next::after(VISIT_EVERY).with(Vec::from_iter(finding)))
     }
 }
 
@@ -66,7 +74,7 @@ fn judge(record: &Record, import: &Import, visits: &[Visit]) -> Option<Finding> 
         let message = format!(
             "the slot {slot} of the deleted import {name} may still keep WAL on its source: {why}. pgstead keeps trying until {finish}"
         );
-        return Some(Finding::warning("source_slot_left", message));
+        return Some(Finding::warning(FindingCode::SourceSlotLeft, message));
     }
     // After a demotion, the former source may rightly take the writes again.
     record.clusters.get(&import.cluster).filter(|held| held.lifecycle == Lifecycle::Active && held.head().is_none())?;
@@ -74,5 +82,5 @@ fn judge(record: &Record, import: &Import, visits: &[Visit]) -> Option<Finding> 
     let message = format!(
         "the former source {host} runs as a primary, and its commits never reach {name}. Stop it. If it is meant to run, {finish} ends this watch"
     );
-    Some(Finding::error("source_writable", message).on_cluster(import.cluster))
+    Some(Finding::error(FindingCode::SourceWritable, message).on_cluster(import.cluster))
 }

@@ -1,75 +1,64 @@
-//! Finishes a lock-out on the controller, in this order: it records that Raft has dropped the node, announces new CAs, and removes the node
+//! Finishes a lock-out, in this order: it records that Raft has dropped the node, announces new CAs, and removes the node
 //! from the record when its members are replaced. It also records which nodes have heard, and lifts the denial of a reused address.
 
-use super::handle::ControllerHandle;
+use super::runner::{Chore, Next};
+use crate::admin_requests::lock_out;
+use crate::admin_requests::node_backend::NodeBackend;
+use async_trait::async_trait;
 use crate::network::address_check;
 use crate::pki::authority::announcement;
-use crate::pki::validity::SigningClock;
 use futures::future::join_all;
-use pgstead_consensus::{Consensus, TokioRuntime};
+use pgstead_core::Observed;
 use pgstead_types::record::{ClusterRecord, Command, Record};
 use pgstead_types::report::{MemberReport, NodeReport, PostgresSeen};
 use pgstead_types::trust::authority::RotationPhase;
 use pgstead_types::trust::change::TrustChange;
 use pgstead_types::trust::lock_out::FollowUp;
-use pgstead_types::{ClusterId, Tick, WallTime};
+use pgstead_types::{ClusterId, Finding, Tick, WallTime};
 use std::collections::BTreeSet;
 use std::time::Duration;
-use tokio::sync::watch;
+use uuid::Uuid;
 
-const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval while Raft still has a locked-out node. No secret can be changed until then.
 const CHECK_SOON: Duration = Duration::from_millis(100);
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 /// How long a cluster's new CA waits for a change of leader to end. A cluster that cannot elect gets it after this time.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(15);
 
-struct Finisher {
-    consensus: Consensus<TokioRuntime>,
-    controller: ControllerHandle,
-    clock: SigningClock,
+#[derive(Default)]
+pub struct LockOuts {
     /// The nodes' hosts at the last look for a reused address. Their names are resolved again only when they change.
     resolved: BTreeSet<String>,
     /// Since when announcements have been due.
     due_since: Option<Tick>,
 }
 
-pub async fn run(
-    consensus: Consensus<TokioRuntime>,
-    controller: ControllerHandle,
-    clock: SigningClock,
-    mut stop: watch::Receiver<bool>,
-) {
-    let mut changes = consensus.watch_record();
-    let mut finisher = Finisher { consensus, controller, clock, resolved: BTreeSet::new(), due_since: None };
-    // A deployment without a lock-out spends nothing here.
-    tokio::select! {
-        () = crate::stop_signal::stopped(&mut stop) => return,
-        first = changes.wait_until(|record| !record.trust.lock_outs.all.is_empty()) => if first.is_err() { return },
+#[async_trait]
+impl Chore for LockOuts {
+    fn has_work(record: &Record) -> bool {
+        !record.trust.lock_outs.all.is_empty()
     }
-    loop {
-        if finisher.consensus.leadership().am_leader {
-            finisher.step().await;
-        } else {
-            finisher.due_since = None;
-        }
-        let is_urgent = changes.get().trust.lock_outs.still_in_raft().next().is_some();
-        tokio::select! {
-            () = crate::stop_signal::stopped(&mut stop) => return,
-            () = tokio::time::sleep(if is_urgent { CHECK_SOON } else { CHECK_EVERY }) => {}
-        }
+
+    fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
+        lock_out::findings::findings(record, node.consensus.node(), observed.wall)
+    }
+
+    async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
+        self.finish(node).await;
+        let is_urgent = node.consensus.record().trust.lock_outs.still_in_raft().next().is_some();
+        Some(Next::after(if is_urgent { CHECK_SOON } else { CHECK_EVERY }))
     }
 }
 
-impl Finisher {
-    async fn step(&mut self) {
-        let record = self.consensus.record();
-        let mut done = self.dropped_from_raft(&record);
-        done.extend(self.informed(&record));
+impl LockOuts {
+    async fn finish(&mut self, node: &NodeBackend) {
+        let record = node.consensus.record();
+        let mut done = dropped_from_raft(node, &record);
+        done.extend(informed(node, &record));
         if !done.is_empty() {
-            self.propose_trust(TrustChange::CloseFollowUps { done }).await;
+            propose_trust(node, TrustChange::CloseFollowUps { done }).await;
         }
-        let record = self.consensus.record();
+        let record = node.consensus.record();
         if record.trust.lock_outs.still_in_raft().next().is_some() {
             return;
         }
@@ -80,9 +69,9 @@ impl Finisher {
             if cluster.and_then(|id| record.clusters.get(&id)).is_some_and(|held| must_wait(&record, held, waited)) {
                 continue;
             }
-            match announcement(&record, cluster, replaces, self.clock.now()) {
+            match announcement(&record, cluster, replaces, node.peers.clock().now()) {
                 Ok(change) => {
-                    if !self.propose_trust(change).await {
+                    if !propose_trust(node, change).await {
                         return;
                     }
                 }
@@ -92,37 +81,13 @@ impl Finisher {
         let is_empty = |node| record.clusters_on(node).all(|(cluster, _)| cluster.lifecycle.is_deleting());
         let emptied: Vec<_> =
             record.nodes.keys().filter(|node| record.is_locked_out(**node) && is_empty(**node)).collect();
-        for &node in emptied {
-            self.propose(Command::RemoveNode { at: WallTime::now(), node }).await;
+        for &emptied in emptied {
+            propose(node, Command::RemoveNode { at: WallTime::now(), node: emptied }).await;
         }
-        self.allow_reused_addresses(&record).await;
+        self.allow_reused_addresses(node, &record).await;
     }
 
-    /// The controller proposes this follow-up after the change of membership. Raft commits entries in order, so that change is
-    /// committed when a node applies the follow-up.
-    fn dropped_from_raft(&self, record: &Record) -> BTreeSet<FollowUp> {
-        let members = self.consensus.membership().addresses;
-        let dropped = record.trust.lock_outs.still_in_raft().filter(|lock_out| !members.contains_key(&lock_out.node));
-        dropped.map(|lock_out| FollowUp::DropFromRaft { node: lock_out.node }).collect()
-    }
-
-    fn informed(&self, record: &Record) -> Vec<FollowUp> {
-        let open = &record.trust.lock_outs.open;
-        if !open.iter().any(|work| matches!(work, FollowUp::Inform { .. })) {
-            return Vec::new();
-        }
-        let Some(view) = self.controller.view() else { return Vec::new() };
-        let is_done = |work: &&FollowUp| match work {
-            FollowUp::Inform { node, serial } => {
-                record.removed_nodes.contains(node)
-                    || view.observed.nodes.get(node).is_some_and(|seen| has_loaded(&seen.report, *serial))
-            }
-            _ => false,
-        };
-        open.iter().filter(is_done).cloned().collect()
-    }
-
-    async fn allow_reused_addresses(&mut self, record: &Record) {
+    async fn allow_reused_addresses(&mut self, node: &NodeBackend, record: &Record) {
         let lock_outs = &record.trust.lock_outs;
         let hosts: BTreeSet<String> = record.accepted_nodes().map(|node| node.host.clone()).collect();
         if hosts == self.resolved || lock_outs.denied_addresses().is_empty() {
@@ -132,26 +97,45 @@ impl Finisher {
         let reused = found.iter().flatten().filter(|address| lock_outs.denies(**address));
         let done: BTreeSet<FollowUp> =
             reused.map(|address| FollowUp::Deny { address: address.to_canonical() }).collect();
-        let is_recorded = done.is_empty() || self.propose_trust(TrustChange::CloseFollowUps { done }).await;
+        let is_recorded = done.is_empty() || propose_trust(node, TrustChange::CloseFollowUps { done }).await;
         if is_recorded && found.iter().all(|addresses| !addresses.is_empty()) {
             self.resolved = hosts;
         }
     }
+}
 
-    async fn propose_trust(&self, change: TrustChange) -> bool {
-        self.propose(Command::Trust { at: WallTime::now(), change }).await
-    }
+/// The controller proposes this follow-up after the change of membership. Raft commits entries in order, so that change is
+/// committed when a node applies the follow-up.
+fn dropped_from_raft(node: &NodeBackend, record: &Record) -> BTreeSet<FollowUp> {
+    let members = node.consensus.membership().addresses;
+    let dropped = record.trust.lock_outs.still_in_raft().filter(|lock_out| !members.contains_key(&lock_out.node));
+    dropped.map(|lock_out| FollowUp::DropFromRaft { node: lock_out.node }).collect()
+}
 
-    /// Returns whether the command was applied. If not, the next step decides again.
-    async fn propose(&self, command: Command) -> bool {
-        let why = match self.consensus.propose(command, PROPOSE_TIMEOUT).await {
-            Ok(Ok(_)) => return true,
-            Ok(Err(refusal)) => refusal.to_string(),
-            Err(error) => error.to_string(),
-        };
-        tracing::info!(%why, "a step after a lock-out is not recorded yet");
-        false
+fn informed(node: &NodeBackend, record: &Record) -> Vec<FollowUp> {
+    let open = &record.trust.lock_outs.open;
+    if !open.iter().any(|work| matches!(work, FollowUp::Inform { .. })) {
+        return Vec::new();
     }
+    let Some(view) = node.controller.view() else { return Vec::new() };
+    let is_done = |work: &&FollowUp| match work {
+        FollowUp::Inform { node, serial } => {
+            record.removed_nodes.contains(node)
+                || view.observed.nodes.get(node).is_some_and(|seen| has_loaded(&seen.report, *serial))
+        }
+        _ => false,
+    };
+    open.iter().filter(is_done).cloned().collect()
+}
+
+async fn propose_trust(node: &NodeBackend, change: TrustChange) -> bool {
+    propose(node, Command::Trust { at: WallTime::now(), change }).await
+}
+
+/// Returns whether the command was applied. If not, the next step decides again.
+async fn propose(node: &NodeBackend, command: Command) -> bool {
+    let result = node.propose(command).await;
+    result.inspect_err(|why| tracing::info!(%why, "a step after a lock-out is not recorded yet")).is_ok()
 }
 
 /// Whether the node's daemon, its gateway and its running members have all loaded this trust serial.

@@ -1,0 +1,92 @@
+//! Raises the stages of clusters that still have a shared certificate, until each host signs its own. Until then it renews the shared
+//! certificate when clients can dial a new host or name, because that certificate must have them all.
+
+use super::runner::{Chore, Next, record_shows};
+use crate::admin_requests::node_backend::NodeBackend;
+use async_trait::async_trait;
+use crate::controller::certificates::{missing, server_hosts};
+use crate::pki::{self, Pair};
+use pgstead_api::backend::Rejected;
+use pgstead_core::{Observed, decide_stages, has_stages_left, stage_findings};
+use pgstead_types::record::Chore::TrustStage;
+use pgstead_types::record::{ClusterChange, ClusterRecord, ClusterSecrets, Command, Record};
+use pgstead_types::{Finding, WallTime};
+use std::collections::BTreeSet;
+use std::time::Duration;
+use uuid::Uuid;
+
+/// Each stage waits for reports, which cause no change of the record.
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct CertificateStages;
+
+#[async_trait]
+impl Chore for CertificateStages {
+    fn has_work(record: &Record) -> bool {
+        record.has_chore(TrustStage) || has_stages_left(record)
+    }
+
+    fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
+        stage_findings(record, observed, &node.policy)
+    }
+
+    async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
+        let record = node.consensus.record();
+        for cluster in record.clusters_with_chore(TrustStage) {
+            if !cluster.secrets.trust.stage.has_own_leaves() {
+                renew(node, &record, cluster).await;
+            }
+        }
+        let changes = decide_stages(&node.consensus.record(), &node.controller.view()?.observed);
+        for change in changes {
+            match node.propose(Command::Trust { at: WallTime::now(), change }).await {
+                Ok(_) => {}
+                Err(Rejected::Refused(refusal)) => {
+                    tracing::info!(%refusal, "a stage of certificates was refused; deciding again");
+                }
+                // The other changes would fail too. `network::reachability` logs a lost quorum.
+                Err(_) => break,
+            }
+        }
+        // Renew at once when a node's address changes: other members cannot connect to it until the certificate has the new name.
+        Some(Next::after(CHECK_EVERY).or_when(record_shows(node, move |next| has_other_names(next, &record))))
+    }
+}
+
+fn has_other_names(next: &Record, before: &Record) -> bool {
+    let has_other_hosts = || !next.nodes.same_as(&before.nodes) && server_hosts(next) != server_hosts(before);
+    next.has_chore(TrustStage) && (has_other_hosts() || next.network != before.network)
+}
+
+async fn renew(node: &NodeBackend, record: &Record, cluster: &ClusterRecord) {
+    let missing = missing(record, cluster);
+    if missing.is_empty() {
+        return;
+    }
+    let held = &cluster.secrets;
+    let signer = held.authorities().signer();
+    let ca = Pair { cert_pem: signer.cert_pem.to_string(), key_pem: signer.key_pem.clone() };
+    let hosts: BTreeSet<String> = held.server_hosts.union(&missing).cloned().collect();
+    let server = match pki::make_server(&ca, &cluster.spec.name, &hosts) {
+        Ok(server) => server,
+        Err(error) => {
+            tracing::error!(cluster = %cluster.spec.name, %error, "cannot renew the server certificate");
+            return;
+        }
+    };
+    let secrets = ClusterSecrets {
+        server_cert_pem: server.cert_pem,
+        server_key_pem: server.key_pem,
+        server_hosts: hosts,
+        ..held.clone()
+    };
+    let change = ClusterChange::ReplaceSecrets { secrets };
+    let command =
+        Command::ChangeCluster { at: WallTime::now(), cluster: cluster.id, revision: cluster.revision, change };
+    // The record refuses the renewed certificate if the cluster has changed in the meantime. The next check of the certificates tries
+    // again.
+    if let Err(error) = node.propose(command).await {
+        tracing::info!(cluster = %cluster.spec.name, %error, "the server certificate is not renewed yet");
+    }
+}

@@ -1,0 +1,96 @@
+//! Tests of the runner, with chores that tell when they and their child tasks begin and end.
+
+use super::*;
+use pgstead_types::FindingCode;
+use tokio::sync::watch;
+
+/// The names of the parts that are alive.
+type Alive = watch::Sender<Vec<&'static str>>;
+
+struct Part(Alive, &'static str);
+
+fn part(alive: &Alive, name: &'static str) -> Part {
+    alive.send_modify(|all| all.push(name));
+    Part(alive.clone(), name)
+}
+
+impl Drop for Part {
+    fn drop(&mut self) {
+        self.0.send_modify(|all| _ = all.remove(all.iter().position(|name| *name == self.1).unwrap()));
+    }
+}
+
+/// Starts a child task, reports a finding, and waits for an hour.
+#[derive(Default)]
+struct Waiting(JoinSet<()>);
+
+#[async_trait]
+impl Chore<Alive> for Waiting {
+    async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
+        let child = part(alive, "child");
+        self.0.spawn(async move {
+            let _child = child;
+            futures::future::pending::<()>().await;
+        });
+        alive.send_modify(|all| all.push("shared"));
+        Some(Next::after(Duration::from_secs(3600)).with(vec![Finding::info(FindingCode::Draining, "seen")]))
+    }
+    fn forget(&self, alive: &Alive, _: Uuid) {
+        alive.send_modify(|all| all.retain(|name| *name != "shared"));
+    }
+}
+
+/// Runs for the first cluster, and never ends its step.
+#[derive(Default)]
+struct Hanging;
+
+#[async_trait]
+impl Chore<Alive> for Hanging {
+    fn subjects(record: &Record) -> Vec<Uuid> {
+        record.clusters.keys().take(1).map(|id| id.as_uuid()).collect()
+    }
+    async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
+        let _step = part(alive, "step");
+        futures::future::pending().await
+    }
+}
+
+const LIST: &[Listed<Alive>] = &[listed::<_, Waiting>(), listed::<_, Hanging>()];
+
+async fn see(runner: &Runner<Alive>, parts: &[&str], findings: usize) {
+    let (mut alive, mut found) = (runner.node.subscribe(), runner.findings.subscribe());
+    let both = async {
+        drop(alive.wait_for(|all| all.len() == parts.len() && parts.iter().all(|name| all.contains(name))).await);
+        drop(found.wait_for(|all| all.values().flatten().count() == findings).await);
+    };
+    let seen = tokio::time::timeout(Duration::from_secs(30), both).await;
+    assert!(seen.is_ok(), "{:?} are alive, with {:?}", *runner.node.borrow(), *runner.findings.borrow());
+}
+
+#[tokio::test]
+async fn every_chore_and_its_children_stop_when_the_term_ends() {
+    let (mut runner, record) = (Runner::new(Alive::default(), LIST, Default::default()), pgstead_api::fake::record());
+    runner.adjust(None, &record).await;
+    assert!(runner.tasks.is_empty(), "a node that does not lead has no task, and so no timer");
+    runner.adjust(Some(1), &record).await;
+    see(&runner, &["child", "shared", "step"], 1).await;
+
+    // The node has lost the leadership and won it back, and the runner has seen only the result.
+    runner.adjust(Some(2), &record).await;
+    assert!(!runner.node.borrow().contains(&"step") && runner.findings.borrow().is_empty());
+    see(&runner, &["child", "shared", "step"], 1).await;
+
+    runner.adjust(None, &record).await;
+    see(&runner, &[], 0).await;
+}
+
+#[tokio::test]
+async fn a_chore_runs_only_while_the_record_has_work_for_it() {
+    let (mut runner, record) = (Runner::new(Alive::default(), LIST, Default::default()), pgstead_api::fake::record());
+    for _ in 0..2 {
+        runner.adjust(Some(1), &Record::default()).await;
+        see(&runner, &["child", "shared"], 1).await;
+        runner.adjust(Some(1), &record).await;
+        see(&runner, &["child", "shared", "step"], 1).await;
+    }
+}
