@@ -13,7 +13,7 @@ use crate::routes::nodes::ServiceBody;
 use crate::routes::objects::{CreateDatabase, CreateExtension, CreateRole, PasswordBody};
 use crate::routes::placement::PlacementParams;
 use crate::routes::rollback::RollBackBody;
-use crate::routes::settings::UpdateCheckView;
+use crate::routes::spec_checks::UpdateCheckView;
 use crate::routes::snapshots::TakeSnapshot;
 use crate::routes::tokens::NewToken;
 use crate::spec_change::SpecChange;
@@ -204,6 +204,10 @@ impl Client {
     /// Cancels a scheduled switchover.
     pub async fn cancel_switchover(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
         let path = format!("/v1/clusters/{}/switchover", encode(cluster));
+        parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
+    }
+    pub async fn cancel_failover(&self, cluster: &str) -> Result<AcceptedView, ClientError> {
+        let path = format!("/v1/clusters/{}/failover", encode(cluster));
         parse(self.answer(Ask { method: Method::DELETE, ..Ask::get(&path) }).await?)
     }
     pub async fn check_failover(&self, cluster: &str, to: &str) -> Result<FailoverCheckView, ClientError> {

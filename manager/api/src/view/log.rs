@@ -25,6 +25,9 @@ pub struct OperationView {
     pub ended_at: Option<String>,
     /// Why it failed.
     pub failure: Option<String>,
+    /// An operator has cancelled it. Its state is then `failed`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub cancelled: bool,
     /// The current step, while the operation runs.
     pub progress: Option<String>,
 }
@@ -53,6 +56,7 @@ impl OperationView {
             state,
             ended_at,
             failure,
+            cancelled: operation.state.is_cancelled(),
             progress: record.clusters.get(&operation.cluster).filter(|_| running).map(|cluster| match operation.kind {
                 OperationKind::RollBackCluster => describe_rollback(record, operation.id),
                 OperationKind::UpgradeCluster => {

@@ -90,5 +90,9 @@ pub(super) fn note_policy(spec: &ClusterSpec, screen: &mut Screen<'_>) -> Result
         "Retention: {}; recovery window {}.",
         spec.backups.in_words(),
         spec.recovery_window.in_words()
-    ))
+    ))?;
+    match spec.recovery_window.0 < std::time::Duration::from_secs(3600) {
+        true => screen.warn("the recovery window is shorter than an hour; `m` means minutes, and `mo` means months"),
+        false => Ok(()),
+    }
 }

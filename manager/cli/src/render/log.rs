@@ -4,6 +4,10 @@ use super::layout::{or_dash, pairs, table, words};
 use crate::plain::one_line;
 use pgstead_api::view::{EventView, OperationView};
 
+fn state(view: &OperationView) -> String {
+    if view.cancelled { "cancelled".to_string() } else { words(&view.state) }
+}
+
 pub fn operations(all: &[OperationView], width: u16) -> String {
     if all.is_empty() {
         return "no operations".to_string();
@@ -13,8 +17,8 @@ pub fn operations(all: &[OperationView], width: u16) -> String {
             one.id.to_string(),
             words(&one.kind),
             one.cluster.name.clone(),
-            words(&one.state),
-            or_dash(one.failure.clone().or(one.progress.clone())),
+            state(one),
+            or_dash(one.failure.clone().filter(|_| !one.cancelled).or(one.progress.clone())),
         ]
     };
     table(&["operation", "kind", "cluster", "state", "detail"], all.iter().map(row).collect(), width)
@@ -25,7 +29,7 @@ pub fn operation(view: &OperationView, width: u16) -> String {
         ("operation", view.id.to_string()),
         ("kind", words(&view.kind)),
         ("cluster", format!("{} ({})", view.cluster.name, view.cluster.id)),
-        ("state", words(&view.state)),
+        ("state", state(view)),
         ("started", view.started_at.clone()),
     ];
     if let Some(ended) = &view.ended_at {
@@ -34,7 +38,7 @@ pub fn operation(view: &OperationView, width: u16) -> String {
     if let Some(progress) = &view.progress {
         facts.push(("progress", progress.clone()));
     }
-    if let Some(failure) = &view.failure {
+    if let Some(failure) = view.failure.as_ref().filter(|_| !view.cancelled) {
         facts.push(("failure", failure.clone()));
     }
     pairs(facts, width)

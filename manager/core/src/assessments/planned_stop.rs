@@ -1,67 +1,115 @@
-//! Whether a cluster can do without a member that is to stop by plan: a standby in a restart, or a stopped member on a drained host.
+//! Whether a cluster can do without a member that is to stop by plan: in a restart, a switchover, a removal or a drain.
 
 use super::streaming::{is_streaming, streams};
 use super::{health, promises};
 use crate::observed::Observed;
 use crate::quorum::electable;
 use crate::timeouts::Policy;
-use pgstead_types::MemberId;
+use pgstead_types::{MemberId, Trouble};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeService, Record, Request};
-use pgstead_types::report::PrimarySeen;
+use pgstead_types::report::{MemberReport, PrimarySeen};
 
 /// One failed step can have a passing cause, such as a port that is still in use.
 const ATTEMPTS_MAX: u32 = 3;
 
-/// A standby that must work again before `stops` may stop, or take over from a stopping leader. `None` if commits go on without it.
-///
-/// Also `None` if all other standbys work. Such a cluster has no standby to spare by its spec, and could otherwise never be restarted.
-fn lacking_standby<'a>(
-    cluster: &'a ClusterRecord,
-    observed: &Observed,
-    stops: MemberId,
-    works: &dyn Fn(&MemberRecord) -> bool,
-) -> Option<&'a MemberRecord> {
-    let config = cluster.config()?;
-    let (leader, needed) = (config.leader.member, usize::from(config.loaded().needed));
-    let neighbours = observed.neighbours(cluster, leader);
-    let mut others =
-        cluster.full_members().filter(|it| ![leader, stops].contains(&it.id) && !neighbours.contains(&it.id));
-    if others.clone().filter(|member| works(member)).count() >= needed {
-        return None;
-    }
-    others.find(|member| !works(member))
+/// The standbys that commits would lack while a member is stopped.
+pub(crate) struct Shortage<'a> {
+    pub missing: usize,
+    /// A standby that could count and does not work. `None` if the cluster has no standby to spare by its spec.
+    pub down: Option<&'a MemberRecord>,
 }
 
-/// The standby that a rolling restart must wait for before it takes `stops` from the standbys.
+/// Whether commits that need `needed` standbys can go on under `leader` while `stops` is stopped. `None` if they can. Every planned stop
+/// asks this. They differ only in the proof that they want of a standby, which `works` gives.
+pub(crate) fn shortage<'a>(
+    cluster: &'a ClusterRecord,
+    observed: &Observed,
+    (leader, stops): (MemberId, MemberId),
+    needed: usize,
+    works: &dyn Fn(&MemberRecord) -> bool,
+) -> Option<Shortage<'a>> {
+    let neighbours = observed.neighbours(cluster, leader);
+    // The present leader's neighbour counts until it has left the sync set.
+    let present = cluster.config().filter(|config| config.leader.member == leader);
+    let can_count = |member: &&MemberRecord| {
+        !neighbours.contains(&member.id)
+            || present.is_some_and(|config| config.asynchronous || config.sync_set.members.contains(&member.current()))
+    };
+    let mut others = cluster.full_members().filter(|it| ![leader, stops].contains(&it.id)).filter(can_count);
+    let missing = needed.saturating_sub(others.clone().filter(|member| works(member)).count());
+    (missing > 0).then(|| Shortage { missing, down: others.find(|member| !works(member)) })
+}
+
+/// Whether the standby streams, or nothing says that it will not do so soon.
+fn is_expected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+    let leader = cluster.leadership.leader().and_then(|leader| observed.fresh(cluster, leader, policy));
+    let step = observed.last(cluster, member.id).and_then(|report| report.working.as_ref());
+    let keeps_failing = step.is_some_and(|step| step.attempt >= ATTEMPTS_MAX && step.error.is_some());
+    let is_unfit = health::troubles(cluster, observed, member.id).any(Trouble::disqualifies_as_leader);
+    leader.and_then(MemberReport::as_primary).is_some_and(|it| is_streaming(cluster, observed, policy, it, member))
+        || (observed.may_report_soon(member.node, policy) && !is_unfit && !keeps_failing)
+}
+
+/// The standby that a rolling restart must wait for before it takes `stops` from the standbys. `None` too if all other standbys work,
+/// because a cluster without a standby to spare could otherwise never be restarted.
 pub(crate) fn awaited_standby<'a>(
     cluster: &'a ClusterRecord,
     observed: &Observed,
     primary: &PrimarySeen,
     stops: MemberId,
 ) -> Option<&'a MemberRecord> {
-    let set = cluster.config()?.loaded();
-    lacking_standby(cluster, observed, stops, &|member| {
-        set.members.contains(&member.current()) && streams(primary, member)
-    })
+    let config = cluster.config()?;
+    let set = config.loaded();
+    let works = |member: &MemberRecord| set.members.contains(&member.current()) && streams(primary, member);
+    shortage(cluster, observed, (config.leader.member, stops), set.needed.into(), &works)?.down
 }
 
 /// Why a rolling restart should not begin. A standby that is only starting or catching up is no reason, because the restart waits for it.
 /// `None` too if the record would refuse the restart, which says more.
 pub fn obstacle_to_restart(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<String> {
     let leader = cluster.leadership.leader().filter(|_| cluster.obstacle_to(Request::Restart).is_none())?;
-    let primary = observed.fresh(cluster, leader, policy)?.as_primary()?;
-    let unfit = health::unfit(cluster, observed);
-    let is_expected = |member: &MemberRecord| {
-        let step = observed.last(cluster, member.id).and_then(|report| report.working.as_ref());
-        let keeps_failing = step.is_some_and(|step| step.attempt >= ATTEMPTS_MAX && step.error.is_some());
-        is_streaming(cluster, observed, policy, primary, member)
-            || (observed.may_report_soon(member.node, policy) && !unfit.contains(&member.id) && !keeps_failing)
-    };
+    observed.fresh(cluster, leader, policy)?.as_primary()?;
+    let needed = usize::from(cluster.config()?.loaded().needed);
+    let works = |member: &MemberRecord| is_expected(cluster, observed, policy, member);
     let mut standbys = cluster.members.values().filter(|member| member.id != leader);
     standbys.find_map(|stops| {
-        let (down, stops) = (&lacking_standby(cluster, observed, stops.id, &is_expected)?.name, &stops.name);
+        let (down, stops) = (&shortage(cluster, observed, (leader, stops.id), needed, &works)?.down?.name, &stops.name);
         Some(format!("{down} is down, so commits would wait while {stops} restarts; repair or replace {down} first"))
     })
+}
+
+/// How commits fare when the leader stops for another member.
+pub(crate) enum AfterSwitchover<'a> {
+    /// They go on at once, or the spec leaves no standby to spare.
+    GoOn,
+    /// They wait until the old leader has started again, because this standby is down.
+    NeedOldLeader(&'a MemberRecord),
+    /// They wait even then, for this reason.
+    Wait(String),
+}
+
+/// A standby follows a new leader only if its node is reachable, so its present stream is not enough.
+pub(crate) fn after_switchover<'a>(
+    cluster: &'a ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    to: &MemberRecord,
+    needed: usize,
+) -> AfterSwitchover<'a> {
+    let reachable = promises::could_promise(cluster, observed, policy);
+    let works =
+        |member: &MemberRecord| reachable.contains(&member.current()) && is_expected(cluster, observed, policy, member);
+    let from = cluster.leadership.leader().unwrap_or(to.id);
+    let Some(short) = shortage(cluster, observed, (to.id, from), needed, &works) else { return AfterSwitchover::GoOn };
+    let returns = from != to.id && !observed.neighbours(cluster, to.id).contains(&from);
+    match short.missing - usize::from(returns) {
+        0 => short.down.map_or(AfterSwitchover::GoOn, AfterSwitchover::NeedOldLeader),
+        missing => AfterSwitchover::Wait(format!(
+            "with {} as leader, a commit needs {needed} standbys, but only {} are reachable: writes would wait",
+            to.name,
+            needed - missing
+        )),
+    }
 }
 
 /// Whether the cluster that an upgrade has kept could serve again, with all its commits, if every draining host were lost.
@@ -120,6 +168,30 @@ mod tests {
         lost.observed.wall = WallTime(121 * 60_000);
         assert_eq!(lost.decide().change, None);
         assert!(lost.findings().contains(&"restart_planned".to_string()));
+    }
+
+    #[test]
+    fn a_switchover_names_a_standby_that_cannot_start_and_waits_while_too_few_would_follow() {
+        let failing = || {
+            without_sender(three(), "c").down("c", None).report("c", |report| {
+                let (step, error) = (pgstead_types::Step::StartStandby, Some("no".to_string()));
+                report.working = Some(pgstead_types::report::Working { step, attempt: 3, error, elapsed_ms: 0, percent: None });
+            })
+        };
+        let after = |world: &World, needed| {
+            let to = &world.record.members[&member("b")];
+            match after_switchover(&world.record, &world.observed, &world.policy, to, needed) {
+                AfterSwitchover::GoOn => String::new(),
+                AfterSwitchover::NeedOldLeader(down) => down.name.clone(),
+                AfterSwitchover::Wait(why) => why,
+            }
+        };
+        assert_eq!([after(&three(), 1), after(&three(), 2), after(&failing(), 1)], ["", "", "c"]);
+        assert!(after(&failing(), 2).contains("only 1 are reachable"));
+        let mut begun = failing().switchover("a", "b", false).report("a", |it| it.checkpointed = Some(OPERATION));
+        begun = begun.recorded(|it| (it.spec.sync_replicas, it.configs[0].sync_set.needed) = (Some(2), 2));
+        let plan = begun.decide();
+        assert!(plan.change.is_none() && plan.findings.iter().any(|it| it.message.contains("writes would wait")), "{plan:?}");
     }
 
     #[test]

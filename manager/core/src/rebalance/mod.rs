@@ -12,7 +12,7 @@ use crate::placement::{Facts, PlacementRequest, place};
 use crate::situations::switchover_check::{Overrule, check_switchover};
 use crate::timeouts::Policy;
 use pgstead_types::rebalance::{RebalancePlan, Relief};
-use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, OperationKind, OperationState, Record};
+use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, OperationKind, OperationState, Record, Request};
 use pgstead_types::storage::SNAPSHOTS_REPORTED_MAX;
 use pgstead_types::{Bytes, ClusterId, NodeId};
 use shares::{BUSY_PERCENT, Choice, GAIN_PERCENT, Host, Hosts, Load, choose_steps, combine, rank_busy};
@@ -138,18 +138,12 @@ impl Rebalancer<'_> {
         let is_sound = |one: &MemberRecord| {
             health::is_healthy(cluster, observed, policy, one.id) && observed.member_usage(one, observed.now).is_some()
         };
-        let is_replaced =
-            cluster.aside.is_some() || cluster.takes_place.is_some() || record.running_upgrade_of(cluster.id).is_some();
-        let is_pending = cluster.creating.or(cluster.updating).is_some()
-            || cluster.planned.scheduled.is_some()
-            || cluster.planned.minor.running().is_some();
         let storage = observed.nodes.get(&member.node).and_then(|seen| seen.report.storage.as_ref());
         let snapshots = storage.map(|storage| &storage.snapshots).filter(|all| all.len() < SNAPSHOTS_REPORTED_MAX);
         let leads = cluster.leadership.leader() == Some(member.id);
         match () {
             () if cluster.spec.members < 2 => Some("it is the only member"),
-            () if cluster.sleeps() || !cluster.is_confirmed() => Some("its cluster sleeps or has no leader"),
-            () if is_replaced || is_pending => Some("another operation of its cluster is pending"),
+            () if let Some(activity) = record.obstacle_to(cluster, Request::Rebalance) => Some(activity.in_words()),
             () if !cluster.members.values().all(is_sound) => {
                 Some("a member of its cluster is unhealthy or not measured")
             }

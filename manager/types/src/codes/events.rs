@@ -14,6 +14,11 @@ words! {
         FailoverCancelled = "failover_cancelled",
         DataRetired = "data_retired",
 
+        // Pauses
+        Paused = "paused",
+        Resumed = "resumed",
+        PauseExpired = "pause_expired",
+
         // Imports and promotions
         ImportBegan = "import_began",
         ImportChanged = "import_changed",

@@ -25,7 +25,7 @@ listed! {
     Activity {
         Deletion, Switchover, Restart, MinorUpgrade, Following, Seal, Creation, FirstCopy, Drill, ScheduledSwitchover, PlannedRestart,
         Move, Update, UnprovenSettings, Surplus, UnsettledMembers, SyncSetChange, Rollback, Aside, Conversion, MinorRehearsal,
-        Followers, Guests, CaRotation, PasswordChange, Sleep, NoLeader,
+        Followers, Guests, CaRotation, PasswordChange, Sleep, NoLeader, Pause,
     }
 }
 
@@ -61,6 +61,8 @@ listed! {
         Rebalance,
         /// Work for a leader that serves now. The console offers a backup, a switchover or a restart only then.
         UseLeader,
+        /// Anything that pgstead begins without a request: a failover, a replacement, sleep, or work that has waited for its time.
+        Unasked,
     }
 }
 
@@ -70,34 +72,35 @@ impl Activity {
     fn blocks(self, request: Request) -> bool {
         let (x, o) = (true, false);
         let row: [bool; Request::ALL.len()] = match self {
-            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use
-            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x],
-            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x],
-            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x],
-            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x],
-            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x],
-            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x],
-            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x],
-            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x],
-            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
-            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
-            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
-            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x],
-            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x],
-            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
-            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x],
-            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o],
-            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o],
-            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x],
-            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x],
-            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o],
-            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
-            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
-            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o],
-            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
-            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o],
-            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x],
-            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x],
+            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use  Reb  Una
+            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o],
+            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
+            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
+            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x,   o],
+            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x,   o],
+            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x,   o],
+            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x,   o],
+            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x,   o],
+            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
+            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
+            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o],
+            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o],
+            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o],
+            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o],
+            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o],
+            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x,   o],
+            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x,   o],
+            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o],
+            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
+            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o,   o],
+            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o],
+            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o],
+            Self::Pause               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
         };
         row[request as usize]
     }
@@ -131,6 +134,7 @@ impl Activity {
             Self::PasswordChange => !cluster.secrets.roles.waiting.is_empty(),
             Self::Sleep => cluster.sleeps(),
             Self::NoLeader => !cluster.is_confirmed(),
+            Self::Pause => cluster.planned.pause.is_some() || cluster.planned.paused_with_deployment,
         }
     }
 
@@ -163,6 +167,7 @@ impl Activity {
             Self::PasswordChange => "a new password is being set",
             Self::Sleep => "the cluster sleeps",
             Self::NoLeader => "the cluster has no confirmed leader now",
+            Self::Pause => "the cluster is paused",
         }
     }
 
@@ -204,6 +209,7 @@ impl Activity {
             Self::Aside => "undo the rollback first".to_string(),
             Self::Followers => "remove them first".to_string(),
             Self::Guests => "promote or delete that cluster first".to_string(),
+            Self::Pause => format!("end the pause with `pgstead cluster resume {name}`"),
             Self::Sleep => format!("wake it with `pgstead cluster wake {name}`"),
             Self::SyncSetChange | Self::CaRotation | Self::PasswordChange | Self::NoLeader => {
                 format!("that ends by itself, and `pgstead cluster show {name}` says what it waits for")

@@ -13,6 +13,8 @@ pub enum Chore {
     HomeRegions,
     /// A minor upgrade runs, or the cluster is the fork for its rehearsal.
     MinorUpgrade,
+    /// The cluster has a pause of its own.
+    Pause,
     /// The spec allows automatic rebalancing.
     Rebalance,
     /// The cluster has not reached the last stage of certificates.
@@ -27,6 +29,7 @@ impl Chore {
             (Self::Drills, cluster.spec.drills.0.is_some()),
             (Self::HomeRegions, cluster.spec.names_home()),
             (Self::MinorUpgrade, minor.running().is_some() || minor.rehearses.is_some()),
+            (Self::Pause, cluster.planned.pause.is_some()),
             (Self::Rebalance, cluster.spec.rebalance),
             (Self::TrustStage, cluster.secrets.trust.stage != TrustStage::NodeKeys),
         ];

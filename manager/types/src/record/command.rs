@@ -227,6 +227,16 @@ pub enum Command {
     BeginRights {
         at: WallTime,
     },
+    /// Begins the format version [`super::OPERATOR`].
+    BeginOperator {
+        at: WallTime,
+    },
+    /// Begins or ends the pause of a cluster, or of the deployment if there is no `cluster`.
+    Pause {
+        at: WallTime,
+        cluster: Option<ClusterId>,
+        change: super::state::pause::PauseChange,
+    },
     /// Creates a standby cluster. If its source is a repository, `restored` names the backup that the first head starts from.
     CreateStandby {
         at: WallTime,
@@ -566,6 +576,11 @@ pub enum ClusterChange {
         by: String,
         loss: ForcedLoss,
     },
+    /// Withdraws the consent to a loss before a leader is chosen. The election goes on as an ordinary one. Needs the format version
+    /// [`super::RIGHTS`].
+    CancelForcedFailover {
+        operation: OperationId,
+    },
     /// In a switchover, the leader has finished its checkpoint. It now disconnects its clients and stops cleanly.
     DrainLeader,
     /// Like `DrainLeader`, while gateways have sessions with `LISTEN`. This kind and the next four need the format version
@@ -641,6 +656,11 @@ pub enum ClusterChange {
     },
     /// Cancels a pending rollback, so that this cluster replaces no other cluster.
     CancelPlace {
+        operation: OperationId,
+        why: String,
+    },
+    /// Like `CancelPlace`, and deletes this cluster if it was made for the rollback. Needs the format version [`super::RIGHTS`].
+    AbandonRollback {
         operation: OperationId,
         why: String,
     },

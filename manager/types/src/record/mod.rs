@@ -39,6 +39,7 @@ pub use state::leadership::{
 pub use state::member::{Departed, MemberRecord, Moving, Standing};
 pub use state::minor_version;
 pub use state::operations::{CANCELLED, EventRecord, OperationKind, OperationRecord, OperationState};
+pub use state::pause::{Pause, PauseChange};
 pub use state::pending_requests::{
     Aside, Deleted, PastSwitchover, Planned, PreviousEnvironment, Restart, ScheduledSwitchover, Switchover, TakesPlace,
     Unproven,
@@ -150,6 +151,9 @@ pub struct Record {
     /// The highest [`ClusterRecord::user`] so far. A number is never given twice, because a lost host may still have files of it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub users_given: u32,
+    /// The pause of the whole deployment. Each cluster notes whether it holds for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<Pause>,
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {

@@ -103,6 +103,31 @@ async fn one_pull_serves_all_nodes_and_a_removal_frees_their_disks() -> anyhow::
     wait_until_stored(&bed, 0, 0).await
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_cluster_waits_for_an_image_that_has_not_reached_its_nodes() -> anyhow::Result<()> {
+    if !can_run()? {
+        return Ok(());
+    }
+    let bed = Bed::start(3).await?;
+    let (client, archive) = (bed.client()?, test_image("official").display().to_string());
+    let args = ["image", "add", "plain", "--file", &archive];
+    let create = async {
+        let is_recorded = async || client.image("plain").await.map_err(|error| error.to_string());
+        let image = bed.wait_for("the controller has the image", SOON, is_recorded).await?;
+        ensure!(image.nodes_in(ImageState::Present).count() < 3, "the other nodes were too quick for this test");
+        // Each of these gets another node, so that at least one leader is not on the controller's.
+        for name in ["one", "two"] {
+            bed.run_command(&format!("cluster create {name} --members 1 --image plain --no-wait")).await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(bed.pgstead(&args), create)?.0.output()?;
+    for name in ["one", "two"] {
+        bed.wait_healthy(name, SOON).await?;
+    }
+    Ok(())
+}
+
 mod long {
     use super::*;
     use pgstead_api::client::FindingQuery;

@@ -130,6 +130,7 @@ async fn a_rollback_is_cancelled_before_it_finishes() -> anyhow::Result<()> {
     let refused = bed.pgstead(&["cluster", "delete", "app", "--now", "--yes"]).await?;
     ensure!(!refused.succeeded() && refused.stderr.contains("--cancel"), "{refused:?}");
     bed.pgstead(&["cluster", "rollback", "app", "--cancel"]).await?.output()?;
+    bed.expect_output("operation list", &[" cancelled"]).await?;
     bed.wait_healthy("app", LATER).await?;
     ensure!(count(&bed.read_write("app").await?).await? == 2, "it is not what it was");
     let client = bed.client()?;

@@ -100,3 +100,19 @@ fn a_refused_change_is_proposed_ever_more_seldom_but_another_one_at_once() {
     fleet.change(0, |cluster| cluster.revision += 1);
     assert_eq!(fleet.settle().proposals[0].0, cluster(0));
 }
+
+#[test]
+fn a_quiet_cluster_is_reviewed_while_more_clusters_change_than_the_turns_can_take() {
+    let mut fleet = Fleet::of_nodes(9);
+    let quiet = cluster(89);
+    // Each decision makes the cluster's memory anew.
+    fleet.agenda.memories.remove(&quiet);
+    for _ in 0..30 {
+        fleet.now = fleet.now + Duration::from_millis(100);
+        (0..9).for_each(|number| _ = fleet.report(number));
+        (0..89).for_each(|number| fleet.change(number, |cluster| cluster.revision += 1));
+        let turn = fleet.agenda.turn(&fleet.record, Policy::default(), fleet.now, WallTime(0));
+        assert_eq!(turn.decisions, DECISIONS_PER_TURN_MAX);
+    }
+    assert!(fleet.agenda.memories.contains_key(&quiet), "it has starved");
+}

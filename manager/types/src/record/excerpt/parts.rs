@@ -23,6 +23,7 @@ pub(super) fn settings(record: &Record) -> Record {
         deployment: record.deployment.clone().map(without_secrets),
         removed_nodes: record.removed_nodes.clone(),
         form: record.form,
+        pause: record.pause.clone(),
         images: record.images.clone(),
         keepers: record.keepers.clone(),
         network: record.network.clone(),

@@ -13,6 +13,7 @@ pub mod minor_version;
 mod neighbours;
 pub mod notices;
 pub(super) mod operations;
+pub(super) mod pause;
 pub(super) mod pending_requests;
 pub(super) mod repository;
 mod reservation;

@@ -59,6 +59,12 @@ pub struct Planned {
     pub stops: BTreeMap<MemberId, AnnouncedStop>,
     #[serde(default, skip_serializing_if = "MinorVersion::is_default")]
     pub minor: MinorVersion,
+    /// The cluster's own pause. It needs the format version [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<super::pause::Pause>,
+    /// The deployment's pause holds for this cluster. The mark is here, so that a decision needs only the cluster's record.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused_with_deployment: bool,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

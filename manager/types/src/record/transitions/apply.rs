@@ -13,7 +13,7 @@ use crate::record::command::{ClusterChange, Command};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
 use crate::record::state::event_data::{EventData, Evidence};
-use crate::record::{ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OperationKind, OperationRecord, OperationState, RIGHTS, RUNTIMES, Record, Standing};
+use crate::record::{ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OPERATOR, OperationKind, OperationRecord, OperationState, RIGHTS, RUNTIMES, Record, Standing};
 use crate::time::WallTime;
 use crate::webhooks::recorded::WebhookChange;
 use serde::{Deserialize, Serialize};
@@ -28,6 +28,7 @@ pub struct Applied {
 impl Record {
     /// Applies one command, whole or not at all.
     pub fn apply(&mut self, command: &Command) -> Result<Applied, Refusal> {
+        command.format_needed().map_or(Ok(()), |(form, _)| self.check_format(form))?;
         match command {
             Command::Found { at, deployment, node } => {
                 if self.deployment.is_some() {
@@ -163,6 +164,8 @@ impl Record {
             Command::BeginFleet { .. } => self.begin_format(FLEET),
             Command::BeginRuntimes { .. } => self.begin_format(RUNTIMES),
             Command::BeginRights { .. } => self.begin_format(RIGHTS),
+            Command::BeginOperator { .. } => self.begin_format(OPERATOR),
+            Command::Pause { at, cluster, change } => self.change_pause(*at, *cluster, change)?,
             Command::Image { at, change } => self.change_images(*at, change)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?

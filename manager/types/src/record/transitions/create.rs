@@ -160,6 +160,7 @@ impl Record {
         };
         self.start_operation(at, new.operation, OperationKind::CreateCluster, new.id, &new.spec.name);
         self.inherit_minor_version(&mut record);
+        record.planned.paused_with_deployment = self.pause.is_some();
         self.clusters.insert(new.id, record);
         self.enter_project(new.id);
         if let Some(origin) = origin {

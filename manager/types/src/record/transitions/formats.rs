@@ -3,7 +3,7 @@
 use crate::network::settings::NetworkChange;
 use crate::record::command::Command;
 use crate::record::refusal::{Refusal, conflict};
-use crate::record::{CONSOLE, FLEET, MOVING, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS};
+use crate::record::{CONSOLE, FLEET, MOVING, OPERATOR, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS};
 use crate::time::WallTime;
 
 impl Command {
@@ -18,6 +18,17 @@ impl Command {
             FLEET => Self::BeginFleet { at },
             RUNTIMES => Self::BeginRuntimes { at },
             RIGHTS => Self::BeginRights { at },
+            OPERATOR => Self::BeginOperator { at },
+            _ => return None,
+        })
+    }
+
+    /// The format version that this entry needs, and the subject of its refusal. The daemon does not propose the entry before that
+    /// version has begun, and the record refuses it. The keys of a spec have their versions in `spec/keys.rs`.
+    pub fn format_needed(&self) -> Option<(u32, &'static str)> {
+        Some(match self {
+            Self::Image { .. } => (RUNTIMES, "an image"),
+            Self::Pause { .. } => (OPERATOR, "a pause"),
             _ => return None,
         })
     }

@@ -36,6 +36,7 @@ pub(super) mod operator_requests;
 mod outcome;
 mod own_certificate;
 pub(super) mod passwords;
+mod pause;
 mod projects;
 pub(super) mod quorum_recovery;
 mod quotas;

@@ -246,6 +246,9 @@ impl Record {
         self.hand_over_former_nodes(&old, &mut new);
         align_with_ports(&mut old.spec, old.ports.read_write);
         new.aside = None;
+        // A pause belongs to the name.
+        std::mem::swap(&mut old.planned.pause, &mut new.planned.pause);
+        new.planned.paused_with_deployment = old.planned.paused_with_deployment;
         old.revision += 1;
         new.revision += 1;
         let message = format!("cluster {name} is another one now; what it was is kept as {}", place.kept_as);

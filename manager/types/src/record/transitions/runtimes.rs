@@ -14,7 +14,6 @@ use std::collections::BTreeSet;
 
 impl Record {
     pub(super) fn change_images(&mut self, at: WallTime, change: &ImageChange) -> Result<(), Refusal> {
-        self.check_format(RUNTIMES)?;
         match change {
             ImageChange::Add(image) => {
                 self.check_new_image(&image.name)?;

@@ -6,7 +6,7 @@ use crate::codes::EventKind;
 use crate::ids::OperationId;
 use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
-use crate::record::{MemberRecord, OperationKind, Refusal};
+use crate::record::{MemberRecord, OPERATOR, OperationKind, Refusal};
 use crate::secret::Secret;
 use crate::spec::{Cascade, ClusterSpec};
 use crate::spec_values::size::VolumeSize;
@@ -95,6 +95,8 @@ impl ClusterRecord {
         let held = &self.spec;
         let same_tables = (&spec.clients, &spec.tls, &spec.gateway) == (&held.clients, &held.tls, &held.gateway)
             && (spec.autoscale, &spec.egress) == (held.autoscale, &held.egress);
+        let newer_keys = Vec::from_iter(spec.changed_keys(held).into_iter().filter(|key| key.since >= OPERATOR));
+        let same_tables = same_tables && newer_keys.is_empty();
         let is_moved = spec.project != held.project;
         if is_moved {
             let (from, to) = (held.project_name(), spec.project_name());
@@ -102,6 +104,13 @@ impl ClusterRecord {
         }
         if (same_tables && !is_moved) || text(spec) != text(&self.spec) {
             outcome.event(EventKind::SpecChanged, format!("asked for: {}; before: {}", text(spec), text(&self.spec)));
+        }
+        for key in newer_keys {
+            let [old, new] = [held, spec].map(|spec| match &serde_json::json!(spec)[key.name] {
+                serde_json::Value::Null => "the default".to_string(),
+                value => shortened(&value.to_string()),
+            });
+            outcome.event(EventKind::SpecChanged, format!("{} = {new} (was {old})", key.name));
         }
         note_access(&self.spec, spec, outcome);
         note_keys("autoscale", &self.spec.autoscale.in_words(), &spec.autoscale.in_words(), outcome);

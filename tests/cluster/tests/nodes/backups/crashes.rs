@@ -123,3 +123,34 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     ensure!(rows == "1", "{rows}");
     bed.has_rows("app", "3").await
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_backup_that_meets_a_switchover_goes_on_and_a_waiting_switchover_can_be_cancelled() -> anyhow::Result<()> {
+    let bed = Bed::with_backups(3, "", "--gateway switchover_patience=60s").await?;
+    let leader = bed.leader_node("app").await?;
+    let open = crate::support::session(&bed.read_write("app").await?).await?;
+    open.batch_execute("begin; insert into t values (1)").await?;
+    bed.run_command("cluster switchover app --overrule --no-wait").await?;
+    bed.finding("app", "awaiting_sessions").await?;
+    bed.run_command("cluster switchover app --cancel").await?;
+    open.batch_execute("commit").await?;
+    bed.expect_output("operation list", &[" cancelled"]).await?;
+    ensure!(bed.leader_node("app").await? == leader);
+
+    // Backups follow each other without a gap, so one of them meets every phase of the switchover.
+    let is_over = std::cell::Cell::new(false);
+    let switchover = async {
+        let ended = bed.run_command("cluster switchover app --overrule").await;
+        is_over.set(true);
+        ended.map(drop)
+    };
+    let backups = async {
+        while !is_over.get() {
+            bed.run_command("backup create app").await?;
+        }
+        anyhow::Ok(())
+    };
+    tokio::try_join!(backups, switchover)?;
+    ensure!(bed.leader_node("app").await? != leader);
+    bed.restores("", "1").await
+}

@@ -301,3 +301,31 @@ fn a_clusters_token_keeps_its_cluster_through_a_rollback() {
     assert_eq!(sees_new(&record), [true, false, true]);
     assert_eq!(record.ids_of_name(NEW), [APP, NEW].into());
 }
+
+#[test]
+fn a_repair_reaches_the_replacement_too_or_ends_the_rollback() {
+    use crate::record::{CANCELLED, RIGHTS};
+    use crate::spec::Durability;
+    let (whole, operation) = (Record { form: RIGHTS, ..begun() }, OperationId::from_u128(61));
+    let held = &whole.clusters[&APP].spec;
+    let update = |spec| ClusterChange::UpdateSpec { operation, spec: Box::new(spec), consumer_password: None };
+    let available = update(ClusterSpec { durability: Durability::Available, ..held.clone() });
+    assert!(change(&mut begun(), available.clone()).is_err(), "older voters refuse it");
+    let mut record = whole.clone();
+    assert!(change(&mut record, update(ClusterSpec { warm: 1, ..held.clone() })).is_err(), "it repairs nothing");
+    change(&mut record, available).unwrap();
+    assert_eq!((record.clusters[&NEW].spec.durability, state(&record)), (Durability::Available, &OperationState::Running));
+
+    let spec = Box::new(ClusterSpec { members: 1, ..held.clone() });
+    let mut record = whole.clone();
+    change(&mut record, ClusterChange::ChangeMembers { operation, spec, added: Vec::new(), consumer_password: None }).unwrap();
+    assert!(record.clusters[&NEW].lifecycle.is_deleting() && record.clusters[&APP].spec.members == 1);
+    assert!(matches!(state(&record), OperationState::Failed { why, .. } if why.contains("fewer synchronous")));
+
+    let mut record = whole.clone();
+    change(&mut record, ClusterChange::SetAside { to: NEW }).unwrap();
+    let cancel = record.rollback_abandonment(&record.clusters[&NEW], OPERATION, CANCELLED.into());
+    change_of(&mut record, NEW, cancel).unwrap();
+    assert!(state(&record).is_cancelled() && record.clusters[&NEW].lifecycle.is_deleting());
+    assert_eq!(record.clusters[&APP].aside, None);
+}
