@@ -69,6 +69,16 @@ faults: ## Run the tests with real faults in their long form, as root: some half
 	@scripts/setup.sh build postgres test
 	@scripts/faults.sh $(LOCKED)
 
+SEED ?= 1
+COURSE ?=
+.PHONY: operator
+operator: ## Run random commands and faults on real nodes for MINUTES from SEED on, as root (COURSE=file repeats a failed course)
+	@scripts/setup.sh build postgres test pinned
+	@$(if $(PGSTEAD_BIN),,$(BUILD_DEBUG))
+	@PGSTEAD_BIN=$(or $(PGSTEAD_BIN),target/debug/pgstead) target/python/bin/python -B tests/cluster/random_operator/main.py \
+		--postgres-bin target/postgres/15.18/bin --postgres-bin target/postgres/17.10/bin \
+		--seed $(SEED) --minutes $(MINUTES) $(if $(COURSE),--replay $(COURSE))
+
 .PHONY: drill
 drill: ## Run the library of drills on this machine, as root, and print each write gap
 	@scripts/setup.sh build postgres faults

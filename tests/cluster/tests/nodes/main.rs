@@ -4,6 +4,7 @@
 mod access;
 mod address_changes;
 mod apply;
+mod audit_log;
 mod backups;
 mod bad_input;
 mod cascading_standbys;
@@ -35,8 +36,10 @@ mod moving;
 mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;
+mod pause;
 mod placement;
 mod queries;
+mod random_operator;
 mod regions;
 mod replication_slots;
 mod role_and_database_options;
