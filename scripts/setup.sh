@@ -5,7 +5,7 @@
 #   build      a C compiler and Rust
 #   postgres   a Postgres server with its tools, without starting a cluster of its own
 #   test       what the tests use besides: a Postgres client that is not ours, the part faults, mkfs.xfs, WireGuard, dig and
-#              arping; an LDAP server, BIRD and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
+#              arping; an LDAP server, BIRD, HAProxy and unbound (none is started); Chromium; and in target/ a newer Postgres, an S3
 #              server, an accessibility checker, OCI images of this machine's Postgres, and a registry for them
 #   vm         QEMU, and in target/ the virtual machine with real LVM that volumes are tested in
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
@@ -109,8 +109,11 @@ check_test() {
     has jq || packages+=(jq)
     has mkfs.xfs || [ -x /usr/sbin/mkfs.xfs ] || packages+=(xfsprogs)
     has slapd || [ -x /usr/sbin/slapd ] || packages+=(slapd)
+    has rsyslogd || [ -x /usr/sbin/rsyslogd ] || packages+=(rsyslog)
+    compgen -G '/usr/lib/postgresql/*/lib/pgaudit.so' >/dev/null || packages+=(postgresql-15-pgaudit)
     has bird || [ -x /usr/sbin/bird ] || packages+=(bird2)
     has unbound || [ -x /usr/sbin/unbound ] || packages+=(unbound)
+    has haproxy || [ -x /usr/sbin/haproxy ] || packages+=(haproxy)
     has dig || packages+=(bind9-dnsutils)
     has arping || packages+=(iputils-arping)
     has wg || packages+=(wireguard-tools)
@@ -235,7 +238,7 @@ install_packages() {
     fi
     # Debian starts these at once, and unbound would become the machine's resolver. The tests run their own in namespaces.
     local pair unit
-    for pair in etcd-server:etcd bird2:bird unbound:unbound unbound:unbound-resolvconf; do
+    for pair in etcd-server:etcd bird2:bird haproxy:haproxy unbound:unbound unbound:unbound-resolvconf; do
         unit=${pair#*:}.service
         if [[ " ${packages[*]} " == *" ${pair%:*} "* ]] && [ -d /run/systemd/system ]; then
             say "masking $unit, so that it does not start; 'systemctl unmask $unit' undoes that"

@@ -12,9 +12,11 @@ from pathlib import Path
 from checks import LOOKS, Tab, chromium
 
 DEPLOYMENTS = ["1-3-healthy", "5-6-trouble", "5-6-no-quorum", "200-30-healthy", "200-30-trouble"]
-CLUSTER_PAGES = ["queries", "charts", "backups", "logs", "settings", "events", "connect"]
+CLUSTER_PAGES = ["queries", "charts", "backups", "logs", "settings", "events", "connect", "databases"]
 FORMS = ["switchover", "restart", "backup", "restore", "drill"]
 PAGES = ["", "findings", "clusters", "hosts", "hosts/db1", "hosts/db1/drain", "backups", "events", "access"]
+FORMS += ["setting", "new-database", "new-role"]
+PAGES += ["clusters/_new", "access/new-token"]
 PAGES += ["clusters/billing", "clusters/orders", *(f"clusters/billing/{name}" for name in CLUSTER_PAGES + FORMS)]
 
 

@@ -9,7 +9,7 @@ pub use crate::runtime_consent::RuntimeConsent;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{ClusterChange, Command, Record};
+use pgstead_types::record::{ActionCheck, MemberAction, ClusterChange, Command, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -132,6 +132,10 @@ pub trait Backend: Send + Sync + 'static {
     async fn change_password(&self, cluster: ClusterId, role: String, asked: PasswordAsked) -> Result<bool, Rejected>;
     /// Makes a switchover or a restart that has just begun go on without waiting for open transactions.
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected>;
+    /// What the reports say about an action on one member. Only the controller knows.
+    async fn check_by_hand(&self, cluster: ClusterId, member: MemberId, action: MemberAction) -> Result<ActionCheck, Rejected>;
+    /// What clients and the quorum would notice while this host is down.
+    fn check_maintenance(&self, node: NodeId) -> Result<Vec<String>, Rejected>;
     /// Why a restart that began now would make commits wait. Only the controller knows.
     fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String>;
     async fn switchover(

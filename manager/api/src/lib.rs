@@ -67,6 +67,7 @@ pub mod webhooks;
 mod whole_body;
 
 pub use apply::secrets::{HIDDEN, is_secret};
+pub use masking::masked;
 pub use apply::wanted::how_to_change;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
@@ -77,6 +78,7 @@ pub use problem::{Code, Problem};
 pub use router::router;
 pub use routes::apply::{ExportedView, PlanAction, PlanView, PutParams};
 pub use routes::autoscale::FiguresBody;
+pub use routes::balancer::{BalancerBody, BalancerView};
 pub use routes::clusters::ForkCluster;
 pub use routes::connection::ConnectionParams;
 pub use routes::leaders::{FailoverBody, SwitchoverBody};

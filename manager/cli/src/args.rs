@@ -5,6 +5,7 @@ mod address;
 mod apply;
 mod autoscale;
 mod backups;
+mod by_hand;
 mod certificates;
 mod clients;
 mod cluster;
@@ -25,6 +26,7 @@ mod link;
 mod lock_out;
 mod mesh;
 mod objects;
+mod pause;
 mod placement;
 mod ports;
 mod project;
@@ -33,9 +35,11 @@ mod replay;
 mod resources;
 mod runtime;
 mod sessions;
+mod balancer;
 mod shared_port;
 mod since;
 mod spec_keys;
+mod table_keys;
 mod time_forms;
 mod upgrade;
 mod webhook;
@@ -65,6 +69,7 @@ pub use link::{CreateLinkArgs, LinkCommands};
 pub use lock_out::{ExposureCommands, RemoveNodeArgs};
 pub use mesh::MeshCommands;
 pub use objects::{DatabaseCommands, ExtensionCommands, PasswordArgs, RoleCommands};
+pub use pause::PauseArgs;
 pub use placement::{ExplainArgs, PlacementArgs, PlacementCommands};
 pub use ports::PortsCommands;
 pub use project::ProjectCommands;
@@ -73,6 +78,8 @@ pub use replay::ReplayCommands;
 pub use resources::TopArgs;
 pub use runtime::parse_runtime;
 pub use sessions::SessionsArgs;
+pub use balancer::BalancerCommands;
+pub use by_hand::{MaintainArgs, MemberActionArgs};
 pub use shared_port::SharedPortCommands;
 pub use spec_keys::SpecKeyArgs;
 pub use upgrade::UpgradeArgs;
@@ -122,6 +129,9 @@ pub enum Commands {
     /// Serve all clusters on one port, chosen by the host name that a client dials
     #[command(subcommand)]
     SharedPort(SharedPortCommands),
+    /// Put the gateways behind a load balancer, with health checks and the PROXY protocol
+    #[command(subcommand)]
+    Balancer(BalancerCommands),
     /// List the secrets that are still to be changed after a break-in
     #[command(subcommand)]
     Exposure(ExposureCommands),
@@ -151,6 +161,11 @@ pub enum Commands {
     /// Explain which nodes are chosen for members
     #[command(subcommand)]
     Placement(PlacementCommands),
+    /// Pause all clusters: no failover, and no other work that nobody has asked for
+    #[command(after_help = "Examples:\n  pgstead pause --for 2h --reason 'core switch'\n  pgstead resume")]
+    Pause(PauseArgs),
+    /// End the pause of the deployment
+    Resume,
     /// Take load off busy nodes now, by switchovers first and moves of members last
     Rebalance {
         /// Show the plan, and change nothing
@@ -231,6 +246,10 @@ pub enum NodeCommands {
         #[arg(value_name = "NODE")]
         name: String,
     },
+    /// Prepare a host for a reboot or other work. Its leaders hand over, and the command returns when the host may go down. Only one host
+    /// is in maintenance at a time
+    #[command(after_help = "Example:\n  pgstead node maintain db2\n  ssh db2 reboot\n  pgstead node maintain db2 --done")]
+    Maintain(MaintainArgs),
     /// Move all members off a node. Leaders hand over first, and each member leaves only after its replacement on
     /// another node is ready. The node accepts no new members until `pgstead node uncordon`. The snapshots of the
     /// members that leave are deleted
@@ -275,6 +294,20 @@ pub enum MemberCommands {
         /// Limit the list to this cluster
         #[arg(long, value_name = "CLUSTER")]
         cluster: Option<String>,
+    },
+    /// Restart one member. A leader hands over first
+    Restart(MemberActionArgs),
+    /// Stop one member until `member start`. A leader hands over first. The member is not replaced meanwhile
+    Stop(MemberActionArgs),
+    /// Start a stopped member
+    Start(MemberActionArgs),
+    /// Delete a member's volume and copy its data anew on the same node. A leader hands over first. The member's snapshots are deleted
+    Rebuild {
+        #[command(flatten)]
+        args: MemberActionArgs,
+        /// Do not ask before snapshots are deleted
+        #[arg(long)]
+        yes: bool,
     },
     /// Replace a member with a new one on another node. The old member leaves only after the new one is ready. To move
     /// a leader, switch over first. The old member's snapshots are deleted

@@ -4,8 +4,8 @@ use crate::args::{Commands, GlobalArgs, NodeCommands};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::screen::Screen;
-use crate::{EXIT_CODES, commands};
-use clap::{CommandFactory, Parser, Subcommand};
+use crate::EXIT_CODES;
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use pgstead_api::Backend;
 use pgstead_api::client::{Client, Profile};
 use pgstead_api::fake::{APP, Ca, Fake, PASSWORD, TOKEN, ca, member, node, serve};
@@ -20,6 +20,8 @@ mod addresses;
 mod advice;
 mod apply;
 mod autoscale;
+mod by_hand;
+mod dry_runs;
 mod edges;
 mod events;
 mod findings;
@@ -27,11 +29,13 @@ mod gateway_keys;
 mod history;
 mod images;
 mod lines;
+mod pause;
 mod ports;
 mod projects;
 mod queries;
 mod runtimes;
 mod sessions;
+mod balancer;
 mod shared_port;
 mod top;
 mod undo;
@@ -102,7 +106,10 @@ impl Deployment {
         self.type_as(TOKEN, line, answer).await
     }
     async fn type_as(&self, token: &str, line: &str, answer: Option<&str>) -> Said {
-        let parsed = Line::try_parse_from(std::iter::once("pgstead").chain(line.split_whitespace())).unwrap();
+        let words = std::iter::once("pgstead").chain(line.split_whitespace());
+        let matches = crate::with_spellings(Line::command()).try_get_matches_from(words).unwrap();
+        let mut parsed = Line::from_arg_matches(&matches).unwrap();
+        parsed.global.rehearses = crate::is_rehearsed(&matches);
         let client = Client::new(&self.profile(token)).unwrap();
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut input = answer.unwrap_or("").as_bytes();
@@ -112,14 +119,15 @@ impl Deployment {
             err: &mut err,
             input: &mut input,
             asks: answer.is_some(),
-            draws: false,
+            rehearses: false, draws: false,
             width: 100,
         };
-        let result = match &parsed.command {
-            All::Remote(command) => commands::run(command, &client, &mut screen).await,
-            All::Node(NodeAll::Remote(command)) => commands::node::run(command, &client, &mut screen).await,
+        let asked = match &parsed.command {
+            All::Remote(command) => crate::Asked::Top(command),
+            All::Node(NodeAll::Remote(command)) => crate::Asked::Node(command),
             All::Node(NodeAll::Run) => panic!("the daemon's"),
         };
+        let result = asked.run(&parsed.global, &client, std::path::Path::new(""), &mut screen).await;
         let text = |bytes| String::from_utf8(bytes).unwrap();
         Said { result, out: text(out), err: text(err) }
     }
@@ -162,7 +170,7 @@ async fn a_deletion_needs_the_name_typed_or_yes() {
     let wrong = all.type_in("cluster delete app --no-wait", Some("ap\n")).await;
     assert_eq!(wrong.exit(), Exit::Refused);
     assert!(wrong.err.contains("3 members") && wrong.err.contains("undelete app"), "{}", wrong.err);
-    let wrong = all.type_in("cluster delete app --now --no-wait", Some("ap\n")).await;
+    let wrong = all.type_in("cluster delete app --purge --no-wait", Some("ap\n")).await;
     assert_eq!(wrong.exit(), Exit::Refused);
     assert!(wrong.err.contains("3 members and all their data"), "{}", wrong.err);
     assert_eq!(all.fake.record().clusters[&APP].lifecycle, pgstead_types::record::Lifecycle::Active);
@@ -320,7 +328,7 @@ async fn a_dry_run_names_everything_that_blocks_and_changes_nothing() {
     insta::assert_snapshot!("dry_run_blocked", blocked.out);
     all.fake.state().in_the_way.remove(0);
     assert_eq!(all.run("cluster switchover app --dry-run").await.exit(), Exit::Refused);
-    all.run("cluster switchover app --dry-run --overrule").await.result.unwrap();
+    all.run("cluster switchover app --dry-run --accept-loss").await.result.unwrap();
     assert!(all.fake.record().clusters[&APP].switchover.is_none());
 }
 
@@ -346,17 +354,17 @@ async fn a_forced_failover_shows_the_gap_first_and_needs_the_name() {
     let shown = all.run("cluster failover app --to app-2").await;
     assert_eq!(shown.exit(), Exit::Refused);
     insta::assert_snapshot!("failover_gap", shown.out);
-    let silent = all.run("cluster failover app --to app-2 --accept-data-loss").await;
+    let silent = all.run("cluster failover app --to app-2 --accept-loss").await;
     assert_eq!(silent.exit(), Exit::Usage);
-    let wrong = all.type_in("cluster failover app --to app-2 --accept-data-loss", Some("yes\n")).await;
+    let wrong = all.type_in("cluster failover app --to app-2 --accept-loss", Some("yes\n")).await;
     assert_eq!(wrong.exit(), Exit::Refused);
     assert!(wrong.err.contains("4.0 KiB of log"), "{}", wrong.err);
     assert_eq!(all.fake.record().clusters[&APP].forced, []);
     all.fake.state().in_the_way = vec![Finding::error(FindingCode::UnforcedPossible, "an election is possible")];
-    let refused = all.run("cluster failover app --to app-2 --accept-data-loss --yes").await;
+    let refused = all.run("cluster failover app --to app-2 --accept-loss --yes").await;
     assert!(refused.result.unwrap_err().message.contains("an election is possible"));
     all.fake.state().in_the_way.clear();
-    let right = all.type_in("cluster failover app --to app-2 --accept-data-loss --no-wait", Some("app\n")).await;
+    let right = all.type_in("cluster failover app --to app-2 --accept-loss --no-wait", Some("app\n")).await;
     right.result.unwrap();
     let forced = all.fake.record().clusters[&APP].forced.clone();
     assert!(forced.len() == 1 && forced[0].by.contains('@'), "{forced:?}");

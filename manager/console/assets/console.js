@@ -7,6 +7,9 @@ const STALE_MS = 3000;
 const FETCH_TIMEOUT_MS = 8000;
 // Enough to copy a text. A forgotten selection must not keep old text on a live page.
 const SELECTION_HELD_MS = 5000;
+// A shorter drag across a chart is a click.
+const DRAG_SHARE_MIN = 0.02;
+const SECOND_CLICK_MS = 5000;
 
 const byId = (id) => document.getElementById(id);
 const isLive = () => document.body.hasAttribute("data-live");
@@ -15,6 +18,8 @@ let answeredAtMs = Date.now();
 let selectedAtMs = 0;
 let isPaused = false;
 let isFetching = false;
+// The chart across which the visitor drags, with the share of its width at which the drag began.
+let drag = null;
 
 // Patching. The old nodes stay wherever they can, so focus, scroll positions and screen readers keep their place.
 
@@ -117,7 +122,7 @@ async function refresh() {
     if (answer.redirected || answer.status === 401 || isUpgraded) {
       location.reload();
     } else if (hasFrame && isLive() && !isPaused) {
-      patchPage(next);
+      if (!drag) patchPage(next);
       answeredAtMs = Date.now();
     }
   } catch (error) {
@@ -151,15 +156,59 @@ async function copy(button) {
   setTimeout(() => delete button.dataset.copied, 1500);
 }
 
+function shareAt(element, pointer) {
+  const box = element.getBoundingClientRect();
+  return Math.min(Math.max((pointer.clientX - box.left) / box.width, 0), 1);
+}
+
+function timeAt({ fromMs, toMs }, share) {
+  return new Date(Number(fromMs) + share * (toMs - fromMs)).toISOString().slice(0, 19);
+}
+
 function pickMoment(timeline, click) {
-  const box = timeline.getBoundingClientRect();
-  const [fromMs, toMs] = [Number(timeline.dataset.fromMs), Number(timeline.dataset.toMs)];
-  const share = Math.min(Math.max((click.clientX - box.left) / box.width, 0), 1);
   const field = byId(timeline.dataset.pick);
-  field.value = new Date(fromMs + share * (toMs - fromMs)).toISOString().slice(0, 19);
+  field.value = timeAt(timeline.dataset, shareAt(timeline, click));
   field.dataset.edited = "";
   field.focus();
 }
+
+const draggedShares = (pointer) => [drag.share, shareAt(drag.plot, pointer)].sort((one, other) => one - other);
+
+function endDrag() {
+  drag?.plot.style.removeProperty("--dragged");
+  drag = null;
+}
+
+document.addEventListener("pointerdown", (pointer) => {
+  const plot = pointer.button === 0 && pointer.target.closest("[data-zoom] .plot");
+  if (plot) drag = { plot, share: shareAt(plot, pointer) };
+});
+
+document.addEventListener("pointermove", (pointer) => {
+  if (!drag) return;
+  const [from, to] = draggedShares(pointer).map((share) => `${share * 100}%`);
+  drag.plot.style.setProperty("--dragged", `transparent ${from}, var(--rule) ${from} ${to}, transparent ${to}`);
+});
+
+document.addEventListener("pointerup", (pointer) => {
+  if (!drag) return;
+  const [[from, to], span] = [draggedShares(pointer), drag.plot.closest("[data-zoom]")?.dataset];
+  endDrag();
+  if (!span || to - from < DRAG_SHARE_MIN) return;
+  const address = new URL(span.zoom, location.href);
+  address.searchParams.set("from", timeAt(span, from));
+  address.searchParams.set("until", timeAt(span, to));
+  location.assign(address);
+});
+
+document.addEventListener("pointercancel", endDrag);
+
+// A second click would drop the first answer, and a new token's secret with it.
+document.addEventListener("submit", (submit) => {
+  if (submit.submitter?.id !== "confirm") return;
+  if (submit.timeStamp - submit.target.dataset.sentAtMs < SECOND_CLICK_MS) submit.preventDefault();
+  else submit.target.dataset.sentAtMs = submit.timeStamp;
+});
 
 document.addEventListener("click", (click) => {
   const [button, timeline] = [click.target.closest("[data-copy]"), click.target.closest("[data-pick]")];

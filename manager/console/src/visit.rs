@@ -43,9 +43,18 @@ pub(crate) struct Visit {
 impl Visit {
     /// The request of a token that lacks the role is not sent, because the audit would record a refusal each minute.
     pub async fn get<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
+        parse(&self.read(path, self.console.patience).await?)
+    }
+
+    /// Like [`Self::get`], for a page that does not refresh, and whose read may take some seconds.
+    pub async fn get_patiently<T: DeserializeOwned>(&self, path: &str) -> Part<T> {
+        parse(&self.read(path, CHECK_TIMEOUT).await?)
+    }
+
+    async fn read(&self, path: &str, limit: Duration) -> Part<axum::body::Bytes> {
         match self.lacking_role("GET", path) {
             Some(why) => Err(Unread::Refused(Problem::new(Code::Forbidden, why))),
-            None => parse(&self.api.read(path, self.console.patience).await?),
+            None => self.api.read(path, limit).await,
         }
     }
 

@@ -25,7 +25,7 @@ use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{ClusterChange, Command, Deleted, NodeRecord, Record};
+use pgstead_types::record::{ActionCheck, MemberAction, ClusterChange, Command, Deleted, NodeRecord, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -273,6 +273,14 @@ impl Backend for NodeBackend {
             return Ok(());
         }
         self.change(cluster, None, ClusterChange::SkipPatience { operation }).await
+    }
+
+    async fn check_by_hand(&self, cluster: ClusterId, member: MemberId, action: MemberAction) -> Result<ActionCheck, Rejected> {
+        self.checked_by_hand(cluster, member, action).await
+    }
+
+    fn check_maintenance(&self, node: NodeId) -> Result<Vec<String>, Rejected> {
+        self.maintenance_warnings(node)
     }
 
     fn obstacle_to_restart(&self, cluster: ClusterId) -> Option<String> {

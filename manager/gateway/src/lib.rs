@@ -11,6 +11,7 @@ mod connections;
 mod dns;
 mod gateway;
 mod handover;
+mod health;
 mod http_backends;
 mod listener;
 mod login;

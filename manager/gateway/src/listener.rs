@@ -2,6 +2,7 @@
 //! fatal: it may be another cluster's fault, or a port that frees itself.
 
 use crate::addresses::sockets::{Served, calc_sockets};
+use crate::replicas::RoleChecks;
 use crate::routing_table::{RouteTable, Service};
 use crate::session;
 use crate::shared::Shared;
@@ -182,7 +183,7 @@ async fn listen(
     };
     // Services know a socket on a shared address by the same port of the own host.
     let address = &served.own_address;
-    let mut failing = false;
+    let (mut failing, mut roles) = (false, None::<Arc<RoleChecks>>);
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
@@ -205,6 +206,13 @@ async fn listen(
                         tokio::spawn(async move {
                             session::serve(shared, stream, from, to, permit).await;
                             drop(open);
+                        });
+                    }
+                    Service::Health => {
+                        let (roles, listening) = (roles.get_or_insert_default().clone(), status.subscribe());
+                        tokio::spawn(async move {
+                            crate::health::serve(crate::health::Checks { shared, roles, listening }, stream, from).await;
+                            drop((open, permit));
                         });
                     }
                     Service::SharedPort => {

@@ -18,6 +18,8 @@ pub enum Access {
 pub enum Service {
     Cluster(ClusterId, Access),
     SharedPort,
+    /// The health checks of load balancers.
+    Health,
     /// HTTP requests, for the replay with this name.
     Replay(String),
 }
@@ -95,5 +97,6 @@ fn of_deployment(network: &RouteNetwork) -> Claims {
     let replays = network.directory.replays_on(network.here);
     let replays = replays.map(|(name, replay)| (replay.port, Service::Replay(name.clone())));
     let shared = network.directory.settings.shared_port.map(|port| (port, Service::SharedPort));
-    shared.into_iter().chain(replays).map(|(port, service)| (network.listen_address(port), service)).collect()
+    let health = network.directory.settings.health_port().map(|port| (port, Service::Health));
+    shared.into_iter().chain(health).chain(replays).map(|(port, service)| (network.listen_address(port), service)).collect()
 }

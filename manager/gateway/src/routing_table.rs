@@ -17,6 +17,7 @@ use pgstead_types::shared_map::SharedMap;
 use pgstead_types::trust::cluster::TrustStage;
 use pgstead_types::{ClusterId, Epoch, Tick};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
@@ -173,6 +174,13 @@ impl RouteTable {
 
     pub fn is_edge(&self) -> bool {
         self.network.own_node().is_some_and(|node| node.is_edge)
+    }
+
+    /// Whether the address is that of a listed balancer. A host that was locked out speaks for no client.
+    pub fn is_proxy(&self, address: IpAddr) -> bool {
+        let is_denied = |cluster: &Arc<Cluster>| cluster.route.access.denied.contains(&address.to_canonical());
+        self.network.directory.settings.balancer.as_ref().is_some_and(|balancer| balancer.is_proxy(address))
+            && !self.clusters.values().next().is_some_and(is_denied)
     }
 
     pub fn signer(&self) -> Option<&Signer> {

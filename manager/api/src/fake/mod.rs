@@ -14,7 +14,7 @@ use pgstead_types::objects::{
     DatabaseSeen, ExtensionSeen, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, check_form, check_object, check_objects,
 };
 use pgstead_types::record::{
-    ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, Record, ScheduledSwitchover,
+    ActionCheck, MemberAction, ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, Record, ScheduledSwitchover,
     TakesPlace,
 };
 use pgstead_types::settings::RestartWhen;
@@ -402,6 +402,12 @@ impl Backend for Fake {
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected> {
         self.state().without_patience = Some(accepted.operation);
         Ok(())
+    }
+    async fn check_by_hand(&self, _: ClusterId, _: MemberId, _: MemberAction) -> Result<ActionCheck, Rejected> {
+        Ok(ActionCheck { refused: self.state().in_the_way.first().map(|found| found.message.clone()), warnings: Vec::new() })
+    }
+    fn check_maintenance(&self, _: NodeId) -> Result<Vec<String>, Rejected> {
+        Ok(self.state().in_the_way.iter().map(|found| found.message.clone()).collect())
     }
     fn obstacle_to_restart(&self, _: ClusterId) -> Option<String> {
         self.state().in_the_way.iter().find(|found| found.code == FindingCode::RestartWaits).map(|found| found.message.clone())

@@ -4,6 +4,7 @@
 pub mod figures;
 pub mod grid;
 pub(crate) mod merge;
+pub(crate) mod log_filter;
 pub mod messages;
 
 use async_trait::async_trait;

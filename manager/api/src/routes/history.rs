@@ -1,31 +1,34 @@
 //! `/v1/series`, and a cluster's `series`, `logs` and `oldest-sessions`. The answering node collects them from its peers, so they need no
 //! controller.
 
-use super::history_search::Search;
+use super::history_search::{Found, Search};
 use super::noted_reads::{Read, note_read};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Params, find_cluster, parse_duration, parse_since};
 use crate::history::figures::{self, FIGURES, Figure};
 use crate::history::grid::{FINE_SECONDS, Grid};
+use crate::history::log_filter::LogFilter;
 use crate::history::merge;
-use crate::history::messages::{LINES_MAX, LogLine, LogPart, MemberSeries, Question};
+use crate::history::messages::{LINES_MAX, LogLine, LogPage, LogPart, MemberSeries, Question};
 use crate::problem::{Code, Problem};
 use crate::routing::route;
 use crate::schema::IntoParams;
 use crate::view::{
-    ClusterRef, ClusterSeriesView, FigureSeriesView, OldestSessionsView, SeriesOverviewView, SeriesView,
+    ClusterRef, ClusterSeriesView, FigureSeriesView, MemberRef, OldestSessionsView, SeriesOverviewView, SeriesView,
     ServerLogLineView, ServerLogView,
 };
 use axum::Json;
 use axum::extract::State;
 use http::request::Parts;
-use pgstead_types::{ClusterId, WallTime};
+use pgstead_types::{ClusterId, Tick, WallTime};
 use serde::Deserialize;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 const TAIL_DEFAULT: usize = 200;
+/// A search answers with `more` after this time, well before a client gives up.
+const SEARCH_TIME_MAX: Duration = Duration::from_secs(5);
 const OVERVIEW_CLUSTERS_MAX: usize = 50;
 const OVERVIEW_MS_MAX: i64 = 3_600_000;
 
@@ -186,9 +189,23 @@ struct LogParams {
     tail: Option<usize>,
     /// The `next_after` of the previous answer for this member. It replaces `since` and `tail`.
     after: Option<u64>,
+    /// Only the entries with this text in any line, in any case of letters. The search reads on for up to 5 s, or until it has about
+    /// 200 lines. It begins at the start of the log, unless `since`, `after` or `tail` is given.
+    contains: Option<String>,
+    /// Searches likewise for the entries of at least this severity: `error`, `warning` or `info`.
+    severity: Option<String>,
 }
 
 impl LogParams {
+    fn filter(&self) -> Result<Option<LogFilter>, Problem> {
+        let filter = LogFilter::new(self.contains.as_deref().unwrap_or_default(), self.severity.as_deref());
+        filter.map(|filter| self.searches().then_some(filter)).map_err(|why| Problem::new(Code::Malformed, why))
+    }
+
+    fn searches(&self) -> bool {
+        self.contains.is_some() || self.severity.is_some()
+    }
+
     fn part(&self, now: WallTime) -> Result<LogPart, Problem> {
         let since = self.since.as_deref().map(|text| time("since", text, now)).transpose()?;
         match (self.after, self.tail, since) {
@@ -198,8 +215,29 @@ impl LogParams {
             )),
             (Some(after), ..) => Ok(LogPart::After(after)),
             (None, None, Some(since)) => Ok(LogPart::Since(since)),
+            (None, None, None) if self.searches() => Ok(LogPart::After(0)),
             (None, tail, since) => Ok(LogPart::Last { count: tail.unwrap_or(TAIL_DEFAULT), since }),
         }
+    }
+}
+
+/// The answering node filters the pages, so a search also works on the log of a node with an earlier version.
+async fn read_log(
+    search: &mut Search,
+    member: &MemberRef,
+    mut part: LogPart,
+    mut filter: Option<LogFilter>,
+) -> Result<Found<LogPage>, Problem> {
+    let until = Tick::now() + SEARCH_TIME_MAX;
+    loop {
+        let mut found = search.read(member, &Question::Log { member: member.id, part }, |answer| answer.log).await?;
+        let Some(mut running) = filter else { return Ok(found) };
+        running.read(std::mem::take(&mut found.content.lines));
+        if !found.content.more || running.count() >= TAIL_DEFAULT || Tick::now() >= until {
+            found.content.lines = running.finish();
+            return Ok(found);
+        }
+        (part, filter) = (LogPart::After(found.content.next_after), Some(running));
     }
 }
 
@@ -215,10 +253,10 @@ async fn logs(
     Params(params): Params<LogParams>,
     parts: Parts,
 ) -> Result<Json<ServerLogView>, Problem> {
-    let part = params.part(WallTime::now())?;
+    let (part, filter) = (params.part(WallTime::now())?, params.filter()?);
     let mut search = Search::begin(&app, &caller, &asked).await?;
     let member = search.member_or_last_leader(params.member.as_deref())?;
-    let found = search.read(&member, &Question::Log { member: member.id, part }, |answer| answer.log).await?;
+    let found = read_log(&mut search, &member, part, filter).await?;
     note_read(&app, &parts, search.cluster.id, Read::Log).await;
     let view = |line: LogLine| ServerLogLineView {
         at: line.at.map(|at| at.to_string()),

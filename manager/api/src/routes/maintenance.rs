@@ -1,4 +1,4 @@
-//! `/v1/clusters/{cluster}/restart/check` and `/v1/nodes/{node}/drain/check`: dry runs of a restart and of a drain.
+//! The maintenance of a host, and the dry runs of a maintenance, a restart and a drain.
 
 use super::Look;
 use crate::app::App;
@@ -6,10 +6,11 @@ use crate::backend::{PlacementAsked, Rejected};
 use crate::extract::{Asked, find_cluster, find_node};
 use crate::problem::Problem;
 use crate::routing::route;
-use crate::view::{DrainCheckView, DrainedMemberView, NodeRef, RestartCheckView};
+use crate::view::{ActionCheckView, DrainCheckView, DrainedMemberView, NodeRef, RestartCheckView};
 use axum::Json;
 use axum::extract::State;
-use pgstead_types::record::{ClusterChange, Command, NodeService, Record};
+use http::StatusCode;
+use pgstead_types::record::{ClusterChange, Command, MaintenanceStep, OPERATOR, NodeService, Record};
 use pgstead_types::{OperationId, WallTime};
 
 /// Each member costs one placement on the controller.
@@ -72,4 +73,62 @@ async fn check_drain(State(app): State<App>, Asked(asked): Asked) -> Result<Json
         left_out,
         snapshots,
     }))
+}
+
+/// Begins the maintenance of a host.
+///
+/// The host takes the deployment's one lock, and its leaders hand over. It may go down when its view has `maintenance.may_go`. Its
+/// members are not replaced until the maintenance ends. The request is refused while another host holds the lock.
+#[route(put, path = "/v1/nodes/{node}/maintenance", tag = "nodes", operation_id = "beginMaintenance",
+    params(("node" = String, Path, description = "Name or id")), responses(
+    (status = 204, description = "The host holds the lock"),
+))]
+async fn begin(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
+    take_step(&app, &asked, MaintenanceStep::Begin).await
+}
+
+/// Says that the work on a host is done. The maintenance ends, and the lock is free, when its members are healthy again.
+#[route(post, path = "/v1/nodes/{node}/maintenance/done", tag = "nodes", operation_id = "finishMaintenance",
+    params(("node" = String, Path, description = "Name or id")), responses(
+    (status = 204, description = "The host returns, or was not in maintenance"),
+))]
+async fn finish(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
+    take_step(&app, &asked, MaintenanceStep::Return).await
+}
+
+/// Ends the maintenance of a host at once, whatever the state of its members.
+#[route(delete, path = "/v1/nodes/{node}/maintenance", tag = "nodes", operation_id = "cancelMaintenance",
+    params(("node" = String, Path, description = "Name or id")), responses(
+    (status = 204, description = "The host is not in maintenance"),
+))]
+async fn cancel(State(app): State<App>, Asked(asked): Asked) -> Result<StatusCode, Problem> {
+    take_step(&app, &asked, MaintenanceStep::Cancel).await
+}
+
+async fn take_step(app: &App, asked: &str, step: MaintenanceStep) -> Result<StatusCode, Problem> {
+    let node = find_node(&app.record(), asked)?.id;
+    app.require_format(OPERATOR, "the maintenance of a host").await?;
+    app.record_command(Command::Maintenance { at: WallTime::now(), node, step }).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Says whether the maintenance of a host would begin now, and what clients would notice while the host is down. Changes nothing.
+#[route(get, path = "/v1/nodes/{node}/maintenance/check", tag = "nodes", operation_id = "checkMaintenance",
+    params(("node" = String, Path, description = "Name or id")), responses(
+    (status = 200, body = ActionCheckView),
+    (status = "5XX", body = Problem, content_type = "application/problem+json"),
+))]
+async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ActionCheckView>, Problem> {
+    let record = app.record();
+    let node = find_node(&record, &asked)?.id;
+    let refused = refusal_of(&record, &Command::Maintenance { at: WallTime::now(), node, step: MaintenanceStep::Begin });
+    let mut warnings = app.check_maintenance(node)?;
+    let leaders = record.clusters_on(node).filter(|(cluster, member)| {
+        cluster.check_active().is_ok() && cluster.members.len() > 1 && cluster.leadership.leader() == Some(member.id)
+    });
+    warnings.extend(leaders.map(|(_, member)| format!("{} leads, and hands over first", member.name)));
+    let left_out = warnings.len().saturating_sub(MEMBERS_MAX);
+    warnings.truncate(MEMBERS_MAX);
+    warnings.extend((left_out > 0).then(|| format!("and {left_out} more")));
+    Ok(Json(ActionCheckView { refused, warnings }))
 }

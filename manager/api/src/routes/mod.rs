@@ -6,6 +6,8 @@ pub mod addresses;
 pub mod apply;
 pub(crate) mod autoscale;
 pub mod backups;
+pub mod balancer;
+pub mod by_hand;
 pub mod certificates;
 mod client_warnings;
 pub mod clients;
@@ -42,6 +44,7 @@ mod noted_grants;
 mod noted_reads;
 pub mod objects;
 pub mod operations;
+pub mod pauses;
 pub mod placement;
 pub mod ports;
 pub mod projects;
@@ -141,8 +144,16 @@ pub static ROUTES: &[Route] = &[
     lock_outs::LIST.with(Viewer, Deployment, Controller, Free, Nothing),
     lock_outs::CLOSE.with(Admin, Deployment, Controller, Free, Recorded),
     nodes::SET_SERVICE.with(Operator, Deployment, Controller, Free, Recorded),
+    maintenance::BEGIN.with(Operator, Deployment, Controller, Free, Recorded),
+    maintenance::FINISH.with(Operator, Deployment, Controller, Free, Recorded),
+    maintenance::CANCEL.with(Operator, Deployment, Controller, Free, Recorded),
+    maintenance::CHECK.with(Viewer, Deployment, Controller, Free, Nothing),
     maintenance::CHECK_DRAIN.with(Viewer, Deployment, Controller, Free, Nothing),
     lines::SHOW.with(Viewer, Deployment, Local, Free, Nothing),
+    pauses::PAUSE_CLUSTER.with(Operator, Cluster, Controller, Free, Recorded),
+    pauses::RESUME_CLUSTER.with(Operator, Cluster, Controller, Free, Recorded),
+    pauses::PAUSE_ALL.with(Operator, Deployment, Controller, Free, Recorded),
+    pauses::RESUME_ALL.with(Operator, Deployment, Controller, Free, Recorded),
     placement::REBALANCE.with(Operator, Deployment, Controller, Free, Nothing),
     placement::OF_NEW.with(Viewer, Deployment, Controller, Free, Nothing),
     // Followers.
@@ -215,6 +226,10 @@ pub static ROUTES: &[Route] = &[
     shared_port::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
     shared_port::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
     shared_port::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    // Load balancers.
+    balancer::SHOW.with(Viewer, Deployment, Controller, Free, Nothing),
+    balancer::ENABLE.with(Admin, Deployment, Controller, Free, Recorded),
+    balancer::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
     // CAs and certificates.
     certificates::SHOW_CA.with(Viewer, Filtered, Controller, Free, Nothing),
     certificates::STEP_CA.with(Admin, Deployment, Controller, Free, Recorded),
@@ -229,6 +244,12 @@ pub static ROUTES: &[Route] = &[
     placement::OF_CLUSTER.with(Viewer, Cluster, Controller, Free, Nothing),
     moves::BEGIN.with(Operator, Cluster, Controller, Postgres, Recorded),
     moves::CANCEL.with(Operator, Cluster, Controller, Free, Recorded),
+    by_hand::RESTART.with(Operator, Cluster, Controller, Leader, Recorded),
+    by_hand::STOP.with(Operator, Cluster, Controller, Leader, Recorded),
+    by_hand::START.with(Operator, Cluster, Controller, Free, Recorded),
+    by_hand::REBUILD.with(Owner, Cluster, Controller, Leader, Recorded),
+    by_hand::CANCEL.with(Operator, Cluster, Controller, Free, Recorded),
+    by_hand::CHECK.with(Viewer, Cluster, Controller, Free, Nothing),
     clusters::RESTART.with(Operator, Cluster, Controller, Postgres, Recorded),
     maintenance::CHECK_RESTART.with(Viewer, Cluster, Controller, Free, Nothing),
     settings::PLAN_RESTART.with(Operator, Cluster, Controller, Free, Recorded),

@@ -130,7 +130,7 @@ fn check_undo(record: &Record, cluster: &ClusterRecord, body: &UpgradeBody) -> R
     }
     let paused = record.upgrades.values().rev().find(|upgrade| upgrade.of == kept.id).and_then(|last| last.paused_at);
     let why = format!(
-        "{} lacks all writes to {} after {}; add --accept-data-loss to go back without them",
+        "{} lacks all writes to {} after {}; add --accept-loss to go back without them",
         kept.spec.name,
         cluster.spec.name,
         paused.map_or("the upgrade".to_string(), |at| at.to_string())

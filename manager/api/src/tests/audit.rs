@@ -78,6 +78,12 @@ async fn each_changing_route_names_its_sender_and_takes_effect_once() {
                     ask(&api, &earlier, &format!("PUT {path}"), &changing_body(&format!("enable{feature}")), &[]).await;
                 assert!(on.status.is_success(), "{name}: {}", on.text);
             }
+            if path.ends_with("/pause") {
+                fake.apply(&pgstead_types::record::Command::BeginOperator { at: pgstead_types::WallTime(0) }).unwrap();
+                let earlier = fake.add_token("earlier", Role::Admin, Scope::Deployment, None);
+                let paused = ask(&api, &earlier, &format!("PUT {path}"), &body, &[]).await;
+                assert!(paused.status.is_success(), "{name}: {}", paused.text);
+            }
             if name == "wakeCluster" {
                 let earlier = fake.add_token("earlier", Role::Admin, Scope::Deployment, None);
                 let slept = ask(&api, &earlier, &line.replace("/wake", "/sleep"), &body, &[]).await;

@@ -211,6 +211,7 @@ async fn an_owner_cannot_reach_the_host_but_may_keep_the_values_of_an_admin() {
         json!({ "roles": { "etl": { "member_of": ["pg_execute_server_program"] } } }),
         json!({ "databases": { "shop": { "extensions": ["file_fdw"] } } }),
         json!({ "image": "gis" }),
+        json!({ "log": { "format": "json", "syslog": "logs.example.com:514" } }),
         json!({ "runtime": "container", "egress": ["db.example.com"] }),
     ];
     for part in &parts {

@@ -1,4 +1,4 @@
-//! The forecasts for a restart of a cluster and for a drain of a node.
+//! The forecasts for work on a member, a cluster or a host.
 
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, MemberRef, MemberView, NodeRef, Role, World};
@@ -6,6 +6,15 @@ use crate::backend_answers::checks::PlacementExplained;
 use crate::schema::ToSchema;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use serde::{Deserialize, Serialize};
+
+/// What an action on one member, or the maintenance of a host, would do now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ActionCheckView {
+    /// Why it would be refused; `null` if it would begin.
+    pub refused: Option<String>,
+    /// What would happen first, and what clients would notice.
+    pub warnings: Vec<String>,
+}
 
 /// What a restart of all members would do now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

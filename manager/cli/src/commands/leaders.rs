@@ -79,7 +79,7 @@ pub async fn failover(args: &FailoverArgs, client: &Client, screen: &mut Screen<
     if !args.accept_data_loss {
         screen.show(&check, render::failover_check)?;
         let message = match check.allowed {
-            true => "nothing was done; --accept-data-loss does it",
+            true => "nothing was done; --accept-loss does it",
             false => "nothing was done",
         };
         return Err(Failure::new(Exit::Refused, message));

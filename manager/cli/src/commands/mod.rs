@@ -5,6 +5,7 @@ mod address;
 mod apply;
 mod autoscale;
 pub mod backup;
+mod balancer;
 mod bird;
 pub mod ca;
 mod certificate;
@@ -28,12 +29,14 @@ mod leaders;
 mod link;
 pub mod lock_out;
 mod logical_import;
+mod maintain;
 mod member;
 mod mesh;
 mod minor_upgrade;
 pub mod node;
 mod objects;
 mod operation;
+mod pause;
 mod placement;
 mod ports;
 mod project;
@@ -100,12 +103,15 @@ pub async fn run(command: &Commands, client: &Client, screen: &mut Screen<'_>) -
         Commands::Mesh(command) => mesh::run(command, client, screen).await,
         Commands::Ports(command) => ports::run(command, client, screen).await,
         Commands::Autoscale(command) => autoscale::run(command, client, screen).await,
+        Commands::Balancer(command) => balancer::run(command, client, screen).await,
         Commands::SharedPort(command) => shared_port::run(command, client, screen).await,
         Commands::Snapshot(command) => snapshot::run(command, client, screen).await,
         Commands::Repository(command) => repository::run(command, client, screen).await,
         Commands::Top(args) => top::run(args, client, screen).await,
         Commands::Volume(command) => volume::run(command, client, screen).await,
         Commands::Placement(PlacementCommands::Explain(args)) => placement::explain(args, client, screen).await,
+        Commands::Pause(args) => pause::pause(None, args, client, screen).await,
+        Commands::Resume => pause::resume(None, client, screen).await,
         Commands::Rebalance { dry_run: true, .. } => rebalance::show(client, screen).await.map(drop),
         Commands::Rebalance { timeout, .. } => rebalance::run(*timeout, client, screen).await,
         Commands::Project(command) => project::run(command, client, screen).await,

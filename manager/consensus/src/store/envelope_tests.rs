@@ -26,6 +26,7 @@ fn node() -> NodeRecord {
         port: 7480,
         region: "eu".into(),
         zone: "eu-1".into(),
+        labels: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: WallTime(1_700_000_000_000),
@@ -322,7 +323,10 @@ fn kind(command: &Command) -> &'static str {
         Command::BeginFleet { .. } => "begin_fleet",
         Command::BeginRuntimes { .. } => "begin_runtimes",
         Command::BeginRights { .. } => "begin_rights",
+        Command::BeginOperator { .. } => "begin_operator",
         Command::Image { .. } => "image",
+        Command::Pause { .. } => "pause",
+        Command::Maintenance { .. } => "maintenance",
         Command::CreateStandby { .. } => "create_standby",
         Command::ChangeLeader { .. } => "change_leader",
         Command::Notices { .. } => "notices",
@@ -675,4 +679,13 @@ fn the_network_entries_keep_their_stored_form_and_migrate_a_snapshot_to_version_
     let network = &stored["body"]["network"];
     assert_eq!((&network["addresses"]["db"], &network["replays"]["web"]), (&address, &replay));
     assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored).unwrap(), migrated);
+}
+
+#[test]
+fn the_entry_for_balancers_keeps_its_stored_form() {
+    use serde_json::json;
+    let balancer = json!({ "health_port": 8008, "cluster": "app", "proxy_from": ["10.0.0.0/28"] });
+    let stored = json!({ "kind": "network", "body": { "at": 5, "change": { "set_balancer": { "balancer": balancer } } } });
+    let command: Command = serde_json::from_value(stored.clone()).unwrap();
+    assert_eq!(serde_json::to_value(&command).unwrap(), stored);
 }

@@ -33,6 +33,11 @@ pub(super) trait Action: 'static {
 
     /// Starts the action, and returns the path of the page that shows its progress.
     fn act(visit: &Visit, name: &str, fields: &Fields) -> impl Future<Output = Part<String>> + Send;
+
+    /// The answer to the form, from the result of [`Self::act`].
+    fn answer(_: &Visit, progress: &str) -> Response {
+        Redirect::to(progress).into_response()
+    }
 }
 
 pub(super) fn route<A: Action>() -> MethodRouter<Console> {
@@ -43,14 +48,21 @@ fn target<A: Action>(subject: &Subject) -> String {
     format!("{}/{}", subject.page, A::FORM)
 }
 
-async fn open<A: Action>(visit: Visit, Path(name): Path<String>, Query(fields): Query<Fields>) -> Response {
+/// The name is empty for a form whose path names no cluster or host.
+fn subject_name(path: Option<Path<String>>) -> String {
+    path.map(|Path(name)| name).unwrap_or_default()
+}
+
+async fn open<A: Action>(visit: Visit, name: Option<Path<String>>, Query(fields): Query<Fields>) -> Response {
+    let name = subject_name(name);
     let changed =
         "The options have changed since the dry run, so nothing was done. Check this dry run, and confirm again.";
     let notice = fields.is_ticked("changed").then(|| alert(Tone::Warn, changed));
     show::<A>(&visit, &name, fields, notice, StatusCode::OK).await
 }
 
-async fn submit<A: Action>(visit: Visit, Path(name): Path<String>, Form(mut fields): Form<Fields>) -> Response {
+async fn submit<A: Action>(visit: Visit, name: Option<Path<String>>, Form(mut fields): Form<Fields>) -> Response {
+    let name = subject_name(name);
     let (subject, is_confirmed) = (A::subject(&name), fields.text("step") == "confirm");
     if !is_confirmed || fields.text("checked") != fields.appended_to("", A::OPTIONS) {
         fields.set("changed", if is_confirmed { "true" } else { "" });
@@ -58,7 +70,7 @@ async fn submit<A: Action>(visit: Visit, Path(name): Path<String>, Form(mut fiel
         return Redirect::to(&fields.appended_to(&target::<A>(&subject), &names)).into_response();
     }
     let unread = match A::act(&visit, &name, &fields).await {
-        Ok(progress) => return Redirect::to(&progress).into_response(),
+        Ok(result) => return A::answer(&visit, &result),
         Err(unread) => unread,
     };
     let text = match unread.code() {

@@ -62,7 +62,7 @@ impl Action for Switchover {
             proposal.button = format!("Switch over to {to}");
         }
         if proposal.consent.is_some() {
-            proposal.add_words(&["--overrule"]);
+            proposal.add_words(&["--accept-loss"]);
         }
         if fields.is_ticked("now") {
             proposal.add_words(&["--now"]);

@@ -1,5 +1,6 @@
 //! What a dry run has found, and the form that shows it.
 
+use super::fields::Fields;
 use crate::visit::Unread;
 use crate::widgets::{Card, Tone, command, paths, prose, sentence};
 use maud::{Markup, html};
@@ -89,6 +90,23 @@ impl Proposal {
         self.command.extend(words.iter().map(|word| shell_word(word)));
     }
 
+    /// Adds each option whose field has a value to the equal command.
+    pub fn add_options(&mut self, fields: &Fields, options: &[(&str, &str)]) {
+        for (option, field) in options {
+            if let Some(value) = fields.given(field) {
+                self.add_words(&[*option, value]);
+            }
+        }
+    }
+
+    /// The field `name`, once the dry run can begin. Until then, the form has an obstacle.
+    pub fn name_in<'a>(&mut self, fields: &'a Fields) -> Option<&'a str> {
+        if fields.given("name").is_none() {
+            self.obstacle.get_or_insert_with(|| "Enter a name, and choose Check.".to_string());
+        }
+        fields.given("name").filter(|_| self.obstacle.is_none())
+    }
+
     /// `checked` identifies the options that the dry run had. The first button is the one that Enter presses, so it only checks.
     pub fn form(&self, target: &str, checked: &str) -> Markup {
         let results = html! {
@@ -106,7 +124,7 @@ impl Proposal {
                     @if let Some(options) = &self.options {
                         (Card::new("Options").body(html! {
                             (options)
-                            footer { button #check name="step" value="check" formnovalidate { "Check again" } }
+                            footer { button #check name="step" value="check" formnovalidate { "Check" @if !self.results.is_empty() { " again" } } }
                         }))
                     }
                     (Card::new("Dry run").hint("nothing has changed yet").id("dry-run").body(results))
@@ -147,6 +165,16 @@ impl Proposal {
                     a.button href=(self.subject.page) { "Back" }
                 }
             }
+        }
+    }
+}
+
+/// A line of text among the options. `hint` says what an empty one means, or gives an example.
+pub(super) fn text_input(label: &str, name: &str, fields: &Fields, hint: &str) -> Markup {
+    html! {
+        label.field {
+            span { (label) @if !hint.is_empty() { " " small { (hint) } } }
+            input name=(name) value=(fields.text(name)) autocomplete="off" autocapitalize="none" spellcheck="false";
         }
     }
 }

@@ -1,5 +1,6 @@
-//! Access tokens, projects with their quotas, and webhooks. The page only reads, and no answer that it uses has a secret.
+//! Access tokens, projects with their quotas, and webhooks. No answer that the page uses has a secret.
 
+use crate::buttons;
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::{Part, Visit};
@@ -41,7 +42,7 @@ async fn show(visit: Visit) -> Response {
             h1 { "Access" }
             p { "Your token is " b { (who.name) } ", with the role " (who.role.as_str()) " for " (scope(who)) "." }
         }
-        (Card::new("Tokens").hint("open a token to see what it did").body(listed(&tokens, "access", |tokens| {
+        (Card::new("Tokens").hint("open a token to see what it did").aside(buttons::new_token(&visit)).body(listed(&tokens, "access", |tokens| {
             html! {
                 (scrolling("Tokens", token_table(tokens, visit.now)))
                 @if tokens.len() == 1 {

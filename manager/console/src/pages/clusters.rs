@@ -3,6 +3,7 @@
 use super::shared::cluster_table::cluster_table;
 use super::shared::commits::Commits;
 use super::shared::listing::{Asked, filter, unread_page};
+use crate::buttons;
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::Visit;
@@ -42,6 +43,7 @@ async fn show(visit: Visit, asked: Asked) -> Response {
         div.heading {
             h1 { "Clusters" }
             p { (status.verdict.writes) }
+            (buttons::new_cluster(&visit))
             form.filters action="/ui/clusters" {
                 (filter("Name", "q", name)) (filter("Project", "project", project)) button { "Filter" }
             }

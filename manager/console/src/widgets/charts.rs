@@ -1,7 +1,7 @@
 //! Series as SVG. A missing sample is a gap in the line, never a zero, and every scale begins at zero.
 
 use super::states::Tone;
-use super::units::{self, DAY_MS, UNKNOWN};
+use super::units::{self, DAY_MS, MINUTE_MS, UNKNOWN};
 use maud::{Markup, Render, html};
 use pgstead_types::WallTime;
 use std::fmt::Write;
@@ -44,6 +44,8 @@ pub(crate) struct Chart<'a> {
     pub(crate) tone: Tone,
     /// A moment to point out, such as the loss of a leader.
     pub(crate) mark: Option<WallTime>,
+    /// The address that the title leads to.
+    pub(crate) link: Option<String>,
 }
 
 impl Render for Chart<'_> {
@@ -52,7 +54,12 @@ impl Render for Chart<'_> {
         let top = round_up(peak.unwrap_or(0.0));
         let last = self.values.iter().rev().flatten().next().map(|value| (self.format)(*value));
         let span_ms = units::ms_between(self.from, self.until);
-        let pattern = if span_ms > DAY_MS { "%b %-d" } else { "%H:%M" };
+        let pattern = match span_ms {
+            _ if span_ms > 3 * DAY_MS => "%b %-d",
+            _ if span_ms > DAY_MS + 10 * MINUTE_MS => "%b %-d %H:%M",
+            _ if span_ms < 10 * MINUTE_MS => "%H:%M:%S",
+            _ => "%H:%M",
+        };
         let middle = WallTime(self.from.0.midpoint(self.until.0));
         let mark = self.mark.filter(|at| (self.from..=self.until).contains(at));
         let mark_x =
@@ -63,7 +70,10 @@ impl Render for Chart<'_> {
         };
         html! {
             figure.chart.(self.tone.class()) {
-                figcaption { span { (self.title) } b { (last.as_deref().unwrap_or(UNKNOWN)) } }
+                figcaption {
+                    @if let Some(link) = &self.link { a href=(link) { (self.title) } } @else { span { (self.title) } }
+                    b { (last.as_deref().unwrap_or(UNKNOWN)) }
+                }
                 div.scale aria-hidden="true" { @if peak.is_some() { span { ((self.format)(top)) } span { "0" } } }
                 div.plot {
                     svg viewBox="0 0 600 200" preserveAspectRatio="none" role="img" aria-label=(label) {

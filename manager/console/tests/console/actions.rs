@@ -16,26 +16,26 @@ use serde_json::json;
 use std::sync::Arc;
 
 /// A form as its page shows it.
-struct Form {
-    page: String,
+pub struct Form {
+    pub page: String,
     target: String,
     fields: Vec<(String, String)>,
 }
 
 impl Form {
-    async fn open(browser: &Browser, path: &str) -> Self {
+    pub async fn open(browser: &Browser, path: &str) -> Self {
         let answer = browser.get(path).await;
         assert_eq!(answer.status, StatusCode::OK, "{path}: {}", answer.text);
         let target = attribute(between(&answer.text, "<form class=\"action", ">"), "action").unwrap();
         Self { fields: form_fields(&answer.text), target, page: answer.text }
     }
 
-    fn can_be_confirmed(&self) -> bool {
+    pub fn can_be_confirmed(&self) -> bool {
         self.page.contains("id=\"confirm\"")
     }
 
     /// Presses the button that confirms, after typing or ticking `edits`.
-    async fn confirm(&self, browser: &Browser, edits: &[(&str, &str)]) -> Answer {
+    pub async fn confirm(&self, browser: &Browser, edits: &[(&str, &str)]) -> Answer {
         let shown = self.fields.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let kept = shown.filter(|(name, _)| edits.iter().all(|edit| edit.0 != *name));
         let fields = Vec::from_iter(kept.chain(edits.iter().copied()).chain([("step", "confirm")]));
@@ -43,7 +43,7 @@ impl Form {
     }
 
     /// Clicks twice, and returns the page that both clicks lead to.
-    async fn click_twice(&self, browser: &Browser, edits: &[(&str, &str)]) -> String {
+    pub async fn click_twice(&self, browser: &Browser, edits: &[(&str, &str)]) -> String {
         let (first, second) = tokio::join!(self.confirm(browser, edits), self.confirm(browser, edits));
         assert_eq!(
             (first.status, second.status),
@@ -58,7 +58,7 @@ impl Form {
 }
 
 /// The cluster `app` on three nodes, with a record that keeps the keys of requests.
-fn three_nodes() -> Arc<Fake> {
+pub fn three_nodes() -> Arc<Fake> {
     let fake = Fake::new(1);
     fake.apply(&Command::BeginConsole { at: WallTime::now() }).unwrap();
     fake
@@ -152,7 +152,7 @@ async fn an_error_blocks_a_switchover_and_a_warning_needs_consent() {
     let browser = Browser::admin(&fake).await;
     fake.state().in_the_way = vec![Finding::warning("long_transaction".into(), "a transaction has been open for 9 min")];
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
-    assert_says(&form.page, &["open for 9 min", "Switch over despite the warnings", "--overrule"]);
+    assert_says(&form.page, &["open for 9 min", "Switch over despite the warnings", "--accept-loss"]);
     assert!(form.can_be_confirmed() && form.fields.iter().all(|(name, _)| name != "overrule"));
     fake.state().in_the_way.push(Finding::error(FindingCode::NotStreaming, "app-2 does not stream"));
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
@@ -231,6 +231,25 @@ async fn a_restore_goes_to_the_picked_moment_and_a_rollback_needs_the_name() {
     let drill = Form::open(&browser, "/ui/clusters/analytics/drill").await.click_twice(&browser, &[]).await;
     assert_says(&browser.get(&drill).await.text, &["The restore drill is under way."]);
     assert_eq!(operations(&fake), before + 3);
+}
+
+#[tokio::test]
+async fn a_rebuild_needs_the_name_and_can_be_cancelled_and_a_maintenance_offers_its_next_step() {
+    let fake = three_nodes();
+    fake.apply(&Command::BeginOperator { at: WallTime::now() }).unwrap();
+    let browser = Browser::admin(&fake).await;
+    let form = Form::open(&browser, "/ui/clusters/app/member?member=app-2&action=rebuild").await;
+    assert_says(&form.page, &["pgstead member rebuild app-2", "Type app to confirm"]);
+    assert_eq!(form.confirm(&browser, &[]).await.status, StatusCode::UNPROCESSABLE_ENTITY);
+    let progress = form.click_twice(&browser, &[("typed", "app")]).await;
+    assert_says(&browser.get(&progress).await.text, &["The rebuild of a member is under way."]);
+    Form::open(&browser, "/ui/clusters/app/member").await.click_twice(&browser, &[]).await;
+    assert_says(&browser.get(&progress).await.text, &["The rebuild of a member was cancelled."]);
+
+    for returning in [Some(false), Some(true), None] {
+        Form::open(&browser, "/ui/hosts/n2/maintain").await.click_twice(&browser, &[]).await;
+        assert_eq!(fake.record().maintenance.lock_of(node(2)).map(|lock| lock.returning), returning);
+    }
 }
 
 #[tokio::test]
@@ -318,4 +337,24 @@ async fn a_viewer_and_a_node_without_a_quorum_can_confirm_nothing() {
     assert!(
         (&after.clusters, &after.nodes, &after.operations) == (&before.clusters, &before.nodes, &before.operations)
     );
+}
+
+#[tokio::test]
+async fn a_cluster_and_the_deployment_are_paused_and_resumed_once() {
+    let fake = three_nodes();
+    fake.apply(&Command::BeginOperator { at: WallTime::now() }).unwrap();
+    let browser = Browser::admin(&fake).await;
+    for (page, line) in [("/ui/clusters/app", "app is paused until"), ("/ui", "All clusters are paused until")] {
+        assert!(!Form::open(&browser, &format!("{page}/resume")).await.can_be_confirmed());
+        assert!(!Form::open(&browser, &format!("{page}/pause?for=soon")).await.can_be_confirmed());
+        let form = Form::open(&browser, &format!("{page}/pause?for=2h&reason=%3Cb%3Eswitch")).await;
+        assert_eq!(form.click_twice(&browser, &[]).await, page);
+        let shown = browser.get(page).await.text;
+        assert_says(&shown, &[line, "Resume"]);
+        assert!(shown.contains("&lt;b&gt;switch") && !shown.contains("<b>switch"), "{shown}");
+
+        Form::open(&browser, &format!("{page}/resume")).await.click_twice(&browser, &[]).await;
+        assert!(fake.record().cluster_named("app").unwrap().may_act_unasked());
+    }
+    assert_eq!(fake.record().events.iter().filter(|event| event.kind == "paused").count(), 2);
 }

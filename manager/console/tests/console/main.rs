@@ -9,6 +9,7 @@ mod cluster;
 mod deployment;
 #[path = "../../examples/sample-console/failover.rs"]
 mod failover;
+mod first_jobs;
 mod html;
 mod login;
 mod overview;

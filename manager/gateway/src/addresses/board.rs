@@ -1,6 +1,6 @@
 //! The facts that the keepers of shared addresses exchange with the rest of the gateway.
 
-use super::fitness::{Subnet, Surroundings};
+use super::fitness::{Subnet, Surroundings, Unfit};
 use pgstead_types::ClusterId;
 use pgstead_types::network::addresses::AddressesSeen;
 use pgstead_types::network::lines::Lines;
@@ -90,6 +90,11 @@ impl Board {
         self.surroundings(network, None).isolation().is_some()
     }
 
+    /// The reason why clients are better off at another gateway.
+    pub fn trouble(&self, network: &RouteNetwork) -> Option<Unfit> {
+        self.surroundings(network, None).trouble()
+    }
+
     pub(super) fn surroundings<'a>(&self, network: &'a RouteNetwork, subnet: Option<Subnet>) -> Surroundings<'a> {
         static UNKNOWN: LazyLock<Lines> = LazyLock::new(Lines::default);
         let lines = if self.has_daemon() { &network.lines } else { &*UNKNOWN };
@@ -97,7 +102,7 @@ impl Board {
     }
 
     /// Without the daemon, the lines in the routes are out of date.
-    pub(super) fn has_daemon(&self) -> bool {
+    pub fn has_daemon(&self) -> bool {
         lock(&self.daemon).is_connected
     }
 

@@ -15,4 +15,5 @@ pub mod netlink;
 pub mod sockets;
 
 pub use board::Board;
+pub use fitness::Unfit;
 pub use keepers::{Inputs, keep_all};

@@ -2,6 +2,7 @@
 
 pub(crate) mod buffer;
 pub(crate) mod messages;
+pub(crate) mod proxy_header;
 pub(crate) mod session_options;
 pub(crate) mod startup;
 pub(crate) mod wire;

@@ -121,6 +121,8 @@ pub enum Malformed {
     Version { major: u16, minor: u16 },
     #[error("invalid start-up packet: its parameters do not end where they should")]
     Parameters,
+    #[error("this gateway takes no PROXY header from this address; `pgstead balancer show` lists the balancers")]
+    ProxyHeader,
     #[error("invalid cancel request")]
     Cancel,
     #[error("unexpected {0} at this point of the connection")]
@@ -142,6 +144,9 @@ impl From<Malformed> for Fatal {
 
 /// How many bytes follow the 4-byte length word.
 pub fn try_body_length(word: [u8; 4]) -> Result<usize, Malformed> {
+    if super::proxy_header::begins(word) {
+        return Err(Malformed::ProxyHeader);
+    }
     let length = u32::from_be_bytes(word);
     let bytes = usize::try_from(length).map_err(|_| Malformed::Length(length))?;
     if !(8..=PACKET_BYTES_MAX).contains(&bytes) {

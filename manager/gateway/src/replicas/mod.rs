@@ -7,6 +7,7 @@ mod demand;
 mod freshness;
 mod ledger;
 mod need;
+mod role_checks;
 mod sample_query;
 mod sampler;
 mod trial;
@@ -14,6 +15,7 @@ mod trial;
 pub use breaker::{Breaker, Outcome};
 pub use choice::{reads, reads_from_leader};
 pub use need::Need;
+pub use role_checks::RoleChecks;
 
 use crate::routing_table::{Access, Cluster, RouteTable, Target};
 use choice::{Candidate, rank_members};

@@ -71,6 +71,10 @@ impl SampleSession {
         parse_standby(&self.query(STANDBY_QUERY).await?).ok_or(SampleError::Unexpected)
     }
 
+    pub async fn is_primary(&mut self) -> Result<bool, SampleError> {
+        Ok(self.query("SELECT pg_is_in_recovery()").await? == "f")
+    }
+
     /// The gateway's role may use the slots that are reserved for repairs of members. This session lasts, so it must not take the last ones.
     pub async fn check_free_slots(&mut self) -> Result<(), SampleError> {
         let free: i64 = self.query(FREE_SLOTS_QUERY).await?.parse().map_err(|_| SampleError::Unexpected)?;

@@ -7,6 +7,7 @@ use crate::connections::sockets;
 use crate::connections::transport::Transport;
 use crate::login::door::Door;
 use crate::login::visitor::Visitor;
+use crate::protocol::proxy_header::{self, Origin};
 use crate::protocol::startup::CancelKey;
 use crate::protocol::wire::Fatal;
 use crate::routing_table::{Access, RouteTable};
@@ -61,15 +62,45 @@ impl Entrance<'_> {
         self.shared.routes.borrow().clone()
     }
 
-    pub async fn enter(&mut self, stream: TcpStream) -> Result<Outcome, Refused> {
+    pub async fn enter(&mut self, mut stream: TcpStream) -> Result<Outcome, Refused> {
         sockets::ensure_alive_checked(&stream, &sockets::CLIENT)?;
+        let is_proxy = self.shared.routes.borrow().is_proxy(self.from.ip());
+        let lacks_header = is_proxy && Box::pin(self.take_proxy_header(&mut stream)).await? == Origin::Unstated;
         let cluster = self.port.and_then(|(id, _)| self.shared.cluster(id));
         let offer = if cluster.is_some_and(|cluster| cluster.tls.is_none()) { Offer::NoTls } else { Offer::Tls };
         match client::begin(stream, offer, &self.deadline).await? {
+            // A tunnel and a cancel request need no header, because a certificate or a key proves them.
+            First::Client(begun) if lacks_header => Box::pin(self.refuse_without_header(begun)).await,
             First::Client(begun) => self.place(begun).await,
             First::Cancel(key, stream) => Ok(Outcome::Cancel(key, ClientStream::Plain(Transport::Tcp(stream)))),
             // The rare steps are boxed, so that each login's future stays small.
             First::Tunnel(caller, stream) => Box::pin(self.take_tunnel(caller, stream)).await,
+        }
+    }
+
+    /// Replaces a balancer's address by that of its client.
+    async fn take_proxy_header(&mut self, stream: &mut TcpStream) -> Result<Origin, Refused> {
+        let read = tokio::time::timeout(self.deadline.left(), proxy_header::read(stream)).await;
+        let origin = match read.map_err(std::io::Error::from)? {
+            Err(why) if why.kind() == std::io::ErrorKind::InvalidData => {
+                return Err(client::tell(stream, Fatal::new("08P01", format!("invalid PROXY header: {why}"))).await);
+            }
+            other => other?,
+        };
+        if let Origin::Client(client) = origin {
+            self.from = client;
+        }
+        Ok(origin)
+    }
+
+    /// The header is not optional: behind a balancer that sends none, a client could send its own. The client hears why after TLS.
+    async fn refuse_without_header(&mut self, begun: Begun<TcpStream>) -> Result<Outcome, Refused> {
+        let door = Door { is_shared_port: self.port.is_none(), via: None };
+        let text = format!("{} is listed as a balancer, and has sent no PROXY header", self.from.ip().to_canonical());
+        let why = Fatal::new("08P01", text).hint("Turn the PROXY protocol on in the balancer, or connect from another address.");
+        match self.receive(begun.over(Transport::Tcp), door).await? {
+            Outcome::Session(mut entered) => Err(client::tell(&mut entered.stream, why).await),
+            cancel => Ok(cancel),
         }
     }
 

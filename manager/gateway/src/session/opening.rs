@@ -60,7 +60,7 @@ pub async fn open(
         outcome = entrance.enter(stream) => outcome,
         _ = stopping.wait_for(|stopping| *stopping != Stopping::No) => return None,
     };
-    // A tunnel has replaced the address by its client's.
+    // A tunnel or a PROXY header has replaced the address by its client's.
     let from = entrance.from;
     match outcome {
         Ok(Outcome::Session(entered)) if entered.visitor.is_follower() => {

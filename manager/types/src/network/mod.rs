@@ -1,6 +1,7 @@
 //! How clients and nodes reach each other across regions: the deployment's settings, the directory, and what is known of the lines.
 
 pub mod addresses;
+pub mod balancer;
 pub mod certified;
 pub mod directory;
 pub mod directory_delta;

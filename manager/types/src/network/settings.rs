@@ -1,6 +1,7 @@
 //! The deployment's optional network features, and their changes. Nothing here is secret: edges get all of it.
 
 use super::addresses::SharedAddress;
+use super::balancer::Balancer;
 use super::edges::EdgeRecord;
 use super::mesh::{MeshChange, MeshSettings};
 use super::replays::Replay;
@@ -23,6 +24,8 @@ pub struct NetworkSettings {
     pub edges: BTreeMap<NodeId, EdgeRecord>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<MeshSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub balancer: Option<Balancer>,
 }
 
 impl NetworkSettings {
@@ -34,6 +37,10 @@ impl NetworkSettings {
     /// Whether the node is in the mesh without an endpoint. Only clients at its own site may be able to dial it.
     pub fn is_behind_nat(&self, node: NodeId) -> bool {
         self.mesh.as_ref().and_then(|mesh| mesh.nodes.get(&node)).is_some_and(|node| node.offer.endpoint.is_none())
+    }
+
+    pub fn health_port(&self) -> Option<u16> {
+        self.balancer.as_ref().map(|balancer| balancer.health_port)
     }
 
     pub fn is_unused(&self) -> bool {
@@ -51,6 +58,11 @@ pub enum NetworkChange {
     /// `None` closes the port.
     SetSharedPort {
         port: Option<u16>,
+    },
+
+    /// `None` closes the health port, and ends the PROXY protocol. It needs the format [`crate::record::OPERATOR`].
+    SetBalancer {
+        balancer: Option<Balancer>,
     },
 
     /// Gives clusters more ports. It needs the format [`crate::record::FLEET`].

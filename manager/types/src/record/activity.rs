@@ -6,6 +6,7 @@
 
 use super::Record;
 use super::refusal::{Refusal, conflict};
+use super::state::by_hand::MemberAction;
 use super::state::cluster::{ClusterRecord, Lifecycle};
 
 /// Declares an enum with the list of its variants, so that none can be left out.
@@ -26,6 +27,7 @@ listed! {
         Deletion, Switchover, Restart, MinorUpgrade, Following, Seal, Creation, FirstCopy, Drill, ScheduledSwitchover, PlannedRestart,
         Move, Update, UnprovenSettings, Surplus, UnsettledMembers, SyncSetChange, Rollback, Aside, Conversion, MinorRehearsal,
         Followers, Guests, CaRotation, PasswordChange, Sleep, NoLeader, Pause,
+        ByHand, Stopped, HostAway,
     }
 }
 
@@ -57,12 +59,16 @@ listed! {
         Resize,
         /// A node holds back its members' WAL positions, because no decision waits for them.
         PaceGauges,
-        /// A switchover or a move that only evens out the load.
-        Rebalance,
         /// Work for a leader that serves now. The console offers a backup, a switchover or a restart only then.
         UseLeader,
+        /// A switchover or a move that only evens out the load.
+        Rebalance,
         /// Anything that pgstead begins without a request: a failover, a replacement, sleep, or work that has waited for its time.
         Unasked,
+        /// An operator restarts, stops or rebuilds one member. A start waits for nothing.
+        ByHand,
+        /// A host in maintenance may go down.
+        HostGoes,
     }
 }
 
@@ -72,35 +78,38 @@ impl Activity {
     fn blocks(self, request: Request) -> bool {
         let (x, o) = (true, false);
         let row: [bool; Request::ALL.len()] = match self {
-            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use  Reb  Una
-            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o],
-            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
-            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
-            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x,   o],
-            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x,   o],
-            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x,   o],
-            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x,   o],
-            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x,   o],
-            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
-            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
-            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o],
-            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o],
-            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o],
-            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o],
-            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o],
-            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x,   o],
-            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x,   o],
-            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o],
-            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o],
-            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o,   o],
-            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
-            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o],
-            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o],
-            Self::Pause               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x],
+            //                            Lea  Res  Mem  Add  Mov  Old  Rep  Del  Min  Maj  Und  Sle  Siz  Pac  Use  Reb  Una  Han  Hos
+            Self::Deletion            => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
+            Self::Switchover          => [x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
+            Self::Restart             => [x,   x,   x,   x,   x,   x,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
+            Self::MinorUpgrade        => [o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   o,   o,   x,   o,   x,   x],
+            Self::Following           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   x,   o,   x,   o],
+            Self::Seal                => [o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   x,   o,   x,   o],
+            Self::Creation            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   x,   x,   x,   x,   o,   x,   x],
+            Self::FirstCopy           => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o],
+            Self::Drill               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
+            Self::ScheduledSwitchover => [o,   o,   x,   o,   o,   x,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
+            Self::PlannedRestart      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
+            Self::Move                => [o,   o,   x,   o,   x,   o,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o],
+            Self::Update              => [o,   o,   o,   o,   o,   x,   o,   x,   o,   x,   o,   x,   x,   x,   o,   x,   o,   o,   o],
+            Self::UnprovenSettings    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
+            Self::Surplus             => [o,   x,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o],
+            Self::UnsettledMembers    => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o],
+            Self::SyncSetChange       => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   x,   o,   o,   o,   o,   o],
+            Self::Rollback            => [o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   x,   x,   o,   x,   o,   x,   o],
+            Self::Aside               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   x,   o,   o,   o],
+            Self::Conversion          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o],
+            Self::MinorRehearsal      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o,   o],
+            Self::Followers           => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
+            Self::Guests              => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   o,   o,   o,   o,   o],
+            Self::CaRotation          => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
+            Self::PasswordChange      => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   o,   o,   o,   o],
+            Self::Sleep               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o],
+            Self::NoLeader            => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   o,   x,   o],
+            Self::Pause               => [o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   o,   x,   o,   o,   o,   x,   o,   o],
+            Self::ByHand              => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   x,   x,   x,   x,   o,   x,   o,   x,   x],
+            Self::Stopped             => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   x,   x,   o,   o,   x,   o,   o,   o],
+            Self::HostAway            => [o,   x,   o,   o,   o,   o,   o,   o,   x,   x,   o,   o,   x,   o,   o,   x,   o,   o,   o],
         };
         row[request as usize]
     }
@@ -134,6 +143,9 @@ impl Activity {
             Self::PasswordChange => !cluster.secrets.roles.waiting.is_empty(),
             Self::Sleep => cluster.sleeps(),
             Self::NoLeader => !cluster.is_confirmed(),
+            Self::ByHand => !cluster.planned.by_hand.running.is_empty(),
+            Self::Stopped => !cluster.planned.by_hand.stopped.is_empty(),
+            Self::HostAway => !cluster.planned.by_hand.away.is_empty(),
             Self::Pause => cluster.planned.pause.is_some() || cluster.planned.paused_with_deployment,
         }
     }
@@ -166,6 +178,9 @@ impl Activity {
             Self::CaRotation => "its CA is being rotated",
             Self::PasswordChange => "a new password is being set",
             Self::Sleep => "the cluster sleeps",
+            Self::ByHand => "an operation on one member is under way",
+            Self::Stopped => "a member is stopped",
+            Self::HostAway => "a member's host is in maintenance, or shuts down",
             Self::NoLeader => "the cluster has no confirmed leader now",
             Self::Pause => "the cluster is paused",
         }
@@ -205,6 +220,23 @@ impl Activity {
                 cancel(format!("by asking for the earlier values with `pgstead cluster update {name}`"))
             }
             Self::Rollback | Self::Conversion => cancel("with `--cancel` of the command that began it".to_string()),
+            Self::ByHand => match cluster.planned.by_hand.running.first_key_value() {
+                Some((member, task)) => {
+                    let member = cluster.member_name(*member);
+                    cancel(match task.action {
+                        MemberAction::Restart => format!("with `pgstead member restart {member} --cancel`"),
+                        MemberAction::Stop => format!("with `pgstead member stop {member} --cancel`"),
+                        MemberAction::Start => format!("with `pgstead member start {member} --cancel`"),
+                        MemberAction::Rebuild => format!("with `pgstead member rebuild {member} --cancel`"),
+                    })
+                }
+                None => "it has ended".to_string(),
+            },
+            Self::Stopped => {
+                let member = cluster.planned.by_hand.stopped.first().map(|member| cluster.member_name(*member));
+                format!("start it first with `pgstead member start {}`", member.unwrap_or_default())
+            }
+            Self::HostAway => "wait for that host, or end its maintenance with `pgstead node maintain NODE --done`".to_string(),
             Self::Deletion => "undelete it first".to_string(),
             Self::Aside => "undo the rollback first".to_string(),
             Self::Followers => "remove them first".to_string(),

@@ -1,4 +1,4 @@
-//! Drives the console in Chromium against real nodes. The steps are in tests/browser/night.py.
+//! Drives the console in Chromium against real nodes. The steps are in tests/browser.
 
 use crate::support::{Bed, LATER};
 use anyhow::{Context, ensure};
@@ -14,9 +14,17 @@ async fn a_browser_watches_a_failover_restores_a_moment_and_logs_in_without_a_qu
     bed.pgstead(&["cluster", "update", "app", "--repository", "near"]).await?.output()?;
     bed.pgstead(&["backup", "create", "app"]).await?.output()?;
     bed.lead_from(1).await?;
+    run_in_browser(&mut bed, "night.py").await
+}
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_team_does_its_first_jobs_in_a_browser() -> anyhow::Result<()> {
+    run_in_browser(&mut Bed::start(1).await?, "team.py").await
+}
+
+async fn run_in_browser(bed: &mut Bed, script: &str) -> anyhow::Result<()> {
     let checkout = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../..");
-    let mut words = vec![checkout.join("tests/browser/night.py").display().to_string()];
+    let mut words = vec![checkout.join("tests/browser").join(script).display().to_string()];
     words.extend(bed.nodes().iter().map(|node| bed.url_of(node.number)));
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
     let (binary, profile) = (bed.binary().display().to_string(), bed.profile().display().to_string());

@@ -8,10 +8,11 @@ use axum::extract::Path;
 use axum::response::Response;
 use http::{Method, StatusCode};
 use maud::{Markup, html};
+use pgstead_api::BalancerView;
 use pgstead_api::view::{ClusterView, ConnectionView};
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
-    show(&visit, &Shell::read(&visit, &name).await, &Asked::new(), html! {}, StatusCode::OK)
+    show(&visit, &Shell::read(&visit, &name).await, &Asked::new(), html! {}, StatusCode::OK).await
 }
 
 pub(super) async fn reveal(visit: Visit, Path(name): Path<String>, Form(asked): Form<Asked>) -> Response {
@@ -21,13 +22,18 @@ pub(super) async fn reveal(visit: Visit, Path(name): Path<String>, Form(asked): 
         Ok(view) => (strings(&view), StatusCode::OK),
         Err(unread) => (html! { (unread) }, unread.status()),
     };
-    show(&visit, &shell, &asked, answer, status)
+    show(&visit, &shell, &asked, answer, status).await
 }
 
-fn show(visit: &Visit, shell: &Shell, asked: &Asked, answer: Markup, status: StatusCode) -> Response {
+async fn show(visit: &Visit, shell: &Shell, asked: &Asked, answer: Markup, status: StatusCode) -> Response {
     let cluster = match &shell.cluster {
         Ok(cluster) => cluster,
         Err(unread) => return visit.show(shell.unread(visit, "connect", unread)),
+    };
+    // Only a token for the whole deployment may read the setting.
+    let balancer = match visit.who.clusters {
+        None => visit.get::<BalancerView>("/v1/balancer").await.ok().and_then(|balancer| balancer.health_port),
+        Some(_) => None,
     };
     let form = html! {
         form.pad.fields method="post" action=(shell.link("connect", &[])) {
@@ -49,13 +55,13 @@ fn show(visit: &Visit, shell: &Shell, asked: &Asked, answer: Markup, status: Sta
     let content = html! {
         div.columns {
             div.stack { (Card::new("Connection strings").body(html! { (form) (answer) })) }
-            div.stack { (endpoints(cluster)) (commands(&cluster.name)) }
+            div.stack { (endpoints(cluster, balancer)) (commands(&cluster.name)) }
         }
     };
     visit.show(shell.still(visit, "connect", content).with_status(status))
 }
 
-fn endpoints(cluster: &ClusterView) -> Markup {
+fn endpoints(cluster: &ClusterView, health_port: Option<u16>) -> Markup {
     let hosts = Vec::from_iter(cluster.members.iter().map(|member| member.node.name.as_str())).join(", ");
     Card::new("Ports").body(html! {
         dl.facts.pad {
@@ -64,6 +70,10 @@ fn endpoints(cluster: &ClusterView) -> Markup {
             } @else {
                 dt { "Read and write" } dd { code { (cluster.ports.read_write) } " on every host; the gateway finds the leader" }
                 dt { "Read only" } dd { code { (cluster.ports.read_only) } " on every host; the gateway picks a standby" }
+            }
+            @if let Some(port) = health_port {
+                dt { "Health checks" }
+                dd { code { (port) } " on every host: " code { "/" (cluster.name) "/writes" } " and " code { "/" (cluster.name) "/reads" } }
             }
             dt { "Members" } dd { code { (cluster.ports.postgres) } " on " (hosts) }
             dt { "Database" } dd { (cluster.spec.database) }

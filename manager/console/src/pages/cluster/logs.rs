@@ -7,6 +7,7 @@ use axum::extract::{Path, Query};
 use axum::response::Response;
 use maud::{Markup, html};
 use pgstead_api::view::{ServerLogLineView, ServerLogView};
+use pgstead_types::WallTime;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -16,13 +17,20 @@ const LINES_ON_SUMMARY: usize = 8;
 const SUMMARY_CHARS: usize = 200;
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Query<Asked>) -> Response {
-    let [member, since, after] = ["member", "since", "after"].map(|name| parameter(&asked, name));
-    let is_tail = since.is_empty() && after.is_empty();
+    let [member, since, after, text, severity] =
+        ["member", "since", "after", "contains", "severity"].map(|name| parameter(&asked, name));
+    let search = [("contains", text), ("severity", severity)];
+    let is_search = !text.is_empty() || !severity.is_empty();
+    let is_tail = since.is_empty() && after.is_empty() && !is_search;
+    let day_ago = units::formatted(WallTime(visit.now.0.saturating_sub_unsigned(units::DAY_MS)), "%Y-%m-%dT%H:%M:%S");
+    let since = if is_search && since.is_empty() && after.is_empty() { day_ago.as_str() } else { since };
     // The input has no offset, and its label says UTC.
     let from = units::parse(&format!("{since}Z")).map_or(since.to_string(), |at| at.to_string());
-    let query = [("member", member), ("since", &from), ("after", after), ("tail", if is_tail { "200" } else { "" })];
+    let tail = if is_tail { "200" } else { "" };
+    let query = [("member", member), ("since", from.as_str()), ("after", after), ("tail", tail), search[0], search[1]];
     let path = api_path(&name, "/logs", &query);
-    let (shell, log) = tokio::join!(Shell::read(&visit, &name), visit.get::<ServerLogView>(&path));
+    let read = async { if is_search { visit.get_patiently(&path).await } else { visit.get(&path).await } };
+    let (shell, log): (Shell, Part<ServerLogView>) = tokio::join!(Shell::read(&visit, &name), read);
     let chosen = log.as_ref().map_or(member, |log| &log.member.name);
     let mut members =
         Vec::from_iter(shell.cluster.iter().flat_map(|cluster| &cluster.members).map(|member| &member.name));
@@ -30,23 +38,33 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     members.sort();
     members.dedup();
     let links =
-        members.into_iter().map(|name| (name.clone(), shell.link("logs", &[("member", name), ("since", since)])));
+        members.into_iter().map(|name| (name.clone(), shell.link("logs", &[("member", name.as_str()), ("since", since), search[0], search[1]])));
     let hint = log.as_ref().map(|log| format!("from {}", log.node)).unwrap_or_default();
     let content = Card::new("Server log").hint(&hint).aside(switch("Member", chosen, links)).body(html! {
         form.filters.pad action=(shell.link("logs", &[])) {
             input type="hidden" name="member" value=(chosen);
+            label.field { "Text" input #contains type="search" name="contains" value=(text) autocomplete="off"; }
+            label.field {
+                "Severity"
+                select #severity name="severity" {
+                    @for (value, label) in [("", "all"), ("warning", "warnings and errors"), ("error", "errors")] {
+                        option value=(value) selected[value == severity] { (label) }
+                    }
+                }
+            }
             label.field {
                 "From, in UTC" input #since type="datetime-local" step=(if since.contains('.') { "any" } else { "1" }) name="since" value=(since);
             }
             button { "Show" }
             @if !is_tail { a.button href=(shell.link("logs", &[("member", chosen)])) { "Follow the end" } }
         }
-        @match &log { Ok(log) => (lines(&shell, log, is_tail)), Err(unread) => (unread) }
+        @match &log { Ok(log) => (lines(&shell, log, is_tail, search)), Err(unread) => (unread) }
     });
     visit.show(if is_tail { shell.live(&visit, "logs", content) } else { shell.still(&visit, "logs", content) })
 }
 
-fn lines(shell: &Shell, log: &ServerLogView, is_tail: bool) -> Markup {
+fn lines(shell: &Shell, log: &ServerLogView, is_tail: bool, search: [(&str, &str); 2]) -> Markup {
+    let is_search = search.iter().any(|(_, value)| !value.is_empty());
     let mut rendered = render(&log.lines);
     let mut bytes = 0;
     let fits = |line: &&Markup| {
@@ -67,13 +85,21 @@ fn lines(shell: &Shell, log: &ServerLogView, is_tail: bool) -> Markup {
                 ". It covers only the member's time as the leader, and may lack the last 10 s."
             }
         }
-        @if log.lines.is_empty() { (empty("The log has no lines for this time.", None)) } @else {
+        @if let Some(kept) = shell.cluster.iter().map(|cluster| &cluster.spec.log).find(|kept| kept.format.is_some()) {
+            p.note {
+                "Each node also keeps this log for auditors:"
+                @for (key, value) in kept.in_words() { " " code { (key) " = " (value) } }
+            }
+        }
+        @if log.lines.is_empty() && is_search {
+            (empty(if log.more { "No entry matches so far. The log goes on." } else { "No entry matches from this time on." }, None))
+        } @else if log.lines.is_empty() { (empty("The log has no lines for this time.", None)) } @else {
             div.log.whole #lines tabindex="0" role="group" aria-label="Lines of the log" data-follow[is_tail] {
                 @for line in rendered.drain(first..first + count) { (line) }
             }
         }
         @if let Some((name, value)) = later {
-            footer { (more(&shell.link("logs", &[("member", &log.member.name), (name, &value)]), "Later lines")) }
+            footer { (more(&shell.link("logs", &[("member", log.member.name.as_str()), (name, value.as_str()), search[0], search[1]]), "Later lines")) }
         }
     }
 }

@@ -3,6 +3,7 @@
 mod backups;
 mod charts;
 mod connect;
+mod databases;
 mod events;
 mod leader_change;
 mod lock_waits;
@@ -27,6 +28,7 @@ pub(crate) fn routes() -> Router<Console> {
         .route("/ui/clusters/{cluster}/charts", get(charts::page))
         .route("/ui/clusters/{cluster}/backups", get(backups::page))
         .route("/ui/clusters/{cluster}/logs", get(logs::page))
+        .route("/ui/clusters/{cluster}/databases", get(databases::page))
         .route("/ui/clusters/{cluster}/settings", get(settings::page))
         .route("/ui/clusters/{cluster}/events", get(events::page))
         .route("/ui/clusters/{cluster}/connect", get(connect::page).post(connect::reveal))

@@ -1,6 +1,7 @@
 //! A cluster's spec, its Postgres settings and its replication slots. They come from the API's view alone, which holds no secret.
 
 use super::shell::Shell;
+use crate::buttons::Button;
 use crate::visit::Visit;
 use crate::widgets::{Card, Tone, badge, command, empty, scrolling, units};
 use axum::extract::Path;
@@ -24,7 +25,7 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>) -> Response {
     let content = html! {
         div.columns {
             div.stack {
-                (Card::new("Postgres settings").hint("the others have their defaults").body(html! {
+                (Card::new("Postgres settings").hint("the others have their defaults").aside(Button::Setting.show(&visit, cluster)).body(html! {
                     (postgres_settings(&cluster.spec))
                     footer.change { (command(&change)) }
                 }))

@@ -12,12 +12,13 @@ use pgstead_api::view::{ClusterView, Health, Mode, Phase};
 use std::collections::BTreeMap;
 
 /// The last segment of each tab's path, its label, and whether it has anything to show of a cluster that is gone.
-const TABS: [(&str, &str, bool); 8] = [
+const TABS: [(&str, &str, bool); 9] = [
     ("", "Summary", true),
     ("queries", "Queries", false),
     ("charts", "Charts", true),
     ("backups", "Backups", true),
     ("logs", "Logs", true),
+    ("databases", "Databases", false),
     ("settings", "Settings", false),
     ("events", "Events", true),
     ("connect", "Connect", false),
@@ -112,9 +113,13 @@ impl Shell {
                 (badge(tone, word))
                 @if let Some(warning) = &self.warning { (badge(Tone::Warn, warning)) }
                 @if let Some(cluster) = cluster {
+                    @if cluster.pause.is_some() { (badge(Tone::Warn, "Paused")) }
                     p { (describe(cluster)) }
                     div.buttons {
-                        @for button in [Button::Switchover, Button::Restart, Button::Backup] { (button.show(visit, cluster)) }
+                        @for button in [Button::Switchover, Button::Restart, Button::Member, Button::Backup] { (button.show(visit, cluster)) }
+                        @if !matches!(cluster.health, Health::Deleted | Health::Deleting) {
+                            (crate::buttons::pause(visit, Some(&cluster.name), cluster.pause.is_some()))
+                        }
                     }
                 }
             }

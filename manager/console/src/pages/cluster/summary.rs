@@ -127,6 +127,7 @@ fn findings_card(cluster: &ClusterView, now: WallTime) -> Markup {
     Card::new("Findings").hint("with what to do").id("findings").body(html! {
         @for group in groups.iter().take(FINDINGS_SHOWN) { (finding_group(group, now)) }
         @if cluster.findings.is_empty() { div.calm.good { (Tone::Good.icon()) p { "pgstead has found nothing wrong." } } }
+        @if let Some(limits) = &cluster.limits { div.calm #limits { (Tone::Info.icon()) p { "Limits: " (limits.in_words()) "." } } }
         @if let Some(sleep) = &cluster.sleep { div.calm { (Tone::Info.icon()) p { "Sleep: " (sleep.in_words(cluster.spec.sleep_after)) "." } } }
         @if left_out > 0 {
             footer { (more(&paths::with_query("/ui/findings", &[("cluster", &cluster.name)]), &format!("{left_out} more"))) }

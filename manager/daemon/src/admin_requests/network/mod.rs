@@ -10,7 +10,7 @@ use pgstead_api::network::NetworkService;
 use pgstead_types::WallTime;
 use pgstead_types::network::mesh::{MeshState, StateAsked};
 use pgstead_types::network::settings::NetworkChange;
-use pgstead_types::record::{Command, FLEET, REGIONS};
+use pgstead_types::record::{Command, FLEET, OPERATOR, REGIONS};
 
 #[async_trait]
 impl NetworkService for NodeBackend {
@@ -22,6 +22,9 @@ impl NetworkService for NodeBackend {
         }
         if matches!(change, NetworkChange::LimitKeepers { .. }) {
             self.check_format(FLEET, "a limit of keepers")?;
+        }
+        if matches!(change, NetworkChange::SetBalancer { balancer: Some(_) }) {
+            self.check_gateways_know(OPERATOR, "support for balancers")?;
         }
         self.propose(Command::Network { at: WallTime::now(), change }).await
     }

@@ -2,6 +2,7 @@
 //!
 //! The members are on node `A`, which has no gateway here. `B` has the gateway of a [`Pair`]. All gateways share one signer.
 
+mod balancers;
 mod detours;
 mod edges;
 mod shared_port;

@@ -28,7 +28,14 @@ impl Command {
     pub fn format_needed(&self) -> Option<(u32, &'static str)> {
         Some(match self {
             Self::Image { .. } => (RUNTIMES, "an image"),
+            Self::UpdateNode { node, .. } if !node.labels.is_empty() => (OPERATOR, "a node with labels"),
+            Self::Network { change: NetworkChange::SetBalancer { .. }, .. } => (OPERATOR, "support for balancers"),
             Self::Pause { .. } => (OPERATOR, "a pause"),
+            Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),
+            Self::ChangeCluster {
+                change: crate::record::ClusterChange::ByHand { step: crate::record::ByHandStep::Request { .. }, .. },
+                ..
+            } => (OPERATOR, "an operation on one member"),
             _ => return None,
         })
     }

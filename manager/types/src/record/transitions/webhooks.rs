@@ -37,7 +37,7 @@ impl Record {
         let addresses = self.host_names().filter_map(|host| host.parse().ok()).chain(shared).collect();
         let daemons = self.nodes.values().map(|node| node.port).chain(network.edges.values().map(|edge| edge.port));
         let single: BTreeSet<u16> =
-            daemons.chain(network.shared_port).chain(network.replays.values().map(|replay| replay.port)).collect();
+            daemons.chain(network.shared_port).chain(network.health_port()).chain(network.replays.values().map(|replay| replay.port)).collect();
         let clusters = self.port_ranges().into_iter().map(|range| range.ports());
         OwnHosts { addresses, ports: single.into_iter().map(|port| port..=port).chain(clusters).collect() }
     }

@@ -1,5 +1,6 @@
 //! Sessions that outlive their Postgres or their gateway process, on real nodes.
 
+mod balancer;
 mod gateway_upgrade;
 mod planned_changes;
 mod pool_socket;

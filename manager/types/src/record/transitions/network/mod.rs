@@ -1,6 +1,7 @@
 //! Applies the changes of the deployment's network settings.
 
 mod addresses;
+mod balancer;
 mod domain;
 mod edges;
 mod mesh;
@@ -24,6 +25,7 @@ impl Record {
             NetworkChange::Begin => {}
 
             NetworkChange::SetSharedPort { port } => self.set_shared_port(at, *port)?,
+            NetworkChange::SetBalancer { balancer } => self.set_balancer(at, balancer.as_ref())?,
             NetworkChange::AddPorts(range) => self.add_ports(at, *range)?,
 
             NetworkChange::Mesh(change) => self.change_mesh(at, change)?,

@@ -1,0 +1,179 @@
+//! Answers the health checks of load balancers, over plain HTTP. A check never wakes a cluster. `docs/connect/balancers.md` has the paths.
+
+use crate::addresses::Unfit;
+use crate::protocol::proxy_header;
+use crate::replicas::RoleChecks;
+use crate::routing_table::{Access, Cluster, RouteTable};
+use crate::shared::Shared;
+use crate::tunnel::choice::{calc_goal, other_gateways};
+use bytes::Bytes;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use http::{HeaderValue, Method, Request, Response, StatusCode, Uri, header};
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use pgstead_types::ClusterId;
+use pgstead_types::network::directory::DirectoryCluster;
+use pgstead_types::routes::Endpoint;
+use pgstead_types::trust::cluster::TrustStage;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio::sync::watch;
+
+/// hyper's least buffer. It bounds the head of a request.
+const HEAD_BYTES_MAX: usize = 8192;
+const PATHS: &str = "expected /CLUSTER/ and one of writes, reads, primary, replica and read-only, without parameters";
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Asked {
+    /// Whether this gateway can serve a client of that port.
+    Gateway(Access),
+    /// Patroni's question: whether this host runs the leader, a standby, or either.
+    Host { leader: bool, standby: bool },
+}
+
+/// The text for status 200, or for 503.
+type Verdict = Result<&'static str, &'static str>;
+
+pub struct Checks {
+    pub shared: Arc<Shared>,
+    pub roles: Arc<RoleChecks>,
+    /// For each address of this gateway, whether it accepts connections.
+    pub listening: watch::Receiver<BTreeMap<String, Result<(), String>>>,
+}
+
+/// Answers one request, within the deadline of a client's start-up.
+pub async fn serve(checks: Checks, mut stream: TcpStream, from: SocketAddr) {
+    let (is_proxy, deadline) = (checks.shared.routes.borrow().is_proxy(from.ip()), checks.shared.options.startup_deadline);
+    let checks = Arc::new(checks);
+    let service = service_fn(move |request: Request<Incoming>| {
+        let checks = checks.clone();
+        async move {
+            let (head, _) = request.into_parts();
+            let (status, text) = checks.answer(&head.method, &head.uri).await;
+            let mut response = Response::new(Full::new(Bytes::from(format!("{text}\n"))));
+            *response.status_mut() = status;
+            response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain"));
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let serving = async move {
+        // Some balancers send the header with their checks, and others do not.
+        if !is_proxy || proxy_header::read(&mut stream).await.is_ok() {
+            let mut server = http1::Builder::new();
+            server.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES_MAX);
+            let _ = server.serve_connection(TokioIo::new(stream), service).await;
+        }
+    };
+    let _ = tokio::time::timeout(deadline, serving).await;
+}
+
+/// The cluster's name, if the path has one, and the question.
+fn parse(uri: &Uri) -> Option<(Option<&str>, Asked)> {
+    let path = uri.path().strip_prefix('/').filter(|_| uri.query().is_none())?;
+    let (name, word) = path.split_once('/').map_or((None, path), |(name, word)| (Some(name), word));
+    let asked = match word {
+        "writes" => Asked::Gateway(Access::ReadWrite),
+        "reads" => Asked::Gateway(Access::ReadOnly),
+        "" | "primary" | "master" | "leader" | "read-write" => Asked::Host { leader: true, standby: false },
+        "replica" => Asked::Host { leader: false, standby: true },
+        "read-only" | "health" => Asked::Host { leader: true, standby: true },
+        _ => return None,
+    };
+    Some((name, asked))
+}
+
+impl Checks {
+    async fn answer(&self, method: &Method, uri: &Uri) -> (StatusCode, &'static str) {
+        if ![Method::GET, Method::HEAD, Method::OPTIONS].contains(method) {
+            return (StatusCode::METHOD_NOT_ALLOWED, "expected GET, HEAD or OPTIONS");
+        }
+        let Some((name, asked)) = parse(uri) else { return (StatusCode::NOT_FOUND, PATHS) };
+        let table = self.shared.routes.borrow().clone();
+        let directory = &table.network.directory;
+        let Some(name) = name.or(directory.settings.balancer.as_ref().and_then(|set| set.cluster.as_deref())) else {
+            return (StatusCode::NOT_FOUND, "the path names no cluster; use /CLUSTER/writes, or `pgstead balancer enable --cluster`");
+        };
+        let Some((id, listed)) = directory.cluster_named(name).filter(|(_, listed)| listed.on_edges || !table.is_edge()) else {
+            return (StatusCode::NOT_FOUND, "this gateway serves no cluster of that name");
+        };
+        let verdict = match asked {
+            Asked::Gateway(access) => self.judge_gateway(&table, id, listed, access).await,
+            Asked::Host { leader, standby } => self.judge_host(&table, id, listed, (leader, standby)).await,
+        };
+        verdict.map_or_else(|why| (StatusCode::SERVICE_UNAVAILABLE, why), |text| (StatusCode::OK, text))
+    }
+
+    async fn judge_gateway(&self, table: &RouteTable, id: ClusterId, listed: &DirectoryCluster, access: Access) -> Verdict {
+        let (network, cluster) = (&table.network, table.clusters.get(&id));
+        if listed.closed.is_some() || cluster.is_some_and(|cluster| cluster.closed(access).is_some()) {
+            return Err("the cluster refuses the clients of this port");
+        }
+        let own = if access == Access::ReadWrite { listed.read_write_port } else { listed.read_only_port };
+        let port = Some(own).filter(|_| listed.has_own_ports()).or(network.directory.settings.shared_port);
+        if port.is_none_or(|port| self.listening.borrow().get(&network.listen_address(port)) != Some(&Ok(()))) {
+            return Err("this gateway does not listen on the cluster's port");
+        }
+        let has_daemon = self.shared.addresses.has_daemon();
+        match self.shared.addresses.trouble(network) {
+            Some(Unfit::Drained) => return Err("this host is being drained"),
+            // A leader on this side of the cut answers, but cannot commit.
+            Some(Unfit::CutOff) if access == Access::ReadWrite => return Err("this host is cut off from the others"),
+            _ => {}
+        }
+        if listed.sleeps {
+            let may_wake = has_daemon && !network.lines.misses_most_voters;
+            return if may_wake { Ok("the cluster sleeps, and a login wakes it") } else { Err("this host cannot wake the cluster now") };
+        }
+        if let Some(cluster) = cluster.filter(|cluster| !cluster.needs_detour(access)) {
+            let standbys = cluster.staying_standbys().filter(|_| access == Access::ReadOnly);
+            return self.ask_any(cluster, cluster.route.leader.iter().chain(standbys).collect()).await;
+        }
+        // This gateway passes the clients to another one, and cannot ask a member itself.
+        let serves = |node| {
+            network.directory.serves(node, listed)
+                && !table.cuts.avoids(network, node)
+                && !network.lines.unhealthy_gateways.contains(&node)
+        };
+        match has_daemon && !calc_goal(listed, access).is_empty() && other_gateways(network).any(serves) {
+            true => Ok("another gateway serves the clients"),
+            false => Err("this gateway knows no other one that serves the clients"),
+        }
+    }
+
+    async fn judge_host(&self, table: &RouteTable, id: ClusterId, listed: &DirectoryCluster, wanted: (bool, bool)) -> Verdict {
+        let runs = |_: &&Arc<Cluster>| listed.closed.is_none() && !listed.sleeps;
+        let cluster = table.clusters.get(&id).filter(runs).ok_or("no member of the cluster serves on this host")?;
+        let is_cut_off = self.shared.addresses.trouble(&table.network) == Some(Unfit::CutOff);
+        let leader = cluster.route.leader.iter().filter(|_| wanted.0 && !is_cut_off);
+        let mut members = Vec::from_iter(leader.chain(cluster.staying_standbys().filter(|_| wanted.1)));
+        members.retain(|endpoint| listed.members.get(&endpoint.member) == Some(&table.network.here));
+        self.ask_any(cluster, members).await
+    }
+
+    async fn ask_any(&self, cluster: &Arc<Cluster>, members: Vec<&Endpoint>) -> Verdict {
+        if members.is_empty() {
+            return Err("no member has this role now");
+        }
+        // The members of a cluster from an early release admit no gateway until its certificates are renewed.
+        if cluster.signer_from(TrustStage::BothTrusted).is_none() && self.shared.addresses.has_daemon() {
+            return Ok("the daemon lists a member");
+        }
+        let mut answers = FuturesUnordered::new();
+        for member in members {
+            answers.extend(cluster.target_at(member).map(|target| self.roles.confirms(cluster.clone(), target)));
+        }
+        while let Some(is_confirmed) = answers.next().await {
+            if is_confirmed {
+                return Ok("a member answers in this role");
+            }
+        }
+        Err("no member answers in this role")
+    }
+}
