@@ -145,6 +145,7 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
             region: at.region.clone(),
             zone: at.zone.clone(),
             // Any version will do, since all hosts have the same.
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),
@@ -177,7 +178,12 @@ pub fn check_throwaway(drill: &Drill) -> Result<(), Mistake> {
 
 /// Of a cluster whose sync set is what its spec asks for.
 pub fn healthy_spread(spec: &ClusterSpec, hosts: Vec<Host>) -> Spread {
+    let where_not = |may: fn(&pgstead_types::spec::HostRule) -> bool| {
+        spec.hosts.iter().filter(|(_, rule)| !may(rule)).map(|(name, _)| name.clone()).collect()
+    };
     Spread {
+        never_lead: where_not(|rule| rule.may_lead()),
+        never_acknowledge: where_not(|rule| rule.may_acknowledge()),
         hosts,
         needed: usize::from(spec.needed()),
         survive: spec.survive,

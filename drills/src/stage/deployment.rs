@@ -153,5 +153,11 @@ pub fn spread(cluster: &ClusterView, nodes: &[NodeView]) -> Spread {
         reachable: is_reachable(node),
         serves: member_on(cluster, node).is_some_and(MemberView::is_well),
     };
-    healthy_spread(&cluster.spec, nodes.iter().map(host).collect())
+    // Each node gets a rule of its own, because a `Host` has no labels.
+    let rule = |node: &NodeView| {
+        let labels = node.labels.iter().cloned().collect();
+        (node.name.clone(), pgstead_types::spec::HostRule::of(&cluster.spec.hosts, &node.name, &labels))
+    };
+    let spec = pgstead_types::spec::ClusterSpec { hosts: nodes.iter().map(rule).collect(), ..cluster.spec.clone() };
+    healthy_spread(&spec, nodes.iter().map(host).collect())
 }

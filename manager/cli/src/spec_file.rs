@@ -120,6 +120,10 @@ pub fn flatten_settings(fields: &mut Map<String, Value>) -> Result<(), String> {
         flatten("", std::mem::take(settings), &mut flat)?;
         *settings = flat;
     }
+    let rules = fields.get_mut("hosts").and_then(Value::as_object_mut).into_iter().flat_map(Map::values_mut);
+    for rule in rules.filter_map(Value::as_object_mut) {
+        flatten_settings(rule)?;
+    }
     Ok(())
 }
 

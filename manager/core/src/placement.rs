@@ -21,7 +21,7 @@ pub use voters::{voters_to_survive, wanted_keepers, wanted_voters};
 use pgstead_types::NodeId;
 use pgstead_types::placement::{Against, Judged, Judgement, Load};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeRecord, Record};
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, HostRule};
 use pgstead_types::survival::Survive;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -64,7 +64,8 @@ pub fn place(record: &Record, facts: &Facts, spec: &ClusterSpec, request: Placem
     };
     let (major, short) = (selection.major, selection.short.clone());
     let (mut chosen, others) = selection.in_order(wanted);
-    if let PlacementRequest::New = request {
+    let is_restore = matches!(request, PlacementRequest::Restore { .. });
+    if matches!(request, PlacementRequest::New) || (is_restore && !spec.hosts.is_empty()) {
         lead_first(record, spec, &short, &mut chosen);
     }
     for (place, judged) in (1..).zip(&mut chosen) {
@@ -103,10 +104,14 @@ fn newest_common<'a>(record: &'a Record, facts: &Facts, spec: &'a ClusterSpec, w
     best.unwrap_or_else(|| Selection::new(record, facts, spec, PlacementRequest::New, None))
 }
 
-/// Moves the node for the first leader to the front: a node in the best home region, then a node that is not `short` of room, then
-/// the node with the fewest leaders. The earlier choice wins a tie.
+/// Moves the node for the first leader to the front: a node that may lead, in the best home region, with the highest priority, that is
+/// not `short` of room, and with the fewest leaders. The earlier choice wins a tie.
 fn lead_first(record: &Record, spec: &ClusterSpec, short: &BTreeSet<NodeId>, chosen: &mut [Judged]) {
-    let home = |judged: &Judged| record.nodes.get(&judged.node).map(|node| spec.home_rank(&node.region));
+    let home = |judged: &Judged| {
+        let node = record.nodes.get(&judged.node)?;
+        let rule = node.rule_in(spec);
+        Some((!rule.may_lead(), spec.home_rank(&node.region), Reverse(rule.priority.unwrap_or(0))))
+    };
     let least = chosen
         .iter()
         .enumerate()
@@ -130,6 +135,10 @@ struct Selection<'a> {
     vacating: BTreeSet<NodeId>,
     /// The nodes that a new member would overcommit.
     short: BTreeSet<NodeId>,
+    /// The rule of the member that is replaced. Its successor prefers a node with the same rule.
+    inherited: Option<HostRule>,
+    /// The spec has rules for hosts, and the new members are full members.
+    has_rules: bool,
     chosen: Vec<Judged>,
 }
 
@@ -160,7 +169,7 @@ impl<'a> Selection<'a> {
             let load = Load { members: others.members, leaders: others.leaders };
             let seen = facts.of(node.id);
             let shortage =
-                seen.capacity.and_then(|offered| need.each.shortage_in(offered.reservable().minus(others.reserved)));
+                seen.capacity.and_then(|offered| need.on(node, spec).shortage_in(offered.reservable().minus(others.reserved)));
             short.extend(shortage.map(|_| node.id));
             let terms = score::terms(seen, spec.storage_class.as_deref(), load);
             let judged = Judged {
@@ -183,6 +192,8 @@ impl<'a> Selection<'a> {
             beside: if let PlacementRequest::Fork { beside, .. } = request { Some(beside) } else { None },
             remaining: record.nodes.values().map(judged).collect(),
             short,
+            inherited: own.and_then(|(_, member)| record.nodes.get(&member.node)).map(|node| node.rule_in(spec)),
+            has_rules: !spec.hosts.is_empty() && !request.is_for_extra(),
             vacating: stays.clone().map(|member| member.node).filter(|node| !lasting.contains(node)).collect(),
             occupied: stays.filter_map(|member| record.nodes.get(&member.node)).collect(),
             chosen: Vec::new(),
@@ -200,7 +211,9 @@ impl<'a> Selection<'a> {
         let zone = self.zone_rule(occupied, wanted - round - 1);
         let forced = self.forced.filter(|_| round == 0);
         let may = |node: &NodeRecord, judged: &Judged| {
-            judged.against.is_none() && forced.is_none_or(|forced| forced == node.id) && zone.against(node).is_none()
+            judged.against.is_none()
+                && forced.is_none_or(|forced| forced == node.id)
+                && zone.against(node).or_else(|| self.against_rule(occupied, wanted - round - 1, node)).is_none()
         };
         let remaining = self.remaining.iter().enumerate().filter(|(_, (node, judged))| may(node, judged));
         let best =
@@ -223,7 +236,8 @@ impl<'a> Selection<'a> {
         for (node, judged) in &mut remaining {
             (judged.in_zone, judged.in_region) = self.count_neighbours(last, node);
             let lacks = || self.major.is_none().then_some(Against::NoPostgres { major: None });
-            judged.against = judged.against.take().or_else(|| zone.against(node)).or_else(lacks);
+            judged.against = judged.against.take().or_else(|| zone.against(node));
+            judged.against = judged.against.take().or_else(|| self.against_rule(last, still, node)).or_else(lacks);
         }
         remaining.sort_by_cached_key(|(node, judged)| (judged.against.is_some(), self.rank(last, node, judged)));
         (self.chosen, remaining.into_iter().map(|(_, judged)| judged).collect())
@@ -231,6 +245,32 @@ impl<'a> Selection<'a> {
 
     fn zone_rule(&self, occupied: usize, still: usize) -> rules::ZoneRule<'a> {
         rules::ZoneRule::new(self.spec, &self.occupied[..occupied], &self.vacating, still)
+    }
+
+    /// The rules of the first `occupied` nodes whose members stay.
+    fn lasting_rules(&self, occupied: usize) -> Vec<HostRule> {
+        let lasting = self.occupied[..occupied].iter().filter(|node| !self.vacating.contains(&node.id));
+        lasting.map(|node| node.rule_in(self.spec)).collect()
+    }
+
+    /// Excludes a node whose rule helps nothing, if the `still` members after it could not make up for that.
+    fn against_rule(&self, occupied: usize, still: usize, node: &NodeRecord) -> Option<Against> {
+        let mut rules = self.has_rules.then(|| self.lasting_rules(occupied))?;
+        let before = self.spec.roles_lacking(&rules);
+        rules.push(node.rule_in(self.spec));
+        let after = self.spec.roles_lacking(&rules);
+        (after > still && after >= before).then_some(Against::HostRule)
+    }
+
+    /// A sort key. A successor inherits the rule of its predecessor if it can. Otherwise a failover needs two members that may lead.
+    fn rule_rank(&self, occupied: usize, node: &NodeRecord) -> (bool, bool) {
+        if self.spec.hosts.is_empty() {
+            return (false, false);
+        }
+        let rule = node.rule_in(self.spec);
+        let leaders = self.lasting_rules(occupied).iter().filter(|rule| rule.may_lead()).count();
+        let differs = self.inherited.as_ref().is_some_and(|inherited| *inherited != rule);
+        (differs, !rule.may_lead() && self.has_rules && (differs || leaders < 2))
     }
 
     /// A node's sort key. Nodes with fewer of the cluster's members in their zone come first, then in their region; `survive: region`
@@ -241,6 +281,7 @@ impl<'a> Selection<'a> {
         let (in_zone, in_region) = self.count_neighbours(occupied, node);
         (
             if self.spec.survive == Survive::Region { (in_region, in_zone) } else { (in_zone, in_region) },
+            self.rule_rank(occupied, node),
             // Each home region gets one member before other regions do.
             if in_region == 0 { self.spec.home_rank(&node.region) } else { self.spec.leader_regions.len() },
             self.short.contains(&node.id),

@@ -5,7 +5,7 @@ use crate::admin_requests::links::on_member;
 use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, SNAPSHOT};
 use crate::admin_requests::sources::promote;
 use crate::admin_requests::{
-    access_tokens, gateway_sessions, leader_changes, lock_out, minor_upgrade, objects, prewarm, queries, runtime_change,
+    access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, prewarm, queries, runtime_change,
     sleep,
 };
 use crate::backups::{self, peer_requests, resumed_copy};
@@ -121,6 +121,9 @@ fn among_nodes(handlers: Handlers<Internal>) -> Handlers<Internal> {
         })
         .on(mesh::OFFER, |node, call, offered| async move { Ok(node.backend.mesh.answer(call.caller, offered).await) })
         .on(mesh::STATE, |node, _, asked| async move { Ok(node.backend.mesh.own_state(asked).await) })
+        .on(maintenance::SHUT_DOWN, |node, call, ()| async move {
+            node.backend.shut_down(call.caller).await.map_err(Declined::unavailable)
+        })
         .on(sleep::WAKE, |node, _, asked| async move {
             Ok(node.backend.ask_wake(asked).await.map_err(|why| why.to_string())?)
         })

@@ -121,6 +121,8 @@ pub enum Against {
     TooClose {
         rule: String,
     },
+    /// The node's rule of `[hosts]` would leave the cluster without a possible leader, or with too few standbys that acknowledge.
+    HostRule,
 }
 
 impl Against {
@@ -141,6 +143,7 @@ impl Against {
             Self::RegionFull { .. } => "region_full",
             Self::ZoneTaken { .. } => "zone_taken",
             Self::TooClose { .. } => "too_close",
+            Self::HostRule => "host_rule",
         }
     }
 }
@@ -168,6 +171,9 @@ impl fmt::Display for Against {
             Self::NoRoom { why } => write!(f, "its pool takes no new volume: {why}"),
             Self::RegionFull { region, allowed } => {
                 write!(f, "region {region} has all the members that members_in asks for ({allowed})")
+            }
+            Self::HostRule => {
+                f.write_str("with its rule of hosts, no member could lead, or too few would acknowledge commits")
             }
             Self::TooClose { rule } => write!(f, "it is too close to other members: {rule}"),
             Self::ZoneTaken { zone, zones_min } => {

@@ -580,6 +580,7 @@ fn founding(places: &[Place], members: usize, spec: ClusterSpec) -> Vec<Command>
         port: 7480,
         region: places[n].region.clone(),
         zone: places[n].zone.clone(),
+        labels: Default::default(),
         postgres_majors: vec![15, 17],
         pools: vec!["default".into()],
         joined_at: at,

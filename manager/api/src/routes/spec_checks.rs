@@ -54,6 +54,12 @@ pub(super) fn check(caller: &Caller, held: Option<&ClusterRecord>, spec: &Cluste
         return Ok(false);
     }
     spec.check().map_err(|error| Problem::new(Code::Invalid, error.to_string()))?;
+    // Every viewer sees the rules for hosts.
+    let mut of_hosts = spec.hosts.values().flat_map(|rule| &rule.settings);
+    if let Some((name, _)) = of_hosts.find(|(name, value)| is_secret(name, value)) {
+        let why = format!("hosts: the setting {name} looks like a secret; set it for the whole cluster, where it is hidden");
+        return Err(Problem::new(Code::Invalid, why));
+    }
     // A stored schedule is always accepted again.
     if before.is_none_or(|before| before.backups != spec.backups) {
         spec.backups.check_new().map_err(|why| Problem::new(Code::Invalid, why))?;
@@ -88,6 +94,10 @@ pub(super) async fn effects(
 pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec, at_start: &BTreeSet<String>) -> Vec<DifferenceView> {
     let needs_restart = |name: &str| match name {
         "runtime" | "image" => at_start.contains(ENVIRONMENT),
+        own if own.starts_with("hosts.") => match own.split_once(".settings.") {
+            Some((_, setting)) => at_start.contains(&setting.to_ascii_lowercase()),
+            None => own.ends_with(".memory") && at_start.contains("shared_buffers"),
+        },
         other => other.strip_prefix("settings.").is_some_and(|name| at_start.contains(name)),
     };
     let specs = (before, after);
@@ -133,6 +143,8 @@ fn fields(spec: &ClusterSpec) -> Map<String, Value> {
         ("clients", json!(spec.clients.in_words())),
         ("autoscale", json!(spec.autoscale.in_words())),
         ("gateway", json!(spec.gateway.in_words())),
+        ("log", json!(spec.log.in_words())),
+        ("hosts", json!(pgstead_types::spec::host_rule_keys(&spec.hosts))),
         ("roles", json!(spec.roles)),
         ("databases", json!(spec.databases)),
     ] {

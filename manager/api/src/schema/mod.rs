@@ -8,9 +8,13 @@ mod clients;
 #[cfg(test)]
 mod gateway;
 #[cfg(test)]
+mod host_rules;
+#[cfg(test)]
 mod io_limits;
 #[cfg(test)]
 mod join;
+#[cfg(test)]
+mod log;
 #[cfg(test)]
 mod objects;
 #[cfg(test)]
@@ -25,8 +29,10 @@ pub(crate) use {
     autoscale::AutoscaleSchema,
     clients::{ClientRulesSchema, TlsSchema},
     gateway::GatewaySchema,
+    host_rules::HostRuleSchema,
     io_limits::IoLimitsSchema,
     join::{JoinAnswerSchema, JoinRequestSchema},
+    log::LogSchema,
     objects::{DatabaseSchema, RoleSchema},
     quotas::QuotasSchema,
     spec::SpecSchema,

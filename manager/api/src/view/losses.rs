@@ -20,7 +20,7 @@ pub struct LossView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// `writes_go_on`, `writes_go_on_without_quorum`, `failover`, `fewer_copies`, `failover_with_loss`, `writes_wait`,
-    /// `no_quorum`, `no_election` or `every_member`.
+    /// `no_possible_leader`, `no_quorum`, `no_election` or `every_member`.
     #[schema(value_type = String)]
     pub effect: LossEffect,
     /// The effect in words.
@@ -84,6 +84,7 @@ pub(super) struct Forecaster<'a> {
     /// The promises of the sync set that an election without the leader needs. `None` if no number is enough, because commits may be on
     /// the leader only.
     promises_needed: Option<usize>,
+    is_paused: bool,
 }
 
 impl<'a> Forecaster<'a> {
@@ -109,7 +110,12 @@ impl<'a> Forecaster<'a> {
                     .is_some_and(|member| member.is_well() && (member.role == Role::Leader || !is_corrupt(member))),
             }
         };
+        let hosts_where = |holds: fn(&ClusterRecord, pgstead_types::MemberId) -> bool| {
+            members.iter().filter(|member| holds(cluster, member.id)).map(|member| member.node.name.clone()).collect()
+        };
         let spread = Spread {
+            never_lead: hosts_where(ClusterRecord::is_barred),
+            never_acknowledge: hosts_where(ClusterRecord::never_acknowledges),
             home: cluster.spec.leader_regions.first().cloned(),
             hosts: involved(world, members).into_iter().map(host).collect(),
             needed: usize::from(config.sync_set.needed),
@@ -118,7 +124,7 @@ impl<'a> Forecaster<'a> {
             may_degrade: cluster.spec.durability == Durability::Available,
         };
         let promises_needed = has_copies.then(|| config.sync_set.promises_needed());
-        Some(Self { record: world.record, members, spread, promises_needed })
+        Some(Self { record: world.record, members, spread, promises_needed, is_paused: !cluster.may_act_unasked() })
     }
 
     pub(super) fn effect(&self, area: &Area) -> LossEffect {
@@ -131,11 +137,16 @@ impl<'a> Forecaster<'a> {
         let promises = hosts.iter().filter(|host| host.part == Part::Counts && host.serves && !is_lost(host)).count();
         let needs_election =
             !self.spread.asynchronous && hosts.iter().any(|host| host.part == Part::Leader && is_lost(host));
-        if needs_election && self.promises_needed.is_none_or(|needed| promises < needed) {
+        if self.waits_for_pause(area) || (needs_election && self.promises_needed.is_none_or(|needed| promises < needed)) {
             effect.max(LossEffect::NoElection)
         } else {
             effect
         }
+    }
+
+    /// Whether the area has the leader of a paused cluster, which no other member would replace.
+    pub(super) fn waits_for_pause(&self, area: &Area) -> bool {
+        self.is_paused && self.spread.hosts.iter().any(|host| host.part == Part::Leader && area.has_host(host))
     }
 
     /// Whether the area may hold every copy of an acknowledged commit, or every member that is still reachable.
@@ -165,7 +176,11 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
     let areas: BTreeSet<Area> = involved(world, members).into_iter().flat_map(Area::around).collect();
     let view = |area: Area| {
         let effect = forecaster.effect(&area);
-        LossView { region: area.region, zone: area.zone, node: area.node, effect, text: effect.to_string() }
+        let text = match effect {
+            LossEffect::NoElection if forecaster.waits_for_pause(&area) => "no failover: the cluster is paused".to_string(),
+            _ => effect.to_string(),
+        };
+        LossView { region: area.region, zone: area.zone, node: area.node, effect, text }
     };
     areas.into_iter().map(view).collect()
 }

@@ -5,7 +5,7 @@ use super::world::{cluster_ref, is_fresh};
 use super::{ClusterRef, FindingView, NodeRef, World};
 use crate::backend_answers::observations::MemberSeen;
 use crate::schema::ToSchema;
-use pgstead_types::record::{ClusterRecord, Duty, MemberRecord, Standing};
+use pgstead_types::record::{ClusterRecord, Duty, MemberAction, MemberRecord, Standing};
 use pgstead_types::report::{ClientAccess, DataSeen, PostgresSeen, SenderSeen, StandbySeen, Working};
 use pgstead_types::sleep::SleepStage;
 use pgstead_types::{Epoch, Lsn, MemberId, Timeline, VolumeId};
@@ -36,6 +36,16 @@ pub struct MemberView {
     #[serde(default)]
     #[schema(value_type = String, pattern = "^(full|reader|warm)$")]
     pub duty: Duty,
+    /// How the rule for its host makes it differ, in words, such as `never leads`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differs: Vec<String>,
+    /// An operator has stopped it. It stays down until an operator starts it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stopped: bool,
+    /// The operator's action that is under way on this member.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild)$")]
+    pub action: Option<MemberAction>,
     /// The member that it should replicate from; `null` for the leader, and while there is no leader.
     pub upstream: Option<String>,
     /// Its last report; `null` if the controller is unreachable or has no report yet.
@@ -177,6 +187,9 @@ impl MemberView {
             in_sync_set,
             standing: member.standing,
             duty: cluster.duty(member.id),
+            differs: cluster.rule_of(member.id).in_words(),
+            stopped: cluster.is_stopped(member.id),
+            action: cluster.member_operation(member.id).map(|task| task.action),
             upstream: upstream(cluster, member),
             observed: world.seen(member.id).map(|seen| MemberObserved::new(world, cluster, member, seen)),
         }

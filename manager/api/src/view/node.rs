@@ -19,6 +19,9 @@ pub struct NodeView {
     pub port: u16,
     pub region: String,
     pub zone: String,
+    /// The labels from the node's configuration.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<String>,
     pub postgres_majors: Vec<u16>,
     pub pools: Vec<String>,
     pub joined_at: String,
@@ -27,6 +30,9 @@ pub struct NodeView {
     /// The node was removed as compromised. It is listed until its members are replaced.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub locked_out: bool,
+    /// Present while the host holds the deployment's lock for maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<MaintenanceView>,
     /// Whether this node leads the Raft group, as far as the answering node knows.
     pub controller: bool,
     /// Whether it has a vote in the Raft group. A majority of the voters must answer for anything to be recorded.
@@ -36,6 +42,16 @@ pub struct NodeView {
     /// `null` if the controller is unreachable.
     pub observed: Option<NodeObserved>,
     pub findings: Vec<FindingView>,
+}
+
+/// The maintenance of a host. The node's findings `maintenance_waits` say what it waits for.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MaintenanceView {
+    pub since: String,
+    /// The work is done, and the maintenance ends when the host's members are healthy.
+    pub returning: bool,
+    /// The leaders have handed over, and the other hosts can do without this one.
+    pub may_go: bool,
 }
 
 /// Whether a node accepts new members.
@@ -168,6 +184,14 @@ impl NodeView {
 
     pub fn new(world: &World<'_>, node: &NodeRecord) -> Self {
         let members = world.record.clusters_on(node.id);
+        let findings = finding::of_node(world, node.id);
+        // Only the controller makes these findings, so the absence of the second means nothing without the first.
+        let has = |code: FindingCode| findings.iter().any(|finding| finding.code == code);
+        let maintenance = world.record.maintenance.lock_of(node.id).map(|lock| MaintenanceView {
+            since: lock.since.to_string(),
+            returning: lock.returning,
+            may_go: !lock.returning && has(FindingCode::NodeInMaintenance) && !has(FindingCode::MaintenanceWaits),
+        });
         Self {
             id: node.id,
             name: node.name.clone(),
@@ -175,11 +199,13 @@ impl NodeView {
             port: node.port,
             region: node.region.clone(),
             zone: node.zone.clone(),
+            labels: node.labels.iter().cloned().collect(),
             postgres_majors: node.postgres_majors.clone(),
             pools: node.pools.clone(),
             joined_at: node.joined_at.to_string(),
             service: node.service.into(),
             locked_out: node.service == NodeService::LockedOut,
+            maintenance,
             controller: world.controller == Some(node.id),
             votes: world.raft.voters.contains(&node.id),
             members: members
@@ -207,7 +233,7 @@ impl NodeView {
                     pools: Vec::new(),
                 },
             }),
-            findings: finding::of_node(world, node.id),
+            findings,
         }
     }
 }

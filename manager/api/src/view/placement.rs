@@ -94,7 +94,7 @@ pub struct PlacementNodeView {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AgainstView {
     /// `not_reachable`, `out_of_service`, `other_region`, `no_postgres`, `no_runtime`, `has_member`, `has_volume`, `lacks_software`,
-    /// `no_pool_of_class`, `no_room`, `no_memory`, `no_cpu`, `region_full`, `too_close` or `zone_taken`, checked in this order.
+    /// `no_pool_of_class`, `no_room`, `no_memory`, `no_cpu`, `region_full`, `too_close`, `zone_taken` or `host_rule`, checked in this order.
     pub rule: String,
     /// A human-readable explanation.
     pub why: String,

@@ -9,7 +9,7 @@ use super::placement::PlacementArgs;
 use clap::{Arg, Args};
 use pgstead_api::SpecChange;
 use pgstead_types::spec::keys::*;
-use pgstead_types::spec::members_of;
+use pgstead_types::spec::{members_of, set_host_rule};
 
 #[derive(Args, Clone, Debug)]
 pub struct SpecKeyArgs {
@@ -94,6 +94,10 @@ pub struct SpecKeyArgs {
     /// Certificates are valid for it, and connection strings use the first one
     #[arg(long = "server-name", value_name = "NAME")]
     pub server_names: Vec<String>,
+    /// How the member on a node differs, such as db3.leads=false or label:small.memory=2GB; may be repeated. The keys are leads,
+    /// priority, acknowledges, serves_reads, memory and settings.NAME. The value default removes a key, and db3=none a rule
+    #[arg(long = "host-rule", value_name = "HOST.KEY=VALUE")]
+    pub host_rules: Vec<String>,
     #[command(flatten)]
     pub placement: PlacementArgs,
     #[command(flatten)]
@@ -104,6 +108,10 @@ pub struct SpecKeyArgs {
     pub gateway: GatewayKeyArgs,
     #[command(flatten)]
     pub autoscale: AutoscaleKeyArgs,
+    /// A key of the log for auditors: format=json or csv, keep_size=1GB, keep_for=30d, syslog=HOST:PORT; may be repeated. KEY=none
+    /// removes one key, and off removes all
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub log: Vec<String>,
 }
 
 impl SpecKeyArgs {
@@ -112,7 +120,12 @@ impl SpecKeyArgs {
         let Self { placement, backup, resources, .. } = self;
         let io_limits = file.io_limits.unwrap_or(held.io_limits);
         let gateway = file.gateway.as_ref().unwrap_or(&held.gateway);
+        let mut hosts = file.hosts.as_ref().unwrap_or(&held.hosts).clone();
+        for rule in &self.host_rules {
+            set_host_rule(&mut hosts, rule).map_err(|why| format!("--host-rule: {why}"))?;
+        }
         let options = SpecChange {
+            hosts: (!self.host_rules.is_empty()).then_some(hosts),
             project: self.project.clone(),
             members: self.members.or(placement.home.members_in.as_ref().and_then(members_of)),
             warm: self.warm,
@@ -151,6 +164,7 @@ impl SpecKeyArgs {
             build_from: backup.build_from.clone(),
             io_limits: self.io_limits.is_said().then(|| self.io_limits.over(io_limits)),
             gateway: (!self.gateway.is_empty()).then(|| self.gateway.over(gateway)).transpose()?,
+            log: super::table_keys::over("--log", &self.log, file.log.as_ref().unwrap_or(&held.log).in_words())?,
             autoscale: self.autoscale.over(file.autoscale.unwrap_or(held.autoscale))?,
             ..SpecChange::default()
         };

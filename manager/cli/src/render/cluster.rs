@@ -126,6 +126,10 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if let Some(of) = &view.takes_place_of {
         facts.push(("takes place", format!("of {}, when it is complete", of.name)));
     }
+    facts.extend(view.pause.as_ref().map(|pause| {
+        ("paused", format!("{}{}", if pause.deployment { "with the deployment, " } else { "" }, pause.in_words()))
+    }));
+    facts.extend(view.limits.as_ref().map(|limits| ("limits", limits.in_words())));
     facts.extend(view.sleep.as_ref().map(|sleep| ("sleep", sleep.in_words(view.spec.sleep_after))));
     if let Some(until) = &view.deleted_until {
         facts.push(("deleted", format!("kept until {until}; `pgstead cluster undelete {}` brings it back", view.name)));
@@ -162,6 +166,12 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
             view.spec.settings.iter().map(|(name, value)| format!("{name} = {value}")).collect();
         facts.push(("settings", settings.join(", ")));
     }
+    for (host, rule) in &view.spec.hosts {
+        facts.push(("host rule", format!("{host}: {}", rule.in_words().join(", "))));
+    }
+    for member in view.members.iter().filter(|member| !member.differs.is_empty()) {
+        facts.push(("differs", format!("{}: {}", member.name, member.differs.join(", "))));
+    }
     let has_source = view.forked.is_some() || view.restored.is_some();
     if has_source && view.spec.setting("max_logical_replication_workers").is_none() {
         facts.push(("subscriptions", super::backups::no_subscription_workers(&view.name)));
@@ -188,6 +198,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
     if !view.spec.gateway.is_default() {
         facts.push(("gateway", keys_and_values(&view.spec.gateway.in_words())));
     }
+    facts.extend(view.spec.log.format.map(|_| ("log", keys_and_values(&view.spec.log.in_words()))));
     if let Some(window) = &view.spec.maintenance_window {
         facts.push(("maintenance", format!("{window} UTC")));
     }
@@ -238,7 +249,7 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
 fn memory(spec: &ClusterSpec) -> Option<String> {
     let size = spec.memory.or(spec.memory_default)?;
     let origin = if spec.memory.is_some() { "for each member" } else { "chosen by pgstead, and not a limit" };
-    let derived = spec.effective_settings().into_iter().filter(|(name, _)| spec.setting(name).is_none());
+    let derived = spec.effective_settings().into_iter().filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log"));
     let derived: Vec<String> = derived.map(|(name, value)| format!("{name} = {value}")).collect();
     let derived = if derived.is_empty() { String::new() } else { format!("; derived: {}", derived.join(", ")) };
     Some(format!("{size}, {origin}{derived}"))
@@ -294,7 +305,7 @@ fn member_row(one: &MemberView) -> Vec<String> {
             Standing::Settled => words(&one.role),
             joining_or_leaving => format!("{}, {}", words(&one.role), words(&joining_or_leaving)),
         },
-        seen.map_or_else(|| "?".to_string(), state),
+        if one.stopped { "stopped".to_string() } else { seen.map_or_else(|| "?".to_string(), state) },
         size(seen.and_then(|seen| seen.lag_bytes)),
         size(seen.and_then(|seen| seen.replay_lag_bytes)),
         if one.in_sync_set { "yes" } else { "-" }.to_string(),

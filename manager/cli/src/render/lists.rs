@@ -117,6 +117,7 @@ fn version(node: &NodeView) -> &str {
 fn state(node: &NodeView) -> String {
     match node.service {
         _ if node.locked_out => "locked out".to_string(),
+        _ if node.maintenance.is_some() => format!("{}, in maintenance", reach(node)),
         NodeServiceView::Open => reach(node),
         NodeServiceView::Cordoned => format!("{}, cordoned", reach(node)),
         NodeServiceView::Draining => format!("{}, draining", reach(node)),
@@ -147,7 +148,7 @@ pub fn node(view: &NodeView, width: u16) -> String {
         ("state", state(view)),
         ("version", version.to_string()),
         ("address", authority(&view.host, view.port)),
-        ("place", format!("region {}, zone {}", view.region, view.zone)),
+        ("place", view.labels.iter().fold(format!("region {}, zone {}", view.region, view.zone), |all, label| all + ", label " + label)),
         ("postgres", majors.join(", ")),
     ];
     facts.extend(pools(view).into_iter().map(|pool| ("pool", pool)));

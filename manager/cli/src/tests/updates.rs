@@ -82,6 +82,25 @@ async fn the_same_leader_regions_end_a_suspension_once() {
 }
 
 #[tokio::test]
+async fn rules_for_hosts_are_set_by_options_and_by_a_file_and_are_exported() {
+    let all = deployment().await;
+    let rules = || pgstead_types::spec::host_rule_keys(&all.fake.record().cluster_named("app").unwrap().spec.hosts);
+    let line = "cluster update app --host-rule label:small.leads=false --host-rule label:small.settings.jit=off";
+    let dry = all.run(&format!("{line} --dry-run")).await.out;
+    assert!(dry.contains("label:small.leads") && rules().is_empty(), "{dry}");
+    all.run(&format!("{line} --no-wait")).await.result.unwrap();
+    let shown = all.run("cluster show app").await.out;
+    assert!(shown.contains("label:small: never leads, jit = off"), "{shown}");
+    let exported = all.run("export").await.out;
+    assert!(exported.contains("label:small") && exported.contains("leads = false"), "{exported}");
+    let secret = all.run("cluster update app --host-rule label:small.settings.app.password=x --no-wait").await;
+    assert!(secret.result.is_err() && rules().len() == 2);
+    let file = "[hosts.\"label:far\"]\nacknowledges = false\nsettings = { max_parallel_workers = 2 }";
+    all.type_in("cluster update app --file - --no-wait", Some(file)).await.result.unwrap();
+    assert_eq!(Vec::from_iter(rules().into_keys()), ["label:far.acknowledges", "label:far.settings.max_parallel_workers"]);
+}
+
+#[tokio::test]
 async fn rebalancing_and_early_copies_are_switched_by_options_and_by_a_file() {
     let all = deployment().await;
     let switches = || {
@@ -95,4 +114,22 @@ async fn rebalancing_and_early_copies_are_switched_by_options_and_by_a_file() {
     assert!(shown.contains("rebalance = true, early_copies = false"), "{shown}");
     all.type_in("cluster update app --file - --no-wait", Some("early_copies = true")).await.result.unwrap();
     assert_eq!(switches(), (true, true));
+}
+
+#[tokio::test]
+async fn the_log_for_auditors_changes_key_by_key_and_apply_does_not_end_it_unasked() {
+    let all = deployment().await;
+    all.fake.apply(&pgstead_types::record::Command::BeginOperator { at: pgstead_types::WallTime(0) }).unwrap();
+    assert_eq!(all.run("cluster update app --log keep_for=1y").await.exit(), Exit::Usage);
+    let said = all.run("cluster update app --log format=json --log keep-for=90d --no-wait").await;
+    assert!(said.err.contains("log.format: default -> json"), "{}{:?}", said.err, said.result);
+    all.run("cluster update app --log syslog=logs.example.com:514 --log keep_for=none --no-wait").await.result.unwrap();
+    let shown = all.run("cluster show app").await.out;
+    assert!(shown.contains("format = json, syslog = logs.example.com:514"), "{shown}");
+    let exported = all.run("export").await.out;
+    assert!(exported.contains("logs.example.com:514"), "{exported}");
+    let refused = all.type_in("apply - --yes --no-wait", Some("[clusters.app]")).await.result.unwrap_err();
+    assert!(refused.message.contains("--accept-loss"), "{refused}");
+    all.run("cluster update app --log off --no-wait").await.result.unwrap();
+    assert!(all.fake.record().clusters[&APP].spec.log.is_default());
 }

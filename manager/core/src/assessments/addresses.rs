@@ -106,6 +106,7 @@ mod tests {
                 port: 7480,
                 region: "local".into(),
                 zone: "local".into(),
+                labels: Default::default(),
                 postgres_majors: vec![15],
                 pools: Vec::new(),
                 joined_at: WallTime(0),

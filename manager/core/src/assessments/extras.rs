@@ -24,7 +24,7 @@ pub fn is_early_copy_due(
     policy: &Policy,
 ) -> bool {
     let is_allowed = cluster.spec.early_copies && takes_extras(record, cluster);
-    let Some(after) = cluster.spec.replace_after.0.filter(|_| is_allowed) else { return false };
+    let Some(after) = cluster.replace_after().filter(|_| is_allowed) else { return false };
     let early = &cluster.extras.early_copies;
     let needs_successor = |one: &&MemberRecord| {
         standby_silence(cluster, one, observed, policy)
@@ -79,6 +79,10 @@ pub fn successors<'a>(
         (spec.shortfall(&nodes().map(|node| node.place()).collect::<Vec<_>>()), zones)
     };
     let (unfit, (shortfall_now, zones_now)) = (missing_software::passed_over(cluster, observed), spread_with(member));
+    let lacking_with = |one: &MemberRecord| {
+        let staying = cluster.lasting_members().map(|other| other.id).filter(|other| *other != member.id);
+        cluster.roles_lacking(&mut staying.chain([one.id]))
+    };
     let fits = |extra: &&MemberRecord| {
         let Some(node) = record.nodes.get(&extra.node).filter(|node| node.service.is_open()) else { return false };
         let (shortfall, zones) = spread_with(extra);
@@ -86,6 +90,7 @@ pub fn successors<'a>(
         observed.fresh(cluster, extra.id, policy).is_some()
             && !unfit.contains(&extra.id)
             && shortfall <= shortfall_now
+            && lacking_with(extra) <= lacking_with(member)
             && zones >= zones_now.min(spec.zones_min.unwrap_or(1).into())
             && (spec.regions.is_empty() || spec.regions.contains(&node.region))
             && spec.members_allowed_in(&node.region).is_none_or(|allowed| in_region < allowed)

@@ -73,7 +73,7 @@ pub(crate) fn best_head<'a>(
     let candidates = Replaying::all(cluster, observed, policy).into_iter();
     candidates
         .filter(|one| has_own_commits(cluster, &one.seen.wal) && !unfit.contains(&one.member.id))
-        .max_by_key(|one| (one.seen.wal.end, !cluster.is_leaving(one.member.id)))
+        .max_by_key(|one| (one.seen.wal.end, !cluster.is_leaving(one.member.id), !cluster.never_leads(one.member.id)))
 }
 
 /// The facts for promoting a standby cluster with all WAL that its head has now. `None` if the promotion must wait for a member.

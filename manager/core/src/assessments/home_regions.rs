@@ -5,6 +5,7 @@ use crate::observed::Observed;
 use pgstead_types::MemberId;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::PromiseAnswer;
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 /// The recorded region of a member's node. It is empty, which is no region's name, if the node is unknown.
@@ -18,9 +19,11 @@ pub(crate) fn is_outside(cluster: &ClusterRecord, observed: &Observed, member: &
 }
 
 /// A sort key whose minimum is the member that should lead. `leader_regions` does not count while an operator has suspended it.
-pub(crate) fn preference(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> (bool, usize) {
+/// The priority decides only within a region, or the leader would return home at once.
+pub(crate) fn preference(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> (bool, usize, Reverse<i8>) {
     let rank = cluster.spec.home_rank(region_of(observed, member));
-    (is_outside(cluster, observed, member), if cluster.planned.home.suspended { 0 } else { rank })
+    let rank = if cluster.planned.home.suspended { 0 } else { rank };
+    (is_outside(cluster, observed, member), rank, Reverse(cluster.priority_of(member.id)))
 }
 
 /// The members in regions that have more than `members_in` asks for. Members that are leaving or being replaced do not count.
@@ -32,8 +35,8 @@ pub(crate) fn misplaced(cluster: &ClusterRecord, observed: &Observed) -> BTreeSe
     cluster.lasting_members().filter(|member| is_crowded(region_of(observed, member))).map(|member| member.id).collect()
 }
 
-/// Returns a candidate in a better region if it has exactly the WAL of `best`, and otherwise `best`. So the choice cannot lose a commit.
-/// The region never outweighs another reason to prefer or to avoid a candidate.
+/// Returns a candidate in a better region, or with a higher priority, if it has exactly the WAL of `best`. So the choice cannot lose a
+/// commit. Neither outweighs another reason to prefer or to avoid a candidate.
 pub(crate) fn among_equals(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -42,7 +45,7 @@ pub(crate) fn among_equals(
     preferred: Option<MemberId>,
     passed_over: &BTreeSet<MemberId>,
 ) -> PromiseAnswer {
-    if !cluster.spec.names_home() || preferred == Some(best.incarnation.member) {
+    if (!cluster.spec.names_home() && cluster.differing.members.is_empty()) || preferred == Some(best.incarnation.member) {
         return best;
     }
     let last_leader = cluster.configs.last().map(|config| config.leader.member);
@@ -53,11 +56,12 @@ pub(crate) fn among_equals(
             && !passed_over.contains(&member)
             && !cluster.is_leaving(member)
             && !cluster.is_extra(member)
+            && !cluster.is_barred(member)
             && !cluster.precedes_fork(answer.incarnation, answer.position)
     };
     let order = |answer: &PromiseAnswer| {
         let member = cluster.members.get(&answer.incarnation.member);
-        member.map_or((true, usize::MAX), |member| preference(cluster, observed, member))
+        member.map_or((true, usize::MAX, Reverse(0)), |member| preference(cluster, observed, member))
     };
     // The first of several minima wins, so `best` stays unless another region is strictly better.
     std::iter::once(best).chain(promises.values().copied().filter(is_equal)).min_by_key(order).unwrap_or(best)

@@ -63,8 +63,9 @@ pub(crate) fn another_could_lead(
     let others: BTreeSet<Incarnation> = could_promise(cluster, observed, policy).into_iter().filter(is_other).collect();
     let tried =
         |incarnation: &Incarnation| cluster.configs.iter().any(|config| config.leader.member == incarnation.member);
-    cluster.configs.len() <= cluster.members.len()
-        && others.iter().any(|incarnation| !tried(incarnation))
+    super::pause::kept_leader(cluster, observed).is_none()
+        && cluster.configs.len() <= cluster.members.len()
+        && others.iter().any(|incarnation| !tried(incarnation) && !cluster.is_barred(incarnation.member))
         && electable(&cluster.configs, &others).is_ok()
 }
 

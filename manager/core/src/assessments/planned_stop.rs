@@ -40,8 +40,11 @@ pub(crate) fn shortage<'a>(
     (missing > 0).then(|| Shortage { missing, down: others.find(|member| !works(member)) })
 }
 
-/// Whether the standby streams, or nothing says that it will not do so soon.
-fn is_expected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+/// Whether the standby streams, or nothing says that it will not do so soon. One that is to go down by plan does not count.
+pub(crate) fn is_expected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+    if cluster.withdraws(member.id) {
+        return false;
+    }
     let leader = cluster.leadership.leader().and_then(|leader| observed.fresh(cluster, leader, policy));
     let step = observed.last(cluster, member.id).and_then(|report| report.working.as_ref());
     let keeps_failing = step.is_some_and(|step| step.attempt >= ATTEMPTS_MAX && step.error.is_some());
@@ -60,7 +63,7 @@ pub(crate) fn awaited_standby<'a>(
 ) -> Option<&'a MemberRecord> {
     let config = cluster.config()?;
     let set = config.loaded();
-    let works = |member: &MemberRecord| set.members.contains(&member.current()) && streams(primary, member);
+    let works = |member: &MemberRecord| set.members.contains(&member.current()) && streams(primary, member) && !cluster.is_away(member.id);
     shortage(cluster, observed, (config.leader.member, stops), set.needed.into(), &works)?.down
 }
 
@@ -207,6 +210,7 @@ mod tests {
                     port: 1,
                     region: String::new(),
                     zone: String::new(),
+                    labels: Default::default(),
                     postgres_majors: Vec::new(),
                     pools: Vec::new(),
                     joined_at: WallTime(0),

@@ -44,6 +44,12 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
         let rule = cluster.spec.spread_in_words();
         let text = format!("the members are too close to each other: {rule}; move one with `pgstead member move`");
         Finding::error(FindingCode::MembersTooClose, text)
+    } else if let Some(member) = cluster.config().and_then(|config| {
+        let mut counted = config.sync_set.members.iter().map(|incarnation| incarnation.member);
+        cluster.members.get(&counted.find(|member| cluster.never_acknowledges(*member))?)
+    }) {
+        let text = format!("{} never acknowledges, but counts in the sync set until enough others have every commit", member.name);
+        Finding::warning(FindingCode::NeighbourCounts, text)
     } else if counts_neighbours(cluster, observed) {
         let text = format!(
             "a standby in the leader's {survive} still counts in the sync set, until enough standbys outside of it \

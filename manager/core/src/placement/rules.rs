@@ -83,6 +83,7 @@ impl std::fmt::Display for ExcludedNodes {
             "no_room" => "without room".to_string(),
             "no_memory" => "with too little unreserved memory".to_string(),
             "no_cpu" => "with too little unreserved CPU".to_string(),
+            "host_rule" => "that never lead or never acknowledge, by a rule of hosts".to_string(),
             "zone_taken" => "in a zone that has a member".to_string(),
             other => other.replace('_', " "),
         };

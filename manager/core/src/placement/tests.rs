@@ -1,6 +1,7 @@
 //! Tests of placement: examples, and properties that must hold for random sets of nodes.
 
 mod home_regions;
+mod host_rules;
 mod room;
 mod zone_survival;
 
@@ -68,6 +69,7 @@ impl Nodes {
             port: 7480,
             region: region.into(),
             zone: zone.into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),

@@ -26,6 +26,7 @@ fn busy() -> (World, Record) {
             port: 1,
             region: "eu".into(),
             zone: name.into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

@@ -1,7 +1,8 @@
 //! Opens the next epoch when the leader is lost or unhealthy. Repeated losses delay this.
 //! With `on_leader_crash: restart`, or if no commit is possible without it, the election prefers the crashed leader.
 
-use super::new_epoch;
+use super::{never_leads, new_epoch};
+use crate::assessments::pause;
 use crate::assessments::needed_leader::{Need, need_of, was_stopped_by_lease};
 use crate::assessments::{health, lease, promises, zone_survival};
 use crate::memory::Memory;
@@ -97,6 +98,9 @@ pub(super) fn await_return(
     if cluster.leadership.leader().is_some() {
         lease::could_elect(cluster, &promises::could_promise(cluster, observed, policy)).ok()?;
     }
+    if let Some(finding) = never_leads::without_successor(cluster, leader) {
+        return Some(Plan::wait(finding.on_member(leader)));
+    }
     let name = &member.name;
     let wait = |why: String| {
         let text = format!(
@@ -144,6 +148,9 @@ pub(crate) fn replace_unhealthy(
     leader: MemberId,
 ) -> Option<Plan> {
     let trouble = health::troubles(cluster, observed, leader).find(|trouble| trouble.disqualifies_as_leader())?;
+    if pause::kept_leader(cluster, observed).is_some() {
+        return None;
+    }
     let reason = match trouble {
         pgstead_types::Trouble::Corrupted { .. } => EpochReason::DataCorruption,
         pgstead_types::Trouble::Unwritable { .. } => EpochReason::StorageFailed,
@@ -160,6 +167,7 @@ pub(crate) fn replace_unhealthy(
         .collect();
     // If no healthy member can be elected, a new epoch would only stop a leader that still partly works.
     electable(&cluster.configs, &healthy).ok()?;
+    healthy.iter().find(|incarnation| !cluster.is_barred(incarnation.member))?;
     let text = format!("leader {name} gives way to another member: {trouble}");
     let finding = Finding::error(FindingCode::LeaderUnwell, text).on_cluster(cluster.id).on_member(leader);
     Some(after_loss(cluster, observed, policy, memory, leader, reason, finding))

@@ -109,7 +109,14 @@ impl Drains {
             facts.is_reachable(node) && record.nodes.get(&node).is_some_and(|node| node.service.is_open())
         };
         let mut others = Vec::from_iter(cluster.full_members().filter(|one| one.id != member.id && stays(one.node)));
-        others.sort_by_key(|one| record.nodes.get(&one.node).map(|node| cluster.spec.home_rank(&node.region)));
+        // Without another target, the refusal of a member that never leads explains why the drain waits.
+        if others.iter().any(|one| !cluster.never_leads(one.id)) {
+            others.retain(|one| !cluster.never_leads(one.id));
+        }
+        others.sort_by_key(|one| {
+            let home = record.nodes.get(&one.node).map(|node| cluster.spec.home_rank(&node.region));
+            (home, std::cmp::Reverse(cluster.priority_of(one.id)))
+        });
         Some(step(DrainAction::HandOver(others.iter().map(|one| one.id).collect())))
     }
 
@@ -200,7 +207,7 @@ fn stopped_member(
     policy: &Policy,
 ) -> Option<Finding> {
     let (name, host, until) = (&cluster.spec.name, &node.name, cluster.deleted()?.until);
-    let remove = format!("`pgstead cluster delete {name} --now`");
+    let remove = format!("`pgstead cluster delete {name} --purge`");
     let finding = if !cluster.is_kept_by_upgrade() {
         let text = format!(
             "cluster {name} is deleted, but its member stays on the draining node {host} until {until}; bring the \
@@ -241,6 +248,7 @@ mod tests {
                 port: 1,
                 region: "r".into(),
                 zone: name.into(),
+                labels: Default::default(),
                 postgres_majors: vec![15],
                 pools: Vec::new(),
                 joined_at: WallTime(0),

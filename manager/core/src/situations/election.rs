@@ -2,7 +2,8 @@
 //! members.
 
 use super::new_epoch::{begin, hold};
-use super::{change_leader, fetch_wal, forced_failover};
+use super::{change_leader, fetch_wal, forced_failover, never_leads};
+use crate::assessments::pause;
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
@@ -59,13 +60,19 @@ pub(crate) fn plan(
         };
     }
     let mut passed_over = missing_software::not_elected(cluster, observed);
+    // A member whose host is about to go down leads only if no other has as much WAL.
+    passed_over.extend(&cluster.planned.by_hand.away);
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
         // When an isolated leader is replaced, the election avoids the standbys in its zone or region, which are probably behind the same
         // network cut. They have the most WAL, but the extra WAL is unacknowledged.
         passed_over.extend(observed.neighbours(cluster, last.leader.member));
     }
     let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
-        Ok(best) => home_regions::among_equals(cluster, observed, &promises, best, preferred, &passed_over),
+        Ok(best) => {
+            let among = |some: &Promises| rank(cluster, some, preferred, &passed_over, &leases.over).ok();
+            let best = never_leads::replace(cluster, observed, &promises, best, (preferred, &passed_over), &among);
+            home_regions::among_equals(cluster, observed, &promises, best, preferred, &passed_over)
+        }
         Err(missing) => {
             memory.electable = None;
             let promised = promises.keys().copied().collect();
@@ -86,15 +93,25 @@ pub(crate) fn plan(
             return hold(cluster, observed, policy, missing);
         }
     };
+    if let Some(kept) = pause::kept_leader(cluster, observed).filter(|kept| *kept != chosen.incarnation.member) {
+        memory.electable = None;
+        let is_restarting = is_starting(cluster, observed, policy, kept);
+        return Plan::wait(if is_restarting { arriving(cluster) } else { pause::no_failover(cluster, kept) });
+    }
     if let Some(plan) = fetch_wal::awaited(cluster, observed, policy, memory, Some(chosen)) {
         return plan;
     }
-    if health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1 {
+    let is_barred = cluster.is_barred(chosen.incarnation.member);
+    if is_barred || (health::is_corrupted(cluster, observed, chosen.incarnation.member) && cluster.members.len() > 1) {
         memory.electable = None;
         if let Some(plan) = fetch_wal::order(cluster, observed, &promises, chosen) {
             return plan;
         }
-        let hold = Plan::wait(health::only_corrupted(cluster, chosen.incarnation.member));
+        let hold = Plan::wait(match is_barred {
+            true => never_leads::finding(cluster, observed, policy, &promises, chosen.incarnation.member)
+                .unwrap_or_else(|| arriving(cluster)),
+            false => health::only_corrupted(cluster, chosen.incarnation.member),
+        });
         return match fetch_wal::retry_at(cluster, policy, memory, observed.now) {
             Some((at, _)) if observed.now >= at => begin(cluster, observed, policy, reason, preferred),
             Some((at, finding)) => hold.with(finding).until(at),

@@ -16,7 +16,7 @@ use pgstead_types::record::{
     ClusterChange, ClusterRecord, DEPARTED_MAX, Duty, ExtraStep, MemberRecord, Moving, NodeService, Standing,
 };
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{Bytes, Finding, MemberId};
+use pgstead_types::{Bytes, Finding, FindingCode, MemberId};
 use std::cmp::Reverse;
 
 /// A standby with more WAL than this to replay would show its first clients old data.
@@ -61,14 +61,15 @@ impl Standbys<'_> {
         }
         let outside = observed.neighbours(cluster, leader);
         let could_count = cluster.full_members().filter(|member| member.id != leader && !outside.contains(&member.id));
-        let is_short = could_count.filter(|member| !self.is_lost(member)).count() < usize::from(cluster.spec.needed());
+        let is_short = could_count.filter(|member| !self.is_lost(member) && !cluster.is_stopped(member.id)).count() < usize::from(cluster.spec.needed());
         let home = cluster.leader().and_then(|leader| observed.places.get(&leader.node));
         let helps = |extra: &&MemberRecord| {
             let places = home.zip(observed.places.get(&extra.node));
             let is_near = places.is_some_and(|(home, place)| cluster.spec.survive.joins(home, place));
             is_short
-                && cluster.spec.replace_after.0.is_some()
+                && cluster.replace_after().is_some()
                 && !is_near
+                && !cluster.never_acknowledges(extra.id)
                 && health::is_healthy(cluster, observed, policy, extra.id)
         };
         let best =
@@ -191,7 +192,7 @@ impl Standbys<'_> {
         } else {
             "the leader and enough of its sync set must have been healthy for a while"
         };
-        let finding = Finding::info("member_leaving", format!("{} is leaving the cluster: {why}", member.name));
+        let finding = Finding::info(FindingCode::MemberLeaving, format!("{} is leaving the cluster: {why}", member.name));
         let trusted = cluster
             .full_members()
             .filter_map(|full| healthy_since::trusted_from(cluster, observed, policy, memory, full.id));

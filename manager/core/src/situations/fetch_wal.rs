@@ -1,4 +1,4 @@
-//! If the candidate with the most WAL is unhealthy, a healthy candidate first fetches the missing WAL from it, and then leads.
+//! If the candidate with the most WAL is unhealthy or never leads, another candidate first fetches the missing WAL from it, and then leads.
 
 use crate::assessments::promises::Promises;
 use crate::assessments::{health, lease};
@@ -6,10 +6,16 @@ use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, LogFetch};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, LogFetch};
 use pgstead_types::report::PromiseAnswer;
-use pgstead_types::{Finding, Incarnation, MemberId, Tick};
+use pgstead_types::{Finding, FindingCode, Incarnation, MemberId, Tick};
 use std::collections::BTreeSet;
+
+fn cannot_lead(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<MemberId> {
+    let mut all = health::unfit(cluster, observed);
+    all.extend(cluster.members.keys().filter(|member| cluster.is_barred(**member)));
+    all
+}
 
 /// The recorded order to fetch WAL, and its deadline.
 fn ordered<'a>(
@@ -47,7 +53,11 @@ pub(crate) fn awaited(
     let (fetch, until) = ordered(cluster, observed, policy, memory)?;
     let does_without = |chosen: PromiseAnswer| {
         let lacks = lease::asynchronous_config(cluster).is_some() && chosen.position < fetch.upto;
-        !lacks && !health::unfit(cluster, observed).contains(&chosen.incarnation.member)
+        // The lost leader would have been passed over, if the holder could lead.
+        let is_passed_over = cluster.is_barred(fetch.from.member)
+            && cluster.configs.last().is_some_and(|config| config.leader == chosen.incarnation)
+            && !matches!(cluster.leadership, Leadership::Electing { preferred, .. } if preferred == Some(chosen.incarnation.member));
+        !lacks && !is_passed_over && !cannot_lead(cluster, observed).contains(&chosen.incarnation.member)
     };
     let node = cluster.members.get(&fetch.to.member).map(|member| member.node)?;
     let is_away = matches!(observed.presence(node, policy), Presence::Gone | Presence::Silent { .. });
@@ -64,11 +74,12 @@ pub(crate) fn awaited(
         return None;
     }
     let text = format!(
-        "{} fetches the log that only {} holds, which is unhealthy",
+        "{} fetches the log that only {} holds, which {}",
         name(cluster, fetch.to),
-        name(cluster, fetch.from)
+        name(cluster, fetch.from),
+        if cluster.is_barred(fetch.from.member) { "never leads" } else { "is unhealthy" }
     );
-    let finding = Finding::info("log_fetching", text).on_cluster(cluster.id).on_member(fetch.to.member);
+    let finding = Finding::info(FindingCode::LogFetching, text).on_cluster(cluster.id).on_member(fetch.to.member);
     Some(Plan::wait(finding).until(until))
 }
 
@@ -82,7 +93,7 @@ pub(crate) fn order(
     if cluster.fetch().is_some() {
         return None;
     }
-    let unfit = health::unfit(cluster, observed);
+    let unfit = cannot_lead(cluster, observed);
     let (from, to) = match unfit.contains(&chosen.incarnation.member) {
         true => (chosen, best_healthy(cluster, observed, promises, &unfit, chosen)?),
         false => (unhealthy_with_more_wal(cluster, promises, &unfit, chosen)?, chosen),
@@ -108,7 +119,7 @@ pub(crate) fn retry_at(
         at.since(now).as_secs(),
         to = name(cluster, fetch.to),
     );
-    Some((at, Finding::warning("log_not_fetched", text).on_cluster(cluster.id).on_member(fetch.to.member)))
+    Some((at, Finding::warning(FindingCode::LogNotFetched, text).on_cluster(cluster.id).on_member(fetch.to.member)))
 }
 
 fn name(cluster: &ClusterRecord, incarnation: Incarnation) -> &str {
@@ -126,7 +137,7 @@ fn best_healthy(
     let is_healthy = |member| !unfit.contains(&member) && health::wants_other_data(cluster, observed, member).is_none();
     let lacking =
         promises.values().filter(|answer| lacks_some(answer, &holder) && is_healthy(answer.incarnation.member));
-    lacking.max_by_key(|answer| answer.position).copied()
+    lacking.max_by_key(|answer| (answer.position, cluster.priority_of(answer.incarnation.member))).copied()
 }
 
 /// Finds an unhealthy candidate that has more of the old asynchronous leader's WAL than `chosen`, so that this WAL can be fetched.

@@ -12,7 +12,7 @@ use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, ForcedLoss, Lifecycle, SyncSet};
 use pgstead_types::report::{MemberReport, PostgresSeen, PromiseAnswer};
-use pgstead_types::{Epoch, Finding, Incarnation, MemberId, Position, Timeline};
+use pgstead_types::{Epoch, Finding, FindingCode, Incarnation, MemberId, Position, Timeline};
 use std::collections::BTreeSet;
 
 /// The consequences of a forced failover at this moment, and the reasons that forbid it.
@@ -96,23 +96,27 @@ fn refusals(
     to: MemberId,
 ) -> Vec<Finding> {
     let mut refused = Vec::new();
-    let mut refuse = |code: &str, text: String| refused.push(Finding::error(code, text).on_cluster(cluster.id));
+    let mut refuse = |code: FindingCode, text: String| refused.push(Finding::error(code, text).on_cluster(cluster.id));
     let name = |id: MemberId| cluster.members.get(&id).map_or_else(|| id.to_string(), |member| member.name.clone());
     let is_corrupted = |id: MemberId| health::is_corrupted(cluster, observed, id);
     if cluster.lifecycle != Lifecycle::Active {
-        refuse("being_deleted", soft_delete::deleted_message(cluster));
+        refuse(FindingCode::BeingDeleted, soft_delete::deleted_message(cluster));
     }
     let lacks_stopped = lease::stopped_leader(cluster, observed, policy).is_some_and(|leader| !here.contains(&leader));
     if could_serve(cluster, observed, here, members)
         && recovered_record::waits_for(cluster, observed, policy, here).is_none()
         && !lacks_stopped
     {
-        let text = "enough members are here for an election that loses nothing; let it happen, or use a switchover";
-        refuse("unforced_possible", format!("{text}{}", zone_survival::survive_advice(cluster)));
+        let how = match cluster.may_act_unasked() {
+            true => "let it happen".to_string(),
+            false => format!("allow it with `pgstead cluster resume {}`", cluster.spec.name),
+        };
+        let text = format!("enough members are here for an election that loses nothing; {how}, or use a switchover");
+        refuse(FindingCode::UnforcedPossible, format!("{text}{}", zone_survival::survive_advice(cluster)));
     }
     // A recovered record may have lost the cluster's history, so there an empty history does not prove that the cluster never had a leader.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
-        refuse("never_led", "this cluster has never had a leader, so there is no data to save; delete it".into());
+        refuse(FindingCode::NeverLed, "this cluster has never had a leader, so there is no data to save; delete it".into());
     }
     match members.iter().find(|seen| seen.member == to) {
         Some(seen) if seen.here => {
@@ -124,10 +128,10 @@ fn refusals(
                 .max_by_key(|other| other.reaches);
             if let (Some(better), Some(reaches)) = (better, better.and_then(|better| better.reaches)) {
                 let text = format!("{} has more WAL, up to {reaches}; choose that member", name(better.member));
-                refuse("another_has_more", text);
+                refuse(FindingCode::AnotherHasMore, text);
             }
         }
-        _ => refuse("target_away", format!("{} is unreachable or its data is incomplete, so it cannot lead", name(to))),
+        _ => refuse(FindingCode::TargetAway, format!("{} is unreachable or its data is incomplete, so it cannot lead", name(to))),
     }
     refused
 }
@@ -161,9 +165,11 @@ fn finds_uncorrupted_leader(
     reaches: impl Fn(&Incarnation) -> Option<Position>,
 ) -> bool {
     let enough = |members: &BTreeSet<Incarnation>| {
-        // An ordinary choice puts no extra standby into the sync set.
-        let counted = members.iter().filter(|one| needed == 0 || !cluster.is_extra(one.member));
-        lease::could_elect(cluster, members).is_ok() && counted.count() > needed
+        // An ordinary choice puts no extra standby into the sync set, nor a member that never acknowledges.
+        let counts = |member| needed == 0 || !(cluster.is_extra(member) || cluster.never_acknowledges(member));
+        lease::could_elect(cluster, members).is_ok()
+            && members.iter().filter(|one| counts(one.member)).count() > needed
+            && members.iter().any(|one| !cluster.is_barred(one.member))
     };
     let is_corrupted = |incarnation: &Incarnation| health::is_corrupted(cluster, observed, incarnation.member);
     let sound: BTreeSet<Incarnation> =
@@ -202,7 +208,7 @@ pub(crate) fn plan(
     let key = |answer: &&PromiseAnswer| {
         let named = Some(answer.incarnation.member) == preferred;
         let sound = named || !health::is_corrupted(cluster, observed, answer.incarnation.member);
-        (sound, answer.position, named)
+        (sound, answer.position, named, !cluster.is_barred(answer.incarnation.member))
     };
     let best = promises.values().max_by_key(key);
     match best {
@@ -210,7 +216,7 @@ pub(crate) fn plan(
         _ => {
             let missing = electable(&cluster.configs, &promises.keys().copied().collect()).err().flatten();
             let text = format!("epoch {} was forced: those who are here promise", cluster.epoch);
-            let finding = Finding::warning("forced_election", text).on_cluster(cluster.id);
+            let finding = Finding::warning(FindingCode::ForcedElection, text).on_cluster(cluster.id);
             let plan = Plan::wait(finding).with(missing_finding(cluster, missing));
             if observed.now < until { plan.until(until) } else { plan }
         }
@@ -262,7 +268,7 @@ mod tests {
         check_forced(&world.record, &world.observed, &world.policy, member(to))
     }
     fn refused(world: &World, to: &str) -> Vec<String> {
-        check(world, to).refused.into_iter().map(|finding| finding.code).collect()
+        check(world, to).refused.into_iter().map(|finding| finding.code.to_string()).collect()
     }
 
     #[test]

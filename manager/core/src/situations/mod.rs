@@ -1,6 +1,7 @@
 //! One file for each situation that a cluster can be in. Each turns the record and the nodes' reports into a plan.
 
 pub(crate) mod autoscale;
+pub(crate) mod by_hand;
 pub mod cascade;
 pub mod certificate_stage;
 pub mod change_leader;
@@ -18,9 +19,11 @@ pub mod import_plan;
 pub mod isolated_leader;
 pub mod links;
 pub mod lock_out;
+pub(crate) mod maintenance;
 pub(crate) mod minor_upgrade;
 pub mod move_member;
 pub mod move_sessions;
+mod never_leads;
 pub mod new_epoch;
 pub mod notices;
 pub mod overridden_settings;

@@ -272,11 +272,12 @@ impl<'a> Members<'a> {
         shortage.map_or(0, |shortage| shortage.missing)
     }
 
-    /// How far the cluster would fall short of the zones or regions that its spec asks for, if member `goes` left and member `stays` did
+    /// How far the cluster would fall short of the zones, regions or roles that its spec asks for, if member `goes` left and member `stays` did
     /// not.
     fn shortfall_without(&self, goes: &MemberRecord, stays: Option<&MemberRecord>) -> usize {
-        let rest = self.cluster.lasting_members().chain(stays).filter(|member| member.id != goes.id);
-        zone_survival::shortfall(self.cluster, self.observed, rest)
+        let rest = || self.cluster.lasting_members().chain(stays).filter(|member| member.id != goes.id);
+        zone_survival::shortfall(self.cluster, self.observed, rest())
+            + self.cluster.roles_lacking(&mut rest().map(|member| member.id))
     }
 
     fn is_full_copy(&self, member: &MemberRecord) -> bool {
@@ -306,6 +307,7 @@ impl<'a> Members<'a> {
             self.may_hold_given_up(member),
             streaming::is_streaming(self.cluster, self.observed, self.policy, self.primary, member),
             counts,
+            !self.cluster.never_leads(member.id),
             Reverse((number, member.id)),
         )
     }

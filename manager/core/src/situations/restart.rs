@@ -102,6 +102,10 @@ pub(crate) fn plan(
         // A cluster of one has no standby to switch over to, so a new epoch restarts its leader.
         return new_epoch::begin(cluster, observed, policy, EpochReason::Restart, Some(leader));
     }
+    let successors = cluster.full_members().filter(|member| member.id != leader && !cluster.never_leads(member.id));
+    if !cluster.differing.members.is_empty() && successors.clone().next().is_none() {
+        return Plan::change(ClusterChange::RestartLeader { to: leader });
+    }
     let lag = |member: &&MemberRecord| {
         let sender = primary.senders.iter().find(|sender| sender.incarnation == Some(member.current()));
         sender.and_then(|sender| sender.flushed)
@@ -110,11 +114,12 @@ pub(crate) fn plan(
     // A standby in the leader's zone or region is preferred, because the applications are there.
     let neighbours = observed.neighbours(cluster, leader);
     let best =
-        cluster.full_members().filter(|member| member.id != leader && streams(primary, member)).max_by_key(|member| {
+        successors.filter(|member| streams(primary, member)).max_by_key(|member| {
             // A leaving member is the last choice, because it can leave only under another leader.
             (
                 member.standing != Standing::Leaving,
                 !lacking.contains(&member.id),
+                cluster.priority_of(member.id),
                 neighbours.contains(&member.id),
                 // A standby that is being vacated stays the target, although the lags keep changing.
                 cluster.sessions.as_ref().is_some_and(|sessions| sessions.vacating.contains(&member.id)),

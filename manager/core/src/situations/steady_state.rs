@@ -1,12 +1,14 @@
 //! The controller's work in a confirmed epoch: watch the leader, rebuild broken standbys, maintain the sync set, and run requested
 //! operations.
 
+use super::by_hand;
 use super::extras::Standbys;
 use super::new_epoch::leave_set;
 use super::{
     cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, pre_stop, remove_members,
     restart, roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
 };
+use crate::assessments::pause;
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{acknowledging, streams};
@@ -40,6 +42,9 @@ pub(crate) fn plan(
     {
         memory.set.interrupted();
         return switchover::plan(cluster, observed, policy, memory, switchover, leader, None);
+    }
+    if let Some(change) = by_hand::before_all_else(cluster, observed, policy, memory) {
+        return Plan::change(change);
     }
     let primary = match leader_seen(cluster, observed, policy, memory, leader) {
         LeaderSeen::Runs(primary) => primary,
@@ -93,6 +98,7 @@ fn under_running_leader(
     plan.findings.extend(missing_software::findings(cluster, observed, policy));
     plan.findings.extend(lacking);
     plan.findings.extend(zone_survival::finding(cluster, observed));
+    plan.findings.extend(super::never_leads::suspended(cluster));
     if !plan.settled() {
         return plan;
     }
@@ -116,8 +122,12 @@ fn under_running_leader(
         next.findings.extend(plan.findings);
         return next;
     }
+    plan = plan.or_else(|| by_hand::plan(cluster, observed, policy, memory, primary, leader));
+    if !plan.settled() {
+        return plan;
+    }
     let is_streaming = |member: &MemberRecord| streaming::is_streaming(cluster, observed, policy, primary, member);
-    let everyone_streams = cluster.members.values().filter(|member| member.id != leader).all(is_streaming);
+    let everyone_streams = cluster.members.values().filter(|member| member.id != leader && !cluster.is_stopped(member.id)).all(is_streaming);
     let serves = everyone_streams && (primary.access == ClientAccess::Open || cluster.aside.is_some());
     let objects = roles_and_databases::are_created(cluster, observed, policy, leader);
     if let (Some(operation), true, Some(made)) = (cluster.creating, serves, &objects) {
@@ -186,7 +196,7 @@ fn maintain_standbys(
     }
     plan.findings.extend(duplicate_senders(cluster, primary));
     let neighbours = observed.neighbours(cluster, leader);
-    for member in cluster.members.values().filter(|member| member.id != leader) {
+    for member in cluster.members.values().filter(|member| member.id != leader && !cluster.stays_down(member.id)) {
         let in_set = config.sync_set.members.contains(&member.current());
         if member.standing == Standing::Leaving && !in_set {
             // A leaving member outside the sync set is not rebuilt, because no commit waits for it.
@@ -197,10 +207,15 @@ fn maintain_standbys(
                 plan.findings.push(finding);
                 continue;
             }
+            let commits_go_on = acknowledging(primary, config) >= usize::from(config.sync_set.needed);
+            if let Some(finding) = pause::no_rebuild(cluster, member, &why).filter(|_| commits_go_on) {
+                plan.findings.push(finding);
+                continue;
+            }
             let paused =
                 || health::may_rebuild_from(cluster, policy, memory, member).filter(|from| *from > observed.now);
             // If no commit can be acknowledged without this standby, it is rebuilt at once, even if earlier rebuilds did not help.
-            let is_needed = in_set && acknowledging(primary, config) < usize::from(config.sync_set.needed);
+            let is_needed = in_set && !commits_go_on;
             if let Some(from) = paused().filter(|_| !is_needed) {
                 let text = format!("{} was made anew lately and is no better ({why}); it waits a while", member.name);
                 plan = plan
@@ -236,6 +251,7 @@ fn maintain_standbys(
         } else if !in_set
             && !lease::is_asynchronous(cluster)
             && !spared.contains(&member.current())
+            && !cluster.withdraws(member.id)
             && !neighbours.contains(&member.id)
         {
             let text =

@@ -107,7 +107,8 @@ pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Po
     let leader = cluster.leadership.leader();
     let standbys = cluster
         .full_members()
-        .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && streams(primary, member));
+        .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && !cluster.withdraws(member.id) && streams(primary, member));
+    let standbys = standbys.filter(|member| !cluster.never_leads(member.id));
     let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
     let ranked = standbys.filter_map(|member| {
@@ -163,6 +164,9 @@ pub fn check_switchover(
     let Some(member) = check.to.and_then(|to| cluster.members.get(&to)) else {
         let text = match check.to {
             Some(to) => format!("{to} is no member of the cluster"),
+            None if cluster.members.keys().any(|id| cluster.never_leads(*id)) => {
+                "no standby that may lead streams from the leader, so none could take over".into()
+            }
             None => "no standby streams from the leader, so none could take over".into(),
         };
         block(FindingCode::NoTarget, text);
@@ -175,6 +179,13 @@ pub fn check_switchover(
     if cluster.is_extra(member.id) {
         let duty = cluster.duty(member.id).in_words();
         block(FindingCode::TargetIsExtra, format!("{} is a {duty}, and does not lead; choose a full member", member.name));
+    }
+    if cluster.never_leads(member.id) {
+        block(FindingCode::TargetNeverLeads, format!("{} never leads, by a rule of hosts; choose another member", member.name));
+    }
+    if cluster.withdraws(member.id) {
+        let text = format!("{} is stopped, is to be, or has a host that may go down; choose another one", member.name);
+        block(FindingCode::TargetLeaves, text);
     }
     if member.standing == Standing::Leaving {
         block(FindingCode::TargetLeaves, format!("{} is leaving the cluster; choose another one", member.name));
@@ -279,6 +290,8 @@ fn speaks_against_target(finding: &Finding, of_leader: &[Finding]) -> bool {
     match finding.code {
         // Findings about the spec's memory and CPU limits do not keep a switchover's target from leading.
         FindingCode::MemoryLimitNotApplied | FindingCode::MemoryExhausted | FindingCode::CpuLimitNotApplied => false,
+        // A drain or a restart must not wait for a host that is only a little slower.
+        FindingCode::HugePagesMissing => false,
         FindingCode::CollationChanged => !of_leader.iter().any(|other| other.code == finding.code),
         _ => finding.severity >= Severity::Warning,
     }

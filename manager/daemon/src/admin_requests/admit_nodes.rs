@@ -104,6 +104,7 @@ impl NodeBackend {
             port: request.port,
             region: request.region,
             zone: request.zone,
+            labels: Default::default(),
             postgres_majors: request.postgres_majors,
             pools: request.pools,
             joined_at: WallTime::now(),

@@ -150,7 +150,7 @@ fn sentences<'a>(findings: impl Iterator<Item = &'a Finding>) -> String {
 fn blocked(findings: &[Finding]) -> String {
     let hard = findings.iter().any(|finding| finding.severity == Severity::Error);
     let reasons = sentences(findings.iter().filter(|finding| finding.severity >= Severity::Warning));
-    let way = if hard { "" } else { " (with `--overrule` it goes on anyway)" };
+    let way = if hard { "" } else { " (with `--accept-loss` it goes on anyway)" };
     format!("a switchover is blocked: {reasons}{way}")
 }
 
@@ -222,7 +222,7 @@ mod tests {
             ..SessionsSeen::default()
         };
         let findings = session_findings(Ok(seen));
-        assert!(blocked(&findings).contains("order-7") && blocked(&findings).contains("--overrule"));
+        assert!(blocked(&findings).contains("order-7") && blocked(&findings).contains("--accept-loss"));
         assert!(findings.iter().all(|finding| finding.severity == Severity::Warning));
         assert_eq!(session_findings(Ok(SessionsSeen::default())), []);
         assert_eq!(session_findings(Err("gone".into())).len(), 1);

@@ -20,6 +20,7 @@ mod lacking_software;
 pub mod leader_changes;
 pub mod links;
 pub mod lock_out;
+pub mod maintenance;
 pub mod minor_upgrade;
 pub mod move_members;
 mod network;

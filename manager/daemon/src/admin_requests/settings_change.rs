@@ -3,7 +3,7 @@
 use super::node_backend::NodeBackend;
 use crate::member::settings_check::{CHECK_SETTINGS, NOT_CHECKED, SettingsAnswer, SettingsQuestion};
 use pgstead_api::backend::Rejected;
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::settings::{ENVIRONMENT, Settings, apply_delay, changed};
 use pgstead_types::software::{self, SoftwareUsed};
 use pgstead_types::spec::ClusterSpec;
@@ -117,6 +117,42 @@ impl NodeBackend {
         }
         let member = member.filter(|_| node == self.consensus.node());
         self.settings.check(&SettingsQuestion { member, ..question }).await.map_err(rejection)
+    }
+
+    /// Tests the members' own memory and settings, each on its host. A rule that applies to no member is tested on the first host,
+    /// because a later member would not start with it. Returns the changed settings that need a restart.
+    pub(crate) async fn check_host_rules(
+        &self,
+        held: Option<&ClusterRecord>,
+        members: &[MemberRecord],
+        major: u16,
+        spec: &ClusterSpec,
+    ) -> Result<BTreeSet<String>, Rejected> {
+        let mut at_start = BTreeSet::new();
+        if spec.hosts.is_empty() && held.is_none_or(|held| held.spec.hosts.is_empty()) {
+            return Ok(at_start);
+        }
+        let (record, mut tested) = (self.consensus.record(), Vec::new());
+        for member in members {
+            let Some(node) = record.nodes.get(&member.node) else { continue };
+            let (rule, was_tuned) = (node.rule_in(spec), held.is_some_and(|held| held.rule_of(member.id).is_tuned()));
+            let (own, before) = (spec.with_rule(&rule), held.map(|held| held.settings_of(member.id)));
+            let after = own.effective_settings();
+            if (rule.is_tuned() || was_tuned) && before.as_ref() != Some(&after) {
+                let known = self.check_settings(node.id, None, major, &own).await?.at_start;
+                let before = before.unwrap_or_default();
+                let names = changed(&before, &after).into_iter().map(|one| one.name.to_ascii_lowercase());
+                at_start.extend(names.filter(|name| name.contains('.') || known.contains(name)));
+            }
+            tested.push(rule);
+        }
+        for (name, rule) in &spec.hosts {
+            let is_new = held.is_none_or(|held| held.spec.hosts.get(name) != Some(rule));
+            if let Some(first) = members.first().filter(|_| is_new && rule.is_tuned() && !tested.contains(rule)) {
+                self.check_settings(first.node, None, major, &spec.with_rule(rule)).await?;
+            }
+        }
+        Ok(at_start)
     }
 
     /// Returns the changed settings that take effect only when members are restarted.

@@ -44,6 +44,7 @@ impl NodeBackend {
         if asks {
             self.check_settings(new.members[0].node, None, new.postgres_major, &new.spec).await?;
         }
+        self.check_host_rules(None, &new.members, new.postgres_major, &new.spec).await?;
         Ok(new)
     }
 
@@ -63,7 +64,9 @@ impl NodeBackend {
         self.check_spread(&held, spec)?;
         self.check_room_for(&held, spec)?;
         self.check_runtime_change(&held, spec, consent).await?;
-        let at_start = self.settings_at_start(&held, spec).await?;
+        let mut at_start = self.settings_at_start(&held, spec).await?;
+        let members = Vec::from_iter(held.members.values().cloned());
+        at_start.extend(self.check_host_rules(Some(&held), &members, held.postgres_major, spec).await?);
         self.check_extensions(&held, spec)?;
         let added = self.placed_more(cluster, spec).await?;
         let added = (spec.members != held.spec.members || !added.is_empty()).then_some(added);

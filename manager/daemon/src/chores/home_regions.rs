@@ -1,6 +1,6 @@
 //! Starts the moves and switchovers that `leader_regions` and `members_in` ask for. The controller's `decide_regions` chooses them.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
@@ -30,6 +30,10 @@ pub struct HomeRegions(BTreeMap<ClusterId, Watched>);
 
 #[async_trait]
 impl Chore for HomeRegions {
+    fn in_pause() -> InPause {
+        InPause::AsksTable
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_chore(record::Chore::HomeRegions)
     }
@@ -38,7 +42,7 @@ impl Chore for HomeRegions {
         let record = node.consensus.record();
         // An older view lacks the record's newest nodes. The controller's loop catches up at once.
         let view = node.controller.view().filter(|view| view.observed.revision >= record.revision)?;
-        self.0.retain(|id, _| record.clusters.get(id).is_some_and(|held| held.spec.names_home()));
+        self.0.retain(|id, _| record.clusters.get(id).is_some_and(|held| held.has_placement_work()));
         let mut findings = Vec::new();
         for cluster in record.clusters_with_chore(record::Chore::HomeRegions) {
             let Watched { memory, attempt } = self.0.entry(cluster.id).or_default();

@@ -1,7 +1,7 @@
 //! Takes an upgraded deployment to node keys: it begins the record's new format, records each node's key, and enforces the list.
 //! It also repeats removals that a quorum recovery has lost, and publishes the median of the nodes' clocks.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::controller::clocks::Clocks;
 use async_trait::async_trait;
@@ -32,6 +32,10 @@ pub struct NodeKeys {
 
 #[async_trait]
 impl Chore for NodeKeys {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn findings(_: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
         let mut findings = Clocks::of(record, observed, observed.now).findings(record);
         if !record.trust.keys_enforced {
@@ -163,6 +167,7 @@ mod tests {
             port: 7480,
             region: "r".into(),
             zone: "z".into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),

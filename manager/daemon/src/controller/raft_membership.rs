@@ -104,11 +104,15 @@ pub async fn run(consensus: Consensus<TokioRuntime>, peers: Peers, lines: LineWa
         } else {
             seat = Seat::default();
         }
+        let goes = record.get().maintenance.is_away(consensus.node());
         let settled = record.get().is_excerpt() || not_voting(&record.get(), &consensus.membership().voters).is_empty();
+        let settled = settled && !(goes && consensus.leadership().am_leader);
+        let me = consensus.node();
         tokio::select! {
             () = crate::stop_signal::stopped(&mut stop) => return,
             changed = record.wait_until(|record| {
                 record.nodes != nodes || record.keepers != keepers || record.survives() != survives
+                    || record.maintenance.is_away(me) != goes
             }) => if changed.is_err() { return },
             () = tokio::time::sleep(if settled { CHECK_EVERY } else { CHECK_SOON }) => {}
         }
@@ -135,7 +139,13 @@ pub async fn release_needed_vote(
 /// Transfers Raft leadership to a better node, if there is one. Returns whether a transfer was started.
 async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: &LineWatch) -> bool {
     let voters = consensus.membership().voters;
-    let Some(led) = leading_nodes(&consensus.record()) else { return false };
+    let Some(mut led) = leading_nodes(&consensus.record()) else { return false };
+    // A host that is about to go down is a worse place than one that leads a cluster.
+    let away = BTreeSet::from_iter(voters.iter().copied().filter(|voter| consensus.record().maintenance.is_away(*voter)));
+    led.extend(&away);
+    if voters.is_subset(&led) {
+        led = away;
+    }
     let Some(to) = seat.better(consensus.node(), &voters, &led, &lines.matrix(), Tick::now()) else { return false };
     // Transfer Raft leadership only to a voter that is reachable and has the whole Raft log, because nothing can be recorded until that
     // voter has taken over.
@@ -228,6 +238,7 @@ mod tests {
                 port: 7480,
                 region: "r".into(),
                 zone: "z".into(),
+                labels: Default::default(),
                 postgres_majors: vec![15],
                 pools: vec![],
                 joined_at: WallTime(n as i64),

@@ -15,10 +15,11 @@ mod retention;
 mod ring;
 mod sampling;
 mod series;
-mod server_log;
+pub mod server_log;
 mod store;
 
 pub use asking::ASK;
 pub use handle::History;
+pub use log_lines::mask_passwords;
 pub use parcels::SEND;
 pub use sampling::Sampler;

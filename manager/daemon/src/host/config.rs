@@ -42,6 +42,9 @@ pub struct NodeConfig {
     pub region: String,
     #[serde(default = "default_zone")]
     pub zone: String,
+    /// Words by which the rules of a cluster's `[hosts]` find this host.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub labels: Vec<String>,
     /// The directory for the node's state and keys. It also holds the volumes, unless a pool names another path.
     pub data_dir: PathBuf,
     /// The user that Postgres and its guard run as. Needed when the daemon runs as root, and only then.
@@ -267,6 +270,8 @@ impl Default for GatewayConfig {
 fn default_port() -> u16 {
     7480
 }
+const LABELS_MAX: usize = 16;
+
 fn default_region() -> String {
     "default".to_string()
 }
@@ -384,6 +389,10 @@ impl NodeConfig {
         self.dns.check(self.port, self.ports.first..=self.ports.last)?;
         named(check_name("region", &self.region))?;
         named(check_name("zone", &self.zone))?;
+        self.labels.iter().try_for_each(|label| named(check_name("label", label)))?;
+        if self.labels.len() > LABELS_MAX {
+            return Err(format!("labels has {} entries; expected at most {LABELS_MAX}", self.labels.len()));
+        }
         self.api.check()?;
         self.hooks.check()?;
         self.vm.check()?;

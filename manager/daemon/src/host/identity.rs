@@ -57,6 +57,7 @@ pub fn describe(config: &NodeConfig, node: NodeId, joined_at: WallTime) -> anyho
         port: config.port,
         region: config.region.clone(),
         zone: config.zone.clone(),
+        labels: Default::default(),
         postgres_majors: majors,
         pools: config.pool.iter().map(|pool| pool.name.clone()).collect(),
         joined_at,

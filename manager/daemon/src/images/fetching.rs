@@ -219,6 +219,7 @@ mod tests {
             port: 7480,
             region: format!("r{}", number % 2),
             zone: String::new(),
+            labels: Default::default(),
             postgres_majors: Vec::new(),
             pools: Vec::new(),
             joined_at: Default::default(),

@@ -77,7 +77,7 @@ impl Divider {
         let (record, mut tenants) = (self.consensus.record(), BTreeMap::new());
         for (cluster, member) in record.clusters_on(self.consensus.node()) {
             let (short, long) = usage.members.get(&member.id).map(|used| (used.short, used.long)).unwrap_or_default();
-            let reserved = cluster.reservation();
+            let reserved = cluster.reservation_of(member.id);
             // A leader gets more CPU only after its standbys.
             let cpu = reserved.cpu.min(cluster.cpu_of(member.id).unwrap_or_default());
             // On a shared file system, throttled writes would stall the journal, and with it the standbys of other clusters.

@@ -28,9 +28,9 @@ pub struct RecoverAccessArgs {
     /// The node's configuration
     #[arg(long, default_value = "/etc/pgstead/node.toml", env = "PGSTEAD_CONFIG")]
     config: PathBuf,
-    /// The new file for the profile
+    /// The new file for the profile [default: this host's admin.json, which root's commands find by themselves]
     #[arg(long, value_name = "FILE")]
-    save: PathBuf,
+    save: Option<PathBuf>,
 }
 
 pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
@@ -39,7 +39,8 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
     let identity: NodeIdentity = files::read_json(&layout.identity())
         .context("cannot read this node's key; run the command as root")?
         .context("this host is not a node; run the command on a host of the deployment, with its node.toml")?;
-    pgstead_cli::check_new_profile(&args.save)?;
+    let file = args.save.clone().unwrap_or_else(|| layout.admin_profile());
+    pgstead_cli::check_new_profile(&file)?;
     tls::install_provider();
     let peers = Peers::for_own_daemon(&identity)?.listening_on(identity.node, config.local_address());
     let daemon = PeerAddress { node: identity.node, host: config.host.clone(), port: config.port };
@@ -52,10 +53,10 @@ pub fn run(args: &RecoverAccessArgs, output: Output) -> anyhow::Result<()> {
     let local = config.local_address().map(|address| address.to_string()).filter(|local| *local != config.host);
     let server = |host: &String| format!("https://{}", authority(host, config.port));
     let servers = [&config.host].into_iter().chain(&local).map(server).collect();
-    let saved = Profile { servers, named, ca_pem, token }.save(&args.save);
+    let saved = Profile { servers, named, ca_pem, token }.save(&file);
     saved
         .with_context(|| format!("the secret of token {name} is lost; run the command again, and revoke that token"))?;
-    let path = args.save.display();
+    let path = file.display();
     match output {
         Output::Json => println!("{}", serde_json::json!({ "name": name, "saved": path.to_string() })),
         Output::Table => {

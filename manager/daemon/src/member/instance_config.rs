@@ -61,7 +61,7 @@ pub fn instance_config(
         port: cluster.ports.postgres,
         incarnation: member.current(),
         tls,
-        settings: cluster.spec.effective_settings(),
+        settings: cluster.settings_of(member.id),
         forked: cluster.has_source(),
         follows: cluster.following.is_some(),
         logical_replication: cluster.spec.logical_replication,

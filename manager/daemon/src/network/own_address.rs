@@ -17,7 +17,7 @@ use pgstead_api::client::Profile;
 use pgstead_api::servers::authority;
 use pgstead_consensus::{Consensus, TokioRuntime};
 use pgstead_types::WallTime;
-use pgstead_types::record::{Command, NodeRecord, Record};
+use pgstead_types::record::{Command, NodeRecord, OPERATOR, Record};
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -68,10 +68,14 @@ impl OwnAddress {
         };
         // Take two fields from the record, because the node cannot know them: its join time, and the service state that an operator has
         // set.
-        let now = held.map_or_else(
+        let mut now = held.map_or_else(
             || now.clone(),
             |held| NodeRecord { joined_at: held.joined_at, service: held.service, ..now.clone() },
         );
+        // An older voter would drop the labels.
+        if record.has_format(OPERATOR) {
+            now.labels = self.config.labels.iter().cloned().collect();
+        }
         let is_recorded = held == Some(&now);
         // A node that has just joined is not in its own copy of the record yet. It waits for the controller to replicate the entry.
         if (is_recorded || held.is_none()) && self.reachability.controller_is_reachable() {

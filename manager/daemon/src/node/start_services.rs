@@ -380,7 +380,11 @@ impl<'a> Services<'a> {
     pub fn start_reporter(self, session: u64, stop: &Stop) {
         let hooks = Hooks::new(&self.host.config.hooks.directory, self.host.identity.node);
         tasks::spawn(hooks.clone().run(self.consensus.clone(), self.reports.clone(), stop.clone()));
+        let server_logs = crate::server_logs::ServerLogs::default();
+        let (run, kept) = (self.host.layout.run(), self.host.layout.server_logs());
+        tasks::spawn(server_logs.clone().run(self.consensus.clone(), run, kept, stop.clone()));
         let reporter = Reporter {
+            server_logs,
             hooks,
             consensus: self.consensus,
             controller: self.controller,

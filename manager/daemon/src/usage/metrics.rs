@@ -56,7 +56,7 @@ impl Usage {
         let members = Vec::from_iter(record.clusters_on(node).filter(|(cluster, _)| !cluster.is_drill()).map(
             |(cluster, member)| Subject {
                 labels: format!("cluster=\"{}\",member=\"{}\",{here}", cluster.spec.name, member.name),
-                reserved: cluster.reservation(),
+                reserved: cluster.reservation_of(member.id),
                 used: fresh.and_then(|usage| usage.members.get(&member.id)).map(|used| used.short),
             },
         ));

@@ -63,6 +63,13 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
         let name = name.to_ascii_lowercase();
         in_setting(&name, before.and_then(|spec| spec.setting(&name)), value)
     });
+    let of_hosts = after.hosts.iter().flat_map(|(host, rule)| {
+        let held = before.and_then(|spec| spec.hosts.get(host));
+        rule.settings.iter().filter_map(move |(name, value)| {
+            let held = held.and_then(|held| held.settings.get(name));
+            in_setting(&name.to_ascii_lowercase(), held.map(String::as_str), value)
+        })
+    });
     let roles = after.roles.iter().filter_map(|(name, role)| {
         let held = before.and_then(|spec| spec.roles.get(name));
         in_memberships(role.member_of.iter().filter(|of| held.is_none_or(|held| !held.member_of.contains(*of))))
@@ -75,6 +82,9 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
     let held_url = before.and_then(|spec| spec.clients.ldap.as_ref()).map(|ldap| &ldap.url);
     let ldap = after.clients.ldap.as_ref().filter(|ldap| Some(&ldap.url) != held_url);
     let ldap = ldap.map(|_| "the address of an LDAP server".to_string());
+    // The hosts connect to this address, outside any container.
+    let syslog = after.log.syslog.as_ref().filter(|new| before.is_none_or(|spec| spec.log.syslog.as_ref() != Some(*new)));
+    let syslog = syslog.map(|_| "the address of a syslog server".to_string());
     // All clusters share a gateway's connections.
     let allowed = GatewaySpec::default().clients_max.max(before.map_or(0, |spec| spec.gateway.clients_max));
     let clients = (after.gateway.clients_max > allowed).then(|| format!("a gateway.clients_max above {allowed}"));
@@ -84,9 +94,11 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
         .into_iter()
         .chain(in_runtime(before, after))
         .chain(settings)
+        .chain(of_hosts)
         .chain(roles)
         .chain(extensions)
         .chain(ldap)
+        .chain(syslog)
         .chain(clients)
         .next()
 }

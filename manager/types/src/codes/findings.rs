@@ -16,6 +16,10 @@ words! {
         NoWitness = "no_witness",
         PromiseMissing = "promise_missing",
         PromotionsFail = "promotions_fail",
+        ClusterPaused = "cluster_paused",
+        DeploymentPaused = "deployment_paused",
+        FailoverPaused = "failover_paused",
+        RebuildPaused = "rebuild_paused",
         WrongIncarnation = "wrong_incarnation",
         DaemonUnreachable = "daemon_unreachable",
         ForcedElection = "forced_election",
@@ -29,6 +33,9 @@ words! {
         AwaitingConfirmation = "awaiting_confirmation",
         AwaitingPromotion = "awaiting_promotion",
         LeaderNotHome = "leader_not_home",
+        NoPossibleLeader = "no_possible_leader",
+        LeaderHandsOver = "leader_hands_over",
+        HostRulesSuspended = "host_rules_suspended",
         LeaderDoubtful = "leader_doubtful",
         LogFetching = "log_fetching",
         PromisesArriving = "promises_arriving",
@@ -92,6 +99,7 @@ words! {
         TargetAway = "target_away",
         TargetLags = "target_lags",
         TargetIsExtra = "target_is_extra",
+        TargetNeverLeads = "target_never_leads",
         TargetLeaves = "target_leaves",
         TargetOnFullPool = "target_on_full_pool",
         TargetNotStreaming = "target_not_streaming",
@@ -149,6 +157,10 @@ words! {
         MembersNotMoved = "members_not_moved",
         ExtraStandbyMissing = "extra_standby_missing",
         MemberMoving = "member_moving",
+        MemberOperationWaits = "member_operation_waits",
+        MemberStopped = "member_stopped",
+        NodeInMaintenance = "node_in_maintenance",
+        MaintenanceWaits = "maintenance_waits",
         Removing = "removing",
 
         // Settings, roles and extensions
@@ -164,6 +176,15 @@ words! {
         RestartNeeded = "restart_needed",
         MinorUpgrade = "minor_upgrade",
         VersionPinned = "version_pinned",
+
+        // Limits of Postgres
+        XidAgeHigh = "xid_age_high",
+        MultixactAgeHigh = "multixact_age_high",
+        SequenceNearEnd = "sequence_near_end",
+        VacuumHeldBack = "vacuum_held_back",
+        InvalidIndexes = "invalid_indexes",
+        HugePagesMissing = "huge_pages_missing",
+        CatalogUnread = "catalog_unread",
 
         // Slots and logical replication
         ConsumerAhead = "consumer_ahead",
@@ -277,6 +298,8 @@ words! {
         WebhookStopped = "webhook_stopped",
         HookFailed = "hook_failed",
         HookRefused = "hook_refused",
+        SyslogUnreachable = "syslog_unreachable",
+        ServerLogNotKept = "server_log_not_kept",
 
         // Images
         ImageNotFetched = "image_not_fetched",

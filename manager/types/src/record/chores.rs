@@ -27,7 +27,7 @@ impl Chore {
         let all = [
             (Self::Restore, cluster.restoring().is_some() || cluster.is_drill()),
             (Self::Drills, cluster.spec.drills.0.is_some()),
-            (Self::HomeRegions, cluster.spec.names_home()),
+            (Self::HomeRegions, cluster.has_placement_work()),
             (Self::MinorUpgrade, minor.running().is_some() || minor.rehearses.is_some()),
             (Self::Pause, cluster.planned.pause.is_some()),
             (Self::Rebalance, cluster.spec.rebalance),

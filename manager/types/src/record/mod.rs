@@ -24,6 +24,7 @@ pub use command::{ClusterChange, Command, NewCluster, SourceChange};
 pub use exposure::{Exposed, ExposedKind};
 pub use node_loads::NodeLoad;
 pub use refusal::Refusal;
+pub use state::by_hand::{ActionCheck, ByHand, ByHandStep, MemberAction, MemberOperation, MemberStage};
 pub use state::cluster::{ClusterPorts, ClusterRecord, Forked, Lifecycle, OverridesNoted, Seed};
 pub use state::extras::{Duty, ExtraStep, Extras};
 pub use state::follower_change::{FollowerChange, HandoverStep};
@@ -36,6 +37,7 @@ pub use state::leadership::{
     EpochConfig, EpochReason, ForcedEpoch, ForcedLoss, HistoryEntry, Leadership, LogFetch, PossibleLoss, Recovered,
     SetChange, SyncSet,
 };
+pub use state::maintenance::{Maintenance, MaintenanceLock, MaintenanceStep};
 pub use state::member::{Departed, MemberRecord, Moving, Standing};
 pub use state::minor_version;
 pub use state::operations::{CANCELLED, EventRecord, OperationKind, OperationRecord, OperationState};
@@ -151,6 +153,8 @@ pub struct Record {
     /// The highest [`ClusterRecord::user`] so far. A number is never given twice, because a lost host may still have files of it.
     #[serde(default, skip_serializing_if = "is_default")]
     pub users_given: u32,
+    #[serde(default, skip_serializing_if = "Maintenance::is_unused")]
+    pub maintenance: Maintenance,
     /// The pause of the whole deployment. Each cluster notes whether it holds for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<Pause>,
@@ -199,6 +203,9 @@ pub struct NodeRecord {
     pub port: u16,
     pub region: String,
     pub zone: String,
+    /// From the node's configuration, for the rules of `[hosts]`. They need the format version [`OPERATOR`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub labels: BTreeSet<String>,
     /// Major versions of Postgres found on the node.
     pub postgres_majors: Vec<u16>,
     /// The names of the node's storage pools.
@@ -221,6 +228,13 @@ pub enum NodeService {
     Draining,
     /// The node is compromised. No other node talks to it, and it leaves the record when its members are replaced. This is final.
     LockedOut,
+}
+
+impl NodeRecord {
+    /// The rule for the spec's member on this node.
+    pub fn rule_in(&self, spec: &crate::spec::ClusterSpec) -> crate::spec::HostRule {
+        crate::spec::HostRule::of(&spec.hosts, &self.name, &self.labels)
+    }
 }
 
 impl NodeService {

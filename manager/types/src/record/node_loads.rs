@@ -17,7 +17,7 @@ pub struct NodeLoad {
 impl NodeLoad {
     fn of(cluster: &ClusterRecord, member: &MemberRecord) -> Self {
         let leaders = usize::from(cluster.leadership.leader() == Some(member.id));
-        Self { members: 1, leaders, reserved: cluster.reservation() }
+        Self { members: 1, leaders, reserved: cluster.reservation_of(member.id) }
     }
 
     fn with(self, cluster: &ClusterRecord, member: &MemberRecord) -> Self {

@@ -14,9 +14,11 @@ mod excerpts;
 mod exposure;
 mod followers;
 mod home;
+mod host_rules;
 mod index;
 mod lock_out;
 mod node_keys;
+mod pause;
 mod ports;
 mod projects;
 mod readers;
@@ -43,6 +45,7 @@ pub(super) fn node(n: u128) -> NodeRecord {
         port: 7480,
         region: "local".into(),
         zone: format!("z{n}"),
+        labels: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: WallTime(0),

@@ -9,6 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 pub use super::choices::{Cascade, Durability, OnLeaderCrash};
 pub use super::clients::ClientRules;
 pub use super::gateway::GatewaySpec;
+pub use super::log::LogSpec;
+pub use super::host_rules::HostRules;
 pub use super::objects::{Databases, Roles};
 pub use super::runtime::{Destination, Runtime};
 pub use super::tls::TlsSpec;
@@ -359,6 +361,18 @@ macro_rules! spec_keys { ($make:ident) => { $make! {
     gateway: GatewaySpec, Always since SESSIONS =>
         /// Replaces the whole table: an omitted key gets its default, and `{}` restores all defaults.
         plain GatewaySpec as schema::GatewaySchema;
+    /// A second form of the server log for auditors: JSON or CSV, kept by size and age, and sent to syslog. Not available in microVMs.
+    #[serde(default, skip_serializing_if = "LogSpec::is_default")]
+    #[schema(value_type = schema::LogSchema)]
+    log: LogSpec, WithSettings since OPERATOR =>
+        /// Replaces the whole table; `{}` leaves only the text log. The first format takes effect on each member when it restarts.
+        plain LogSpec as schema::LogSchema;
+    /// How the members on some hosts differ, by a node's name or by `label:NAME`. At most 16 rules.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, schema::HostRuleSchema>)]
+    hosts: HostRules, WithSettings since OPERATOR =>
+        /// Replaces the rules for members that differ; `{}` removes them. A leader that may no longer lead hands over.
+        plain HostRules as BTreeMap<String, schema::HostRuleSchema>;
 } } }
 
 /// Whether a key of a running cluster can change, and by which entry of the record.

@@ -8,10 +8,13 @@ pub mod clients;
 mod creation;
 mod error;
 pub mod gateway;
+mod host_checks;
+mod host_rules;
 mod isolation;
 pub mod keys;
 mod limits;
 pub mod locale;
+pub mod log;
 mod names;
 pub mod objects;
 mod owned_settings;
@@ -36,6 +39,7 @@ use std::collections::BTreeMap;
 pub use crate::spec_values::members_in::{MembersIn, members_in_as_text, members_of, parse_members_in};
 pub use choices::{Cascade, Durability, OnLeaderCrash};
 pub use error::SpecError;
+pub use host_rules::{HostRule, HostRules, LABEL_PREFIX, host_rule_keys, set_host_rule};
 pub use keys::ClusterSpec;
 pub use limits::{MEMBERS_MAX, OBJECTS_MAX, POSTGRES_MAJORS, READERS_MAX, WARM_MAX};
 pub use names::check_name;
@@ -110,8 +114,14 @@ impl ClusterSpec {
         }
     }
 
-    /// The settings that members run with: those of the spec, and those that follow from its memory.
+    /// The settings that members run with: those of the spec, and those that follow from its memory and its `[log]`.
     pub fn effective_settings(&self) -> Settings {
+        let mut settings = self.settings_with_memory();
+        settings.extend(self.log.settings());
+        settings
+    }
+
+    fn settings_with_memory(&self) -> Settings {
         let Some(memory) = self.memory.or(self.memory_default) else { return self.settings.clone() };
         let connections =
             self.setting("max_connections").and_then(crate::settings::count).unwrap_or(CONNECTIONS_DEFAULT);
@@ -183,6 +193,7 @@ impl ClusterSpec {
         self.window()?;
         self.io_limits.check()?;
         self.tls.check()?;
+        self.log.check(&|name| self.setting(name).is_some())?;
         self.check_bounds()?;
         self.check_resources()?;
         self.check_placement()?;
@@ -219,7 +230,8 @@ impl ClusterSpec {
             let why = "without it a leader removes rows that standbys' copies of logical slots need";
             return Err(SpecError::OwnedSetting { name: FEEDBACK.to_string(), why });
         }
-        self.settings.iter().try_for_each(|(name, value)| check_setting(name, value))
+        self.settings.iter().try_for_each(|(name, value)| check_setting(name, value))?;
+        self.check_hosts(Self::check)
     }
 }
 

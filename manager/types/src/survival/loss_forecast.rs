@@ -2,6 +2,7 @@
 
 use super::failure_domain::{Place, Survive};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 use std::fmt;
 
 /// The role of a host in one cluster.
@@ -38,6 +39,9 @@ pub struct Spread {
     pub may_degrade: bool,
     /// The first of `leader_regions`.
     pub home: Option<String>,
+    /// The names of the hosts whose members never lead, and of those whose members never acknowledge.
+    pub never_lead: BTreeSet<String>,
+    pub never_acknowledge: BTreeSet<String>,
 }
 
 /// The effect of losing some hosts on a cluster, ordered from harmless to worst.
@@ -50,6 +54,7 @@ pub enum LossEffect {
     FewerCopies,
     FailoverWithLoss,
     WritesWait,
+    NoPossibleLeader,
     NoQuorum,
     NoElection,
     EveryMember,
@@ -71,6 +76,7 @@ impl fmt::Display for LossEffect {
             Self::FewerCopies => "writes go on after a pause, with fewer copies; no commit is lost",
             Self::FailoverWithLoss => "automatic failover; the last commits may be lost",
             Self::WritesWait => "writes wait: too few standbys are left; no commit is lost",
+            Self::NoPossibleLeader => "no failover: the remaining members never lead; no commit is lost",
             Self::NoQuorum => "writes stop: too few voters are left",
             Self::NoElection => "no automatic failover: the remaining standbys may lack commits",
             Self::EveryMember => "no member is left",
@@ -90,8 +96,9 @@ impl Spread {
         let counted = |hosts: &[&Host]| hosts.iter().filter(|host| host.part == Part::Counts).count();
         let finds_standbys = |leader: &&Host| {
             let is_apart = |host: &&&Host| host.name != leader.name && !self.survive.joins(&host.place, &leader.place);
-            left.iter().filter(is_apart).count() >= self.needed
+            left.iter().filter(is_apart).filter(|host| !self.never_acknowledge.contains(&host.name)).count() >= self.needed
         };
+        let candidates = Vec::from_iter(left.iter().copied().filter(|host| !self.never_lead.contains(&host.name)));
         let too_few = if self.may_degrade { LossEffect::FewerCopies } else { LossEffect::WritesWait };
         // Without a controller, a leader runs past its lease if `k` standbys refuse elections. If `k` is 0, all standbys must refuse.
         let is_vouched_for = if self.needed == 0 { gone.is_empty() } else { counted(&left) >= self.needed };
@@ -100,8 +107,9 @@ impl Spread {
             None if left.is_empty() || (!self.asynchronous && counted(&gone) >= self.needed) => LossEffect::NoElection,
             _ if !has_quorum => LossEffect::NoQuorum,
             Some(leader) if counted(&left) >= self.needed || finds_standbys(leader) => LossEffect::WritesGoOn,
+            None if candidates.is_empty() => LossEffect::NoPossibleLeader,
             None if self.asynchronous => LossEffect::FailoverWithLoss,
-            None if left.iter().all(finds_standbys) => LossEffect::Failover,
+            None if candidates.iter().all(finds_standbys) => LossEffect::Failover,
             Some(_) | None => too_few,
         }
     }
@@ -128,11 +136,27 @@ mod tests {
             serves: true,
         };
         let hosts = hosts.split(' ').enumerate().map(host).collect();
-        Spread { hosts, needed: 1, survive: Survive::Zone, asynchronous: false, may_degrade: false, home: None }
+        let (survive, never_lead, never_acknowledge) = (Survive::Zone, BTreeSet::new(), BTreeSet::new());
+        Spread { hosts, needed: 1, survive, asynchronous: false, may_degrade: false, home: None, never_lead, never_acknowledge }
     }
 
     fn without_a(spread: Spread) -> LossEffect {
         spread.effect(|host| host.place.zone == "a")
+    }
+
+    #[test]
+    fn members_that_never_lead_or_never_acknowledge_change_the_forecast() {
+        let named = |names: &str| BTreeSet::from_iter(names.split_whitespace().map(String::from));
+        for (hosts, never_lead, never_acknowledge, expected) in [
+            ("aL bC cC", "2", "", Failover),
+            ("aL bC cC", "1 2", "", NoPossibleLeader),
+            ("aL bC cF", "2", "2", WritesWait),
+            ("aC bL cF", "2", "2", WritesWait),
+            ("aL bC cF dC", "2", "2", Failover),
+        ] {
+            let ruled = Spread { never_lead: named(never_lead), never_acknowledge: named(never_acknowledge), ..spread(hosts) };
+            assert_eq!(without_a(ruled), expected, "{hosts}");
+        }
     }
 
     #[test]

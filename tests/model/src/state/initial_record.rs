@@ -20,6 +20,7 @@ pub(super) fn initial_record(bounds: &Bounds) -> Record {
         port: 7480,
         region: "r".into(),
         zone: format!("z{n}"),
+        labels: Default::default(),
         postgres_majors: vec![15],
         pools: vec!["default".into()],
         joined_at: at,

@@ -2,7 +2,7 @@
 
 use crate::schema::ToSchema;
 use crate::view::{
-    FindingView, Health, NodeRef, NodeServiceView, PoolView, ProtectionView, RegionLineView, Role, RpoState,
+    FindingView, Health, NodeRef, NodeServiceView, PauseView, PoolView, ProtectionView, RegionLineView, Role, RpoState,
 };
 use pgstead_types::record::EpochReason;
 use pgstead_types::survival::LossEffect;
@@ -23,6 +23,9 @@ pub struct StatusView {
     pub quorum: Option<bool>,
     /// Why there is no quorum, with the missing voters.
     pub no_quorum: Option<String>,
+    /// Set while the whole deployment is paused.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<PauseView>,
     /// When the nodes' reports were read. `null` without a controller: the answer then comes from the record alone.
     pub observed_at: Option<String>,
     /// The age of the oldest report of a reachable node.
@@ -234,6 +237,9 @@ pub struct StatusMemberView {
     pub lag_bytes: Option<u64>,
     /// The name of the member that it should replicate from.
     pub upstream: Option<String>,
+    /// How the rule for its host makes it differ, in words, such as `never leads`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differs: Vec<String>,
     /// The impact on this cluster if the member's host failed now.
     pub if_lost: Impact,
 }

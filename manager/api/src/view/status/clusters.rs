@@ -69,6 +69,9 @@ pub(super) fn row(
     let title = || findings.first().map(|finding| FindingView::new(world, finding).title).unwrap_or_default();
     let needed = cluster.config().map_or(0, |config| config.sync_set.needed);
     (row.level, row.reason) = (level(&row), reason(&row, u32::from(needed), failed_over_ms, title));
+    if row.level == Level::Ok && !cluster.may_act_unasked() {
+        row.reason = "Paused".to_string();
+    }
     let is_unexplained = health != Health::Healthy && row.errors + row.warnings == 0;
     row.warnings += u32::from(is_unexplained);
     let explanation = is_unexplained.then(|| Finding::warning(FindingCode::NotHealthy, &row.why).on_cluster(cluster.id));
@@ -97,8 +100,8 @@ fn compact(world: &World<'_>, member: MemberView, if_lost: Impact) -> StatusMemb
         (_, Some(seen)) if lag_bytes.max(seen.replay_lag_bytes) > Some(BEHIND_BYTES) => Condition::Behind,
         (_, Some(_)) => Condition::Healthy,
     };
-    let MemberView { id, name, node, role, in_sync_set, upstream, .. } = member;
-    StatusMemberView { id, name, node, role, in_sync_set, condition, lag_bytes, upstream, if_lost }
+    let MemberView { id, name, node, role, in_sync_set, upstream, differs, .. } = member;
+    StatusMemberView { id, name, node, role, in_sync_set, condition, lag_bytes, upstream, differs, if_lost }
 }
 
 fn level(row: &StatusClusterView) -> Level {

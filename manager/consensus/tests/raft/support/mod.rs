@@ -136,6 +136,7 @@ pub fn found() -> Command {
         port: 7480,
         region: "local".into(),
         zone: "local".into(),
+        labels: Default::default(),
         postgres_majors: vec![15],
         pools: vec![],
         joined_at: WallTime(0),

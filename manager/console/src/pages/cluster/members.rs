@@ -98,6 +98,7 @@ fn slot(
                         dt { "Behind by" } dd { (known(seen.and_then(|seen| seen.lag_bytes).map(units::bytes))) }
                     }
                 }
+                @if !member.differs.is_empty() { p.muted { (member.differs.join(" · ")) } }
                 @if let Some(why) = seen.and_then(|seen| seen.why.as_ref().or(seen.working.as_ref()?.error.as_ref())) { p { (why) } }
             }
         }
@@ -131,6 +132,7 @@ fn state(cluster: &ClusterView, member: &MemberView, is_former: bool) -> (Tone, 
         (_, _) if member.role == Role::Leader && cluster.phase == Phase::Chosen => {
             (Tone::Info, "being promoted".into())
         }
+        (MemberState::Down, _) if member.stopped => (Tone::Warn, "stopped".into()),
         _ if seen.asleep => return (Tone::Plain, "Asleep".into()),
         (MemberState::Down, None) if is_stopped_on_purpose(cluster.health) => (Tone::Plain, "stopped".into()),
         (MemberState::Primary, _) if is_changing => (Tone::Info, "waits for standbys".into()),

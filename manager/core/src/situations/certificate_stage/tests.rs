@@ -28,6 +28,7 @@ fn upgraded() -> Deployment {
             port: 1,
             region: String::new(),
             zone: String::new(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

@@ -22,6 +22,7 @@ fn lock_out(mut world: World, name: &str) -> World {
         port: 1,
         region: "r".into(),
         zone: "z".into(),
+        labels: Default::default(),
         postgres_majors: vec![15],
         pools: vec![],
         joined_at: WallTime(0),

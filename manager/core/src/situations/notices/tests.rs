@@ -23,6 +23,7 @@ impl Run {
             port: 7480,
             region: "local".into(),
             zone: name.into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

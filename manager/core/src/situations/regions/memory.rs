@@ -18,7 +18,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(3600);
 pub enum RegionStep {
     /// Replace this standby by a new member in a region that has too few.
     Move(MemberId),
-    /// Switch over to this standby, because the leader is outside `members_in` and cannot move while it leads.
+    /// Switch over to this standby, because the leader never leads, or is outside `members_in` and cannot move while it leads.
     HandOver(MemberId),
     /// Switch over to this standby, because its region comes earlier in `leader_regions`.
     ReturnHome(MemberId),

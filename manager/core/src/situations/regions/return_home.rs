@@ -32,6 +32,9 @@ pub(super) fn plan(
         step: None,
         findings: vec![Finding::info(FindingCode::LeaderNotHome, format!("{away}. {why}"))],
     };
+    if !cluster.may_act_unasked() {
+        return waits("It returns after the pause".to_string());
+    }
     if cluster.planned.home.suspended {
         let (name, all) = (&spec.name, spec.leader_regions.join(","));
         return waits(format!(
@@ -40,7 +43,8 @@ pub(super) fn plan(
     }
     let rank = |member: &MemberRecord| spec.home_rank(region_of(observed, member));
     let mut at_home: Vec<&MemberRecord> = cluster.lasting_members().filter(|member| rank(member) < own_rank).collect();
-    at_home.sort_by_key(|member| (rank(member), memory.streams_since(member.id)));
+    at_home.retain(|member| !cluster.never_leads(member.id));
+    at_home.sort_by_key(|member| (rank(member), std::cmp::Reverse(cluster.priority_of(member.id)), memory.streams_since(member.id)));
     let Some(first) = at_home.first() else {
         let text = format!("{away}. No member is there; add one with --members-in, or with `pgstead member move`");
         return RegionPlan { step: None, findings: vec![Finding::warning(FindingCode::LeaderNotHome, text)] };

@@ -30,6 +30,7 @@ fn spread(regions: &[&str], leader_regions: &[&str]) -> Spread {
             port: 1,
             region: region.to_string(),
             zone: name.to_string(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

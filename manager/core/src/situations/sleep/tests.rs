@@ -124,6 +124,7 @@ fn a_lost_node_wakes_the_cluster_only_if_its_member_would_be_replaced() {
             port: 1,
             region: "eu".into(),
             zone: "a".into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: Vec::new(),
             joined_at: WallTime(0),

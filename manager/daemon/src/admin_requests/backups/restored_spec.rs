@@ -105,6 +105,8 @@ pub fn for_restore(
             // A drill may share a host with its source, so it must not use the source's memory settings.
             let mut spec =
                 ClusterSpec { cpu: None, memory: None, memory_default: None, ..fork_spec(&base, &name("drill")?, 1) };
+            spec.log = Default::default();
+            spec.hosts.clear();
             spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
             (SpecChange { settings: change.settings, ..SpecChange::default() }.apply_to(spec), Vec::new())
         }

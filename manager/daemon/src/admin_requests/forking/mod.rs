@@ -283,6 +283,7 @@ pub(crate) fn fork_spec(source: &ClusterSpec, name: &str, members: u8) -> Cluste
         regions: if is_same_size { source.regions.clone() } else { source.regions_for_copies() },
         members_in: if is_same_size { source.members_in.clone() } else { Default::default() },
         leader_regions: if is_same_size { source.leader_regions.clone() } else { Vec::new() },
+        hosts: if is_same_size { source.hosts.clone() } else { Default::default() },
         repositories: BTreeSet::new(),
         build_from: None,
         survive: if is_same_size { source.survive } else { Default::default() },

@@ -21,7 +21,7 @@ impl Executor<'_> {
                 }
             }
         }
-        let asked = self.cluster.spec.effective_settings();
+        let asked = self.cluster.settings_of(self.member);
         let before = self.notes.get().started_with.clone().filter(|before| *before != asked);
         let known = self.notes.get().refused.clone().filter(|refused| refused.settings == asked);
         let why = match (&before, known) {

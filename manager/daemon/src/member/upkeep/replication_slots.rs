@@ -78,11 +78,11 @@ impl SlotWatch {
 
     /// The spec's settings plus the WAL budget of slots. A new budget waits during a change of leader, because its reload would delay the
     /// member's promise.
-    pub fn settings(&mut self, cluster: &ClusterRecord) -> BTreeMap<String, String> {
+    pub fn settings(&mut self, cluster: &ClusterRecord, member: pgstead_types::MemberId) -> BTreeMap<String, String> {
         if is_calm(cluster) {
             self.budget_applied = self.budget_measured;
         }
-        self.settings_of(&cluster.spec)
+        self.settings_of(&cluster.spec_of(member))
     }
 
     fn settings_of(&self, spec: &ClusterSpec) -> BTreeMap<String, String> {

@@ -34,6 +34,7 @@ mod tests {
             port: 7480,
             region: region.into(),
             zone: "z".into(),
+            labels: Default::default(),
             postgres_majors: vec![15],
             pools: vec![],
             joined_at: WallTime(0),

@@ -1,5 +1,6 @@
 //! The record of one cluster: its members, epoch, leader and timeline history, and the sync sets that an election must satisfy.
 
+use super::differing::Differing;
 use super::extras::{Duty, Extras};
 use super::following::{Following, Seal};
 use super::leadership::{EpochConfig, EpochReason, ForcedEpoch, HistoryEntry, Leadership, LogFetch, Recovered};
@@ -71,6 +72,9 @@ pub struct ClusterRecord {
     /// Which of `members` are readers or warm standbys. It needs the format version [`crate::record::FLEET`].
     #[serde(default, skip_serializing_if = "Extras::is_default")]
     pub extras: Extras,
+    /// It needs the format version [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "Differing::is_empty")]
+    pub differing: Differing,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fetch: Option<LogFetch>,
     /// Maps each cascaded standby to the standby that it streams from. See [`ClusterRecord::relay_of`].

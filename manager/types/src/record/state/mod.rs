@@ -1,6 +1,8 @@
 //! The data that the record holds about clusters, members, operations and repositories. Only `transitions` changes it.
 
+pub(super) mod by_hand;
 pub(super) mod cluster;
+pub(super) mod differing;
 pub mod event_data;
 pub(super) mod extras;
 pub mod follower_change;
@@ -8,7 +10,9 @@ pub(super) mod following;
 pub(super) mod home;
 pub(super) mod keepers;
 pub(super) mod leadership;
+pub(super) mod maintenance;
 pub(super) mod member;
+mod member_rules;
 pub mod minor_version;
 mod neighbours;
 pub mod notices;

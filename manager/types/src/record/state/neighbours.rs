@@ -1,4 +1,5 @@
-//! The standbys that do not count in a leader's sync set, because they would be lost together with it or are extra standbys.
+//! The standbys that do not count in a leader's sync set, because they would be lost together with it, are extra standbys, or never
+//! acknowledge.
 
 use super::cluster::ClusterRecord;
 use super::member::MemberRecord;
@@ -7,10 +8,12 @@ use crate::survival::Place;
 use std::collections::BTreeSet;
 
 impl ClusterRecord {
-    /// The standbys that stay outside the sync set of `leader` by design: those near it, and the readers and warm standbys of any place.
+    /// The standbys that stay outside the sync set of `leader` by design: those near it, the readers and warm standbys, and those that
+    /// never acknowledge.
     pub fn neighbours(&self, leader: MemberId, place: impl Fn(NodeId) -> Option<Place>) -> BTreeSet<MemberId> {
         let mut outside = self.lost_with(leader, place);
         outside.extend(self.extras.duties.keys().filter(|extra| **extra != leader));
+        outside.extend(self.differing.members.keys().filter(|id| **id != leader && self.never_acknowledges(**id)));
         outside
     }
 
@@ -23,7 +26,8 @@ impl ClusterRecord {
         let home = self.members.get(&leader).filter(|_| !survive.is_host()).and_then(|leader| place(leader.node));
         let Some(home) = home else { return BTreeSet::new() };
         let is_near = |member: &&MemberRecord| place(member.node).is_some_and(|place| survive.joins(&place, &home));
-        let (near, far): (Vec<_>, Vec<_>) = self.full_members().filter(|one| one.id != leader).partition(is_near);
+        let counted = self.full_members().filter(|one| one.id != leader && !self.never_acknowledges(one.id));
+        let (near, far): (Vec<_>, Vec<_>) = counted.partition(is_near);
         let is_possible = far.len() >= usize::from(self.spec.needed());
         near.into_iter().filter(|_| is_possible).map(|member| member.id).collect()
     }

@@ -1,6 +1,7 @@
 //! The CPU and memory that a cluster holds on the nodes of its members.
 
 use super::cluster::{ClusterRecord, Lifecycle};
+use crate::ids::MemberId;
 use crate::resources::Reservation;
 
 impl ClusterRecord {
@@ -18,5 +19,14 @@ impl ClusterRecord {
         // Members keep the former memory size until they restart, and return to it if they do not start with the new one.
         let former = self.unproven.as_ref().and_then(|unproven| unproven.memory).map(|size| size.0);
         Reservation { memory: asked.memory.max(former.unwrap_or_default()), ..asked }
+    }
+
+    /// What one member reserves. It differs if the member has its own memory.
+    pub fn reservation_of(&self, member: MemberId) -> Reservation {
+        let shared = self.reservation();
+        match self.own_memory(member).filter(|_| self.lifecycle == Lifecycle::Active) {
+            Some((asked, former)) => Reservation { memory: asked.max(former).map(|size| size.0).unwrap_or_default(), ..shared },
+            None => shared,
+        }
     }
 }

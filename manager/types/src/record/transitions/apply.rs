@@ -54,6 +54,7 @@ impl Record {
                 // A node's own update must not undo an operator's cordon or drain.
                 let service = known.service;
                 self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });
+                self.resolve_host_rules_on(node.id);
                 self.note(*at, EventKind::NodeUpdated, format!("node {} updated", node.name), None, Some(node.id));
             }
             Command::AdmitNode { at, token, node } => {
@@ -69,6 +70,9 @@ impl Record {
             }
             Command::SetNodeService { at, node, service } => {
                 self.check_not_locked_out(*node)?;
+                if service.is_open() {
+                    self.check_may_uncordon(*node)?;
+                }
                 let held = self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))?;
                 if held.service == *service {
                     return Ok(Applied { revision: self.revision });
@@ -166,6 +170,7 @@ impl Record {
             Command::BeginRights { .. } => self.begin_format(RIGHTS),
             Command::BeginOperator { .. } => self.begin_format(OPERATOR),
             Command::Pause { at, cluster, change } => self.change_pause(*at, *cluster, change)?,
+            Command::Maintenance { at, node, step } => self.change_maintenance(*at, *node, *step)?,
             Command::Image { at, change } => self.change_images(*at, change)?,
             Command::CreateStandby { at, cluster, source, restored } => {
                 self.create_standby(*at, cluster, source, restored.as_ref())?
@@ -192,6 +197,7 @@ impl Record {
         if matches!(command, Command::Access { .. } | Command::Audit { .. } | Command::Trust { .. }) {
             self.form = self.form.max(ACCESS);
         }
+        self.forget_maintenance_of_removed();
         self.admit_guests();
         self.revision += 1;
         Ok(Applied { revision: self.revision })
@@ -279,6 +285,11 @@ impl Record {
         }
         cluster.change(change, &mut outcome)?;
         cluster.check_vm_change(&before.spec)?;
+        self.resolve_host_rules(&mut cluster);
+        // Only an operator's change is judged. A revert of settings may bring back the rule of a node that is gone.
+        if matches!(change, ClusterChange::UpdateSpec { .. } | ClusterChange::ChangeMembers { .. } | ClusterChange::ChangeSettings { .. }) {
+            self.check_host_rules(Some(&before), &cluster)?;
+        }
         cluster.fit_size_to_spec(&before.spec);
         self.check_repositories(&cluster.spec)?;
         self.check_change_in_project(&before, change)?;
@@ -288,6 +299,7 @@ impl Record {
         }
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.settle_extras(&mut outcome);
+        cluster.settle_by_hand(&mut outcome);
         cluster.drop_invalid_upstreams();
         cluster.drop_ended_stops();
         cluster.revision += 1;

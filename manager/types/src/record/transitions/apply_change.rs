@@ -220,6 +220,7 @@ impl ClusterRecord {
                 Ok(())
             }
             ClusterChange::EndRestart { failure } => self.end_restart(failure.clone(), outcome),
+            ClusterChange::ByHand { member, step } => self.take_by_hand_step(*member, step, outcome),
             ClusterChange::RequestDelete { operation } => {
                 if let Lifecycle::Deleting { .. } = self.lifecycle {
                     return Err(conflict("the cluster is being deleted already"));
@@ -317,6 +318,12 @@ impl ClusterRecord {
         if self.is_extra(to) {
             let (name, duty) = (self.member_name(to), self.duty(to).in_words());
             return Err(conflict(format!("{name} is a {duty}, and does not lead; choose a full member")));
+        }
+        if from != to && self.never_leads(to) {
+            return Err(conflict(format!("{} never leads, by a rule of hosts; choose another member", self.member_name(to))));
+        }
+        if self.stays_down(to) {
+            return Err(conflict(format!("{} is stopped; choose another member", self.member_name(to))));
         }
         if !for_restart && self.is_leaving(to) {
             return Err(conflict(format!("{} is leaving the cluster; choose another one", self.member_name(to))));

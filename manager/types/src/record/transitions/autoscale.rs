@@ -29,6 +29,9 @@ impl ClusterRecord {
 
     /// The memory limit for a member's cgroup.
     pub fn memory_limit_of(&self, member: MemberId) -> Option<MemorySize> {
+        if let Some((asked, former)) = self.own_memory(member) {
+            return asked.zip(former).map(|(asked, former)| asked.max(former));
+        }
         self.memory_limit().zip(self.size_of(member).memory).map(|(of_spec, chosen)| of_spec.max(chosen))
     }
 

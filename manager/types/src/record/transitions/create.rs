@@ -130,10 +130,16 @@ impl Record {
             seal: None,
             sleep: Default::default(),
             guests: Default::default(),
+            differing: Default::default(),
             overrides: Default::default(),
             sessions: None,
         };
         self.check_vm_fork(&record)?;
+        self.resolve_host_rules(&mut record);
+        // A copy keeps the rules of its source, even those for nodes that are gone.
+        if origin.is_none() {
+            self.check_host_rules(None, &record)?;
+        }
         self.admit_runtime(&mut record)?;
         if self.has_format(SESSIONS) {
             record.keep_sessions();

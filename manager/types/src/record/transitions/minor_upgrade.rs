@@ -125,6 +125,7 @@ impl Record {
         }
         // The fork shares a host with a member of its source, so it must not take as much memory again.
         (new.spec.cpu, new.spec.memory, new.spec.memory_default) = (None, None, None);
+        new.spec.hosts.clear();
         new.spec.settings.retain(|name, _| !["shared_buffers", "huge_pages"].contains(&name.to_lowercase().as_str()));
         if new.spec.setting("shared_preload_libraries").is_some_and(|names| names.contains("pg_cron")) {
             new.spec.settings.insert("cron.launch_active_jobs".into(), "off".into());

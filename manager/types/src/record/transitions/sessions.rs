@@ -62,6 +62,7 @@ impl ClusterRecord {
                 self.full_members().filter(|member| Some(member.id) != leader && member.standing != Standing::Joining);
             readable.extend(others.map(|member| member.id));
         }
+        readable.retain(|member| !self.serves_no_reads(*member));
         readable
     }
 
@@ -82,6 +83,9 @@ impl ClusterRecord {
         // The sync set follows the leader closely, while other standbys may be catching up. An asynchronous cluster has no sync set.
         let readable = self.full_members().filter(|member| match config.asynchronous {
             true => config.leader.member != member.id,
+            false if self.never_acknowledges(member.id) => {
+                config.leader.member != member.id && member.standing != Standing::Joining
+            }
             false => config.sync_set.members.contains(&member.current()),
         });
         readable.chain(self.members_with(Duty::Reader)).map(|member| member.id).collect()
@@ -112,6 +116,10 @@ impl ClusterRecord {
         let is_under_way = |epoch: Epoch| epoch == self.epoch || self.leadership.leader().is_none();
         leaving.extend(self.switchover.iter().filter(|held| is_under_way(held.epoch)).map(|held| held.to));
         leaving.extend(self.restart.as_ref().and_then(|restart| restart.current));
+        let begun = self.planned.by_hand.running.iter().filter(|(_, task)| task.stage == crate::record::MemberStage::Begun);
+        leaving.extend(begun.map(|(member, _)| *member));
+        // These are readable only if they serve from outside the sync set, or commits cannot do without them.
+        leaving.extend(self.members.keys().filter(|member| self.stays_down(**member) || self.is_away(**member)));
         if let Some(config) = self.config() {
             let dropped = config.sync_set.members.difference(&config.loaded().members);
             let is_current = |member: &MemberId, number: u32| {
@@ -219,9 +227,9 @@ impl ClusterRecord {
             self.note_commits_may_be_lost();
         }
         let Some(sessions) = &mut self.sessions else { return };
-        use ClusterChange::{Extra, RemoveMember, RestartMember, SetSyncSet};
+        use ClusterChange::{ByHand, Extra, RemoveMember, RestartMember, SetSyncSet};
         if self.switchover.is_some()
-            || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. } | Extra { .. })
+            || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. } | Extra { .. } | ByHand { .. })
         {
             sessions.vacating.clear();
         }

@@ -13,7 +13,7 @@ use crate::record::state::pending_requests::{Restart, Unproven};
 use crate::record::{MemberRecord, OperationKind, Record, Refusal};
 use crate::secret::Secret;
 use crate::settings::{RestartWhen, changed};
-use crate::spec::ClusterSpec;
+use crate::spec::{ClusterSpec, host_rule_keys};
 use crate::spec::objects::Roles;
 use crate::spec_values::memory::MemorySize;
 use std::collections::BTreeMap;
@@ -58,10 +58,14 @@ impl ClusterRecord {
             self.check_no_minor_upgrade()?;
         }
         self.change_environment(operation, (spec.runtime, spec.image.clone()), outcome);
+        let hosts = self.replace_host_rules(&spec.hosts);
+        note_keys("hosts", &host_rule_keys(&hosts), &host_rule_keys(&spec.hosts), outcome);
         let before = std::mem::replace(&mut self.spec.settings, spec.settings.clone());
         let memory = std::mem::replace(&mut self.spec.memory, spec.memory);
         let differences = changed(&before, &spec.settings);
         let window = std::mem::replace(&mut self.spec.maintenance_window, spec.maintenance_window.clone());
+        let log = std::mem::replace(&mut self.spec.log, spec.log.clone());
+        note_keys("log", &log.in_words(), &spec.log.in_words(), outcome);
         let objects = (self.spec.roles.clone(), self.spec.databases.clone());
         self.spec.roles.clone_from(&spec.roles);
         self.spec.databases.clone_from(&spec.databases);
@@ -69,6 +73,8 @@ impl ClusterRecord {
         if differences.is_empty()
             && memory == self.spec.memory
             && window == self.spec.maintenance_window
+            && log == self.spec.log
+            && hosts == spec.hosts
             && same_objects
             && same_environment
         {
@@ -145,9 +151,10 @@ impl ClusterRecord {
         outcome: &mut Outcome,
     ) -> Result<(), Refusal> {
         let unproven = self.unproven.as_ref().ok_or_else(|| conflict("every member runs with the current settings"))?;
-        let before = unproven.effective(&self.spec);
+        let before = ClusterSpec { settings: unproven.before.clone(), memory: unproven.memory, ..self.spec.clone() };
+        let before = before.with_rule(&self.differing.former(member).cloned().unwrap_or_default()).effective_settings();
         let names: Vec<String> =
-            changed(&before, &self.spec.effective_settings()).iter().map(|one| one.name.to_string()).collect();
+            changed(&before, &self.settings_of(member)).iter().map(|one| one.name.to_string()).collect();
         let name = self.member_name(member);
         let why = format!(
             "{name} does not start with the new settings, and the ones before are back ({}): {why}",
@@ -161,6 +168,7 @@ impl ClusterRecord {
         if let Some(unproven) = self.unproven.take() {
             (self.spec.settings, self.spec.memory) = (unproven.before, unproven.memory);
         }
+        self.revert_host_rules();
         self.spec.align_autoscaled_memory();
         outcome.event(EventKind::SettingsReverted, why.clone());
         if let Some(planned) = self.planned.restart.take() {
@@ -245,8 +253,9 @@ impl ClusterRecord {
 impl Record {
     /// The sum of the memory sizes of all clusters that have a member on `node`.
     pub fn memory_assigned_on(&self, node: NodeId) -> Bytes {
-        let meant = |cluster: &ClusterRecord| cluster.spec.memory.or(cluster.spec.memory_default);
-        let all = self.clusters_on(node).filter_map(|(cluster, _)| meant(cluster));
+        let all = self.clusters_on(node).filter_map(|(cluster, member)| {
+            cluster.rule_of(member.id).memory.or(cluster.spec.memory).or(cluster.spec.memory_default)
+        });
         Bytes(all.fold(0, |sum, MemorySize(Bytes(memory))| sum.saturating_add(memory)))
     }
 

@@ -1,4 +1,4 @@
-//! Records an order to copy WAL between two members during an election, when the member with the most WAL is too unhealthy to lead.
+//! Records an order to copy WAL between two members during an election, when the member with the most WAL is unhealthy or never leads.
 
 use super::outcome::Outcome;
 use crate::codes::EventKind;
@@ -35,7 +35,8 @@ impl ClusterRecord {
             return Err(conflict("a member cannot fetch WAL from itself"));
         }
         let (to, from) = (self.member_name(fetch.to.member), self.member_name(fetch.from.member));
-        let text = format!("{to} fetches the log up to {} from {from}, which is not well", fetch.upto);
+        let why = if self.is_barred(fetch.from.member) { "never leads" } else { "is not well" };
+        let text = format!("{to} fetches the log up to {} from {from}, which {why}", fetch.upto);
         outcome.event(EventKind::LogFetch, text);
         self.fetch = Some(fetch);
         Ok(())

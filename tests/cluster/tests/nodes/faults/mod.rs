@@ -4,6 +4,7 @@
 
 mod crashes_at_steps;
 mod full_disk;
+mod host_rules;
 mod major_versions;
 mod network_partitions;
 mod node_crashes;
