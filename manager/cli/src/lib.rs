@@ -19,6 +19,7 @@ mod screen;
 mod secret_file;
 mod spec;
 mod spec_file;
+mod spellings;
 mod wait;
 
 pub use args::parse_runtime;
@@ -32,8 +33,9 @@ pub use plain::one_line;
 pub use render::table;
 pub use screen::Screen;
 pub use spec_file::{decode, flatten_settings};
+pub use spellings::{is_rehearsed, with_first_screen, with_spellings};
 
-use pgstead_api::client::{Client, KnownNodes, Profile};
+use pgstead_api::client::{Client, HeldRequest, KnownNodes, Profile};
 use std::path::Path;
 use std::pin::Pin;
 use std::process::ExitCode;
@@ -83,6 +85,30 @@ enum Asked<'a> {
 type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 impl<'a> Asked<'a> {
+    /// A dry run runs the command as usual, up to its first request for a change.
+    async fn run(self, global: &GlobalArgs, client: &Client, profile: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
+        // The own dry runs of these commands cover only some of their forms.
+        let is_partly_dry = match self {
+            Self::Top(Commands::Cluster(args::ClusterCommands::Rollback(args))) => args.dry_run && args.to.is_some(),
+            Self::Top(Commands::Cluster(args::ClusterCommands::Upgrade(args))) => args.dry_run,
+            Self::Node(NodeCommands::Remove(args)) => args.dry_run,
+            _ => false,
+        };
+        if !global.rehearses && !is_partly_dry {
+            return self.begin(client, profile, screen).await;
+        }
+        let (client, mut held) = client.for_dry_run();
+        (screen.asks, screen.rehearses) = (true, true);
+        let request = tokio::select! {
+            ended = self.begin(&client, profile, screen) => return ended,
+            Some(request) = held.recv() => request,
+        };
+        screen.show(&serde_json::json!({ "dry_run": true, "request": request }), |_, _| {
+            let HeldRequest { method, path, effect } = &request;
+            format!("nothing was changed. Without --dry-run, the command sends this request, which may still be refused:\n  {method} {path}\n  {effect}")
+        })
+    }
+
     fn begin(self, client: &'a Client, profile: &'a Path, screen: &'a mut Screen<'_>) -> Running<'a> {
         match self {
             Self::Top(command) => Box::pin(commands::run(command, client, screen)),
@@ -108,7 +134,7 @@ fn enter(asked: Asked<'_>, avoided: Option<&str>, global: &GlobalArgs) -> ExitCo
                 "no event loop could be created ({error}); check the system's limits and try again"
             ))
         })?;
-        let result = Screen::with_real(global.output, |screen| runtime.block_on(asked.begin(&client, &path, screen)));
+        let result = Screen::with_real(global.output, |screen| runtime.block_on(asked.run(global, &client, &path, screen)));
         // Dropping it would wait for the lookup of a name that was given up long ago.
         runtime.shutdown_background();
         // The command has finished. If the profile cannot be updated, it still works as before.

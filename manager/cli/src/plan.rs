@@ -28,7 +28,7 @@ pub struct ProjectPlan {
     /// `None` for a new project.
     pub before: Option<Quotas>,
     pub after: Quotas,
-    /// The parts of the change that need `--allow-loss`.
+    /// The parts of the change that need `--accept-loss`.
     pub losses: Vec<String>,
 }
 
@@ -71,7 +71,7 @@ impl Plan {
         self.clusters.iter().any(|one| !one.not_compared.is_empty())
     }
 
-    /// The projects and clusters whose changes need `--allow-loss`.
+    /// The projects and clusters whose changes need `--accept-loss`.
     pub fn losing(&self) -> Vec<String> {
         let projects = self.projects.iter().filter(|one| !one.losses.is_empty());
         let mut all = Vec::from_iter(projects.map(|one| format!("project {}", one.name)));

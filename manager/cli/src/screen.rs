@@ -18,6 +18,8 @@ pub struct Screen<'a> {
     pub input: &'a mut dyn BufRead,
     /// A user is at the terminal and can answer questions.
     pub asks: bool,
+    /// A dry run shows each question, and goes on without an answer.
+    pub rehearses: bool,
     /// Progress may be drawn over itself.
     pub draws: bool,
     pub width: u16,
@@ -33,6 +35,7 @@ impl Screen<'_> {
             err: &mut std::io::stderr(),
             input: &mut std::io::stdin().lock(),
             asks,
+            rehearses: false,
             draws: std::io::stderr().is_terminal() && output == Output::Table,
             width,
         })

@@ -33,6 +33,7 @@ mod reference_pages;
 mod released;
 mod reporting;
 mod runtimes;
+mod server_logs;
 mod stop_signal;
 mod storage;
 mod tasks;
@@ -41,7 +42,7 @@ mod webhooks;
 mod workers;
 
 use anyhow::Context;
-use clap::{Args, CommandFactory, Parser, Subcommand};
+use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use host::{command, config};
 use local_commands::{
     backup, init_and_join, inject_fault, join_edge, make_pool, man_pages, recover_access, recover_quorum,
@@ -88,6 +89,8 @@ enum Top {
     Drill(DrillCommand),
     /// Try pgstead on this machine: three temporary nodes, a switchover, a killed leader, and a restored table
     Demo(pgstead_drills::DemoArgs),
+    /// Write an archive for a bug report: versions, status, findings, events, specs and logs, without secrets. It needs no quorum
+    Report(local_commands::report::ReportArgs),
     /// Print the completion script for a shell
     Completions { shell: clap_complete::Shell },
     /// Write the manual pages into a directory
@@ -116,6 +119,8 @@ enum NodeCommand {
     },
     /// Recover the quorum from this node alone after most voters are permanently lost. Stop its daemon first
     RecoverQuorum(recover_quorum::RecoverArgs),
+    /// Hand this host's leaders over, and let the daemon's next stop end Postgres too. The systemd unit runs it when the host shuts down
+    Shutdown(local_commands::shut_down::ShutDownArgs),
     #[command(flatten)]
     Operator(pgstead_cli::NodeCommands),
 }
@@ -219,8 +224,25 @@ fn main() -> ExitCode {
     }
 }
 
+fn command_line() -> clap::Command {
+    pgstead_cli::with_spellings(Cli::command())
+}
+
+/// This host's `admin.json`, for a user who can read it and has no profile of their own.
+fn profile_of_host() -> Option<PathBuf> {
+    if pgstead_api::client::Profile::path(None).is_ok_and(|own| own.exists()) {
+        return None;
+    }
+    let config = std::env::var_os("PGSTEAD_CONFIG").map_or_else(|| "/etc/pgstead/node.toml".into(), PathBuf::from);
+    let data_dir = config::NodeConfig::load(&config).ok()?.data_dir;
+    Some(host::files::Layout::new(&data_dir).admin_profile()).filter(|profile| profile.is_file())
+}
+
 fn run_command() -> ExitCode {
-    let cli = Cli::parse();
+    let matches = pgstead_cli::with_first_screen(command_line()).get_matches();
+    let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    cli.global.rehearses = pgstead_cli::is_rehearsed(&matches);
+    cli.global.profile = cli.global.profile.or_else(profile_of_host);
     let result = match cli.command {
         // The guard and the gateway are small processes that do not need the daemon's async runtime.
         Top::Guard(args) => return guard(args),
@@ -240,12 +262,14 @@ fn run_command() -> ExitCode {
         Top::Drill(DrillCommand::Operator(command)) => return pgstead_drills::run(&command, &cli.global),
         Top::Drill(DrillCommand::Inject(args)) => inject_fault::run(&args.config),
         Top::Demo(args) => return pgstead_drills::demo(&args, &cli.global),
-        Top::Completions { shell } => man_pages::print_completions(Cli::command(), shell),
-        Top::Manual { directory } => man_pages::write_manual(Cli::command(), &directory),
+        Top::Completions { shell } => man_pages::print_completions(command_line(), shell),
+        Top::Manual { directory } => man_pages::write_manual(command_line(), &directory),
         Top::Init(args) => init(&args),
+        Top::Report(args) => local_commands::report::run(&args, &cli.global),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),
         Top::Node(NodeCommand::RecoverQuorum(args)) => recover_quorum::run(&args),
+        Top::Node(NodeCommand::Shutdown(args)) => local_commands::shut_down::run(&args, cli.global.output),
         Top::Node(NodeCommand::Join { config, token }) => join(&config, token),
     };
     report(result, cli.global.output)
@@ -313,8 +337,8 @@ fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     println!();
     println!("Next: systemctl enable --now pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());
-    println!("Then: export PGSTEAD_PROFILE={}", profile.display());
-    println!("      pgstead status");
+    println!("Then: pgstead status");
+    println!("      (with another configuration than /etc/pgstead/node.toml, first: export PGSTEAD_PROFILE={})", profile.display());
     Ok(())
 }
 

@@ -4,7 +4,10 @@
 
 /// The newest format version of the record's entries. It rises with each kind of entry at which an older voter would stop.
 /// Such an entry is proposed only when every reachable node reports this version ([`crate::report::NodeReport::record_form`]).
-pub const FORM: u32 = RIGHTS;
+pub const FORM: u32 = OPERATOR;
+/// The format version in which the operator can overrule the controller: pauses, members that differ, stopped members and host
+/// maintenance. It also has the keys for the server log and for balancers.
+pub const OPERATOR: u32 = 13;
 /// The format version in which rights and backups follow a cluster's name through an undo, and events name the rights that they grant.
 pub const RIGHTS: u32 = 12;
 /// The format version for images, and for clusters that run in containers.

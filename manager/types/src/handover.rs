@@ -29,7 +29,7 @@ pub struct PublishedSeal {
     pub successor: Option<ClusterId>,
 }
 
-/// Whether an operator has given `--accept-data-loss`.
+/// Whether an operator has given `--accept-loss`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DataLoss {

@@ -38,6 +38,9 @@ pub struct GuardOptions {
 const FENCING_PAUSE: Duration = Duration::from_millis(4);
 /// The poll interval when idle, for reaping orphans and checking the size of the log. All urgent events wake the loop at once.
 const RESTING_PAUSE: Duration = Duration::from_secs(2);
+/// After the postmaster's own exit, its logging collector has this long to write the last messages. It normally exits within
+/// milliseconds of the last backend, and a failover waits for it.
+const COLLECTOR_GRACE: Duration = Duration::from_millis(250);
 /// The guard disconnects a client that leaves more than this many bytes of replies unread.
 const UNREAD_BYTES_MAX: usize = 1 << 20;
 
@@ -69,6 +72,11 @@ fn cannot(what: &'static str) -> impl Fn(io::Error) -> GuardFailure {
     move |error| GuardFailure::System { what, error }
 }
 
+/// By its title. The collector has no shared memory and no client, so it can acknowledge nothing.
+fn is_collector(pid: i32) -> bool {
+    crate::proc::command_line(pid).first().is_some_and(|title| title.trim_end().ends_with(": logger"))
+}
+
 struct Guard {
     paths: GuardPaths,
     tree: Tree,
@@ -82,6 +90,8 @@ struct Guard {
     killing: bool,
     /// True from the expiry of the lease until the postmaster has exited.
     ends_by_lease: bool,
+    has_collector: bool,
+    spares_collector_until: Option<Tick>,
     last_stop: Option<LastStop>,
     next_client: u64,
     quit: bool,
@@ -145,6 +155,8 @@ impl Guard {
             fencing: Vec::new(),
             killing: false,
             ends_by_lease: false,
+            has_collector: false,
+            spares_collector_until: None,
             last_stop: None,
             next_client: 1,
             quit: false,
@@ -181,13 +193,15 @@ impl Guard {
         }
         self.enforce_lease()?;
         if self.killing && !self.tree.is_empty() {
-            self.tree.kill_all()?;
+            let has_grace = self.spares_collector_until.is_some_and(|until| Tick::now() < until);
+            self.tree.kill_all(&|pid| has_grace && is_collector(pid))?;
             if let Some(exit) = self.tree.reap()? {
                 self.publish_exit(exit);
             }
         }
         if self.killing && self.tree.is_empty() {
             self.killing = false;
+            self.spares_collector_until = None;
             self.publish(GuardEvent::Emptied);
             for (client, request) in std::mem::take(&mut self.fencing) {
                 if let Some(client) = self.clients.iter_mut().find(|one| one.id == client) {
@@ -197,6 +211,9 @@ impl Guard {
         }
         if let Err(error) = self.log.rotate_if_large() {
             eprintln!("pgstead guard: cannot rotate the server log: {error}");
+        }
+        if self.has_collector && self.log.bound_uncollected().is_ok_and(|is_lost| is_lost) {
+            eprintln!("pgstead guard: emptied the JSON or CSV log, because no daemon has collected it");
         }
         Ok(())
     }
@@ -210,6 +227,7 @@ impl Guard {
             self.lease.forget()?;
             self.tree.look_for_strays()?;
             self.killing = true;
+            self.spares_collector_until = None;
             self.ends_by_lease = self.tree.postmaster().is_some();
             eprintln!("pgstead guard: ending Postgres: {why}");
             self.publish(GuardEvent::LeaseOver { why: why.to_string() });
@@ -221,6 +239,9 @@ impl Guard {
         let by_lease = std::mem::take(&mut self.ends_by_lease);
         self.last_stop = Some(LastStop { at_boottime_ns: Tick::now().as_nanos(), by_lease });
         let tree_empty = self.tree.is_empty();
+        if self.has_collector && !self.killing && !tree_empty {
+            self.spares_collector_until = Some(Tick::now() + COLLECTOR_GRACE);
+        }
         // Backends that outlive their postmaster can still acknowledge commits, so the guard kills them without a request.
         self.killing |= !tree_empty;
         self.publish(GuardEvent::Exited { exit, tree_empty });
@@ -307,6 +328,7 @@ impl Guard {
                 if !self.tree.is_empty() {
                     return refused("processes of an earlier postmaster are left; fence first".to_string());
                 }
+                self.has_collector = self.log.has_collector();
                 match self.log.open().and_then(|log| self.tree.start(program, args, log)) {
                     Ok(postmaster) => Some(Reply::Started { postmaster }),
                     Err(error) => refused(format!("cannot start {}: {error}", program.display())),

@@ -117,8 +117,8 @@ impl Tree {
     }
 
     /// Sends SIGKILL to every Postgres process. One pass can miss a process that is being forked, so the caller repeats this until
-    /// [`Tree::is_empty`].
-    pub fn kill_all(&mut self) -> io::Result<()> {
+    /// [`Tree::is_empty`]. `is_spared` takes a pid.
+    pub fn kill_all(&mut self, is_spared: &dyn Fn(i32) -> bool) -> io::Result<()> {
         // Kill the postmaster first, because it forks new backends.
         if let Some(id) = self.postmaster() {
             id.signal(Signal::KILL)?;
@@ -127,10 +127,11 @@ impl Tree {
         // In a container, a process can hide itself from `/proc`. The list of the guard's children still has it once its parent is dead,
         // and the pid of an unreaped child cannot be reused.
         let children = std::fs::read_to_string(format!("/proc/self/task/{me}/children")).unwrap_or_default();
-        for child in children.split_whitespace().filter_map(|pid| rustix::process::Pid::from_raw(pid.parse().ok()?)) {
+        let children = children.split_whitespace().filter_map(|pid| pid.parse().ok()).filter(|pid| !is_spared(*pid));
+        for child in children.filter_map(rustix::process::Pid::from_raw) {
             let _gone = rustix::process::kill_process(child, Signal::KILL);
         }
-        for process in proc::descendants_of(me)? {
+        for process in proc::descendants_of(me)?.iter().filter(|process| !is_spared(process.pid)) {
             process.id().signal(Signal::KILL)?;
         }
         self.look_for_strays()?;

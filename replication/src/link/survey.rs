@@ -81,7 +81,7 @@ pub async fn check_source_is_closed(link: &Link) -> Result<()> {
             Ok(_) | Err(_) => continue,
         };
         return Err(obstacle(format!(
-            "database {name} of {source} {state}, so both sides would take writes; promote without --accept-data-loss, or stop the source \
+            "database {name} of {source} {state}, so both sides would take writes; promote without --accept-loss, or stop the source \
              first, or set CONNECTION LIMIT 0 there and end its sessions"
         )));
     }

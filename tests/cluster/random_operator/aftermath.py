@@ -49,6 +49,7 @@ def withdraw_orders(deployment: Deployment, rows: Rows) -> list[str]:
     orders = [
         ["node", "uncordon", node["name"]] for node in nodes if node["service"] != "open" and not node.get("locked_out")
     ]
+    orders += [["node", "maintain", node["name"], "--cancel"] for node in nodes if node.get("maintenance")]
     recorded = {node["name"]: node for node in nodes + deployment.get("edges")}
     # A join whose answer was lost has left a node without a host.
     orders += [["node", "remove", name] for name, node in recorded.items() if name not in deployment.hosts]
@@ -57,6 +58,13 @@ def withdraw_orders(deployment: Deployment, rows: Rows) -> list[str]:
     for view in rows.look():
         if view["health"] == "deleted" and view["name"] == "app":
             orders.append(["cluster", "undelete", "app", "--no-wait"])
+        if view.get("pause"):
+            orders.append(["resume"] if view["pause"]["deployment"] else ["cluster", "resume", view["name"]])
+        orders += [["member", "start", one["name"], "--no-wait"] for one in view["members"] if one.get("stopped")]
+        orders += [
+            ["cluster", "update", view["name"], "--host-rule", f"{host}=none", "--no-wait"]
+            for host in view["spec"].get("hosts") or {}
+        ]
         if view.get("scheduled"):
             orders.append(["cluster", "switchover", view["name"], "--cancel"])
     deployment.update_profile()
@@ -67,6 +75,8 @@ def withdraw_orders(deployment: Deployment, rows: Rows) -> list[str]:
 
 
 def is_settled(view: Json) -> bool:
+    if "import_not_promoted" in (found["code"] for found in view["findings"]):
+        return True
     if view.get("standby") and any(found["code"].startswith(ABOUT_THE_SOURCE) for found in view["findings"]):
         return True
     return view["health"] in ("healthy", "deleted") and not view.get("operation")
@@ -89,8 +99,11 @@ def unhealed(deployment: Deployment, rows: Rows) -> list[str]:
 
 def unchecked(deployment: Deployment, rows: Rows) -> list[str]:
     for view in rows.look():
-        if view["health"] == "deleted" and not view.get("standby"):
-            return [give(deployment, "cluster", "undelete", view["name"], "--no-wait")]
+        if view["health"] == "deleted":
+            # The cluster that an upgrade has kept must stay stopped.
+            if deployment.run("cluster", "undelete", view["name"], "--no-wait").exit == 4:
+                continue
+            return [f"{view['name']} is being undeleted"]
         if view.get("mode") == "asleep":
             deployment.run("cluster", "wake", view["name"])
         if not view.get("standby") and view.get("mode") != "sealed":
@@ -118,7 +131,7 @@ def leaked_slots(deployment: Deployment, rows: Rows) -> list[str]:
 def leftovers(deployment: Deployment) -> list[str]:
     """Deletes all that the commands list. Nothing may remain then."""
     orders = [
-        ["cluster", "delete", one["id"], "--now", "--yes", "--no-wait"]
+        ["cluster", "delete", one["id"], "--purge", "--yes", "--no-wait"]
         for one in deployment.get("clusters")
         if one["health"] != "deleting"
     ]

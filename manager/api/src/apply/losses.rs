@@ -1,6 +1,7 @@
 //! Names the parts of a change that give up data, protection or isolation, or that widen access. A key that is merely missing from a file
 //! can cause each of them, so they need the caller's consent.
 
+use pgstead_types::spec::log::LogSpec;
 use pgstead_types::backups::BackupRule;
 use pgstead_types::objects::{DatabaseSeen, HOST_ACCESS_ROLES, RoleSeen, RoleSpec};
 use pgstead_types::slots::WalBudget;
@@ -19,6 +20,7 @@ pub(crate) fn losses(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     all.extend(of_isolation(before, after));
     all.extend(of_runtime(before, after));
     all.extend(of_availability(before, after));
+    all.extend(of_log(&before.log, &after.log));
     all
 }
 
@@ -175,6 +177,16 @@ fn of_owners(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
         Some(format!("databases.{name}: {new} becomes its owner"))
     });
     changed.collect()
+}
+
+fn of_log(before: &LogSpec, after: &LogSpec) -> Vec<String> {
+    let (was_on, is_on) = (before.format.is_some(), after.format.is_some());
+    let keeps_less = after.size_kept() < before.size_kept() || after.time_kept() < before.time_kept();
+    those_true([
+        (was_on && !is_on, "log: the log for auditors ends".into()),
+        (was_on && is_on && keeps_less, "log: older files of the log are deleted".into()),
+        (is_on && before.syslog.is_some() && after.syslog.is_none(), "log.syslog: the server gets no more lines".into()),
+    ])
 }
 
 fn of_availability(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {

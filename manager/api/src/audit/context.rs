@@ -155,6 +155,7 @@ fn operation_of(command: &Command) -> Option<(OperationId, ClusterId)> {
             | ClusterChange::MoveMember { operation, .. }
             | ClusterChange::AlsoMoveMember { operation, .. }
             | ClusterChange::Extra { step: pgstead_types::record::ExtraStep::TakeOver { operation, .. } }
+            | ClusterChange::ByHand { step: pgstead_types::record::ByHandStep::Request { operation, .. }, .. }
             | ClusterChange::ReplaceMember { operation, .. }
             | ClusterChange::CancelMove { operation, .. }
             | ClusterChange::RequestSwitchover { operation, .. }

@@ -14,6 +14,7 @@ mod certificates;
 mod clients;
 mod console;
 mod dns;
+mod dry_run;
 mod edges;
 mod error;
 mod events;
@@ -30,6 +31,7 @@ mod lock_outs;
 mod maintenance;
 mod mesh;
 mod minor_upgrade;
+mod pause;
 mod ports;
 mod profile;
 mod projects;
@@ -46,6 +48,7 @@ mod webhooks;
 
 pub use calls::Updated;
 pub use console::ConsoleRelay;
+pub use dry_run::HeldRequest;
 pub use error::ClientError;
 pub use events::EventQuery;
 pub use history::{LogQuery, SeriesQuery};
@@ -107,6 +110,8 @@ pub struct Client {
     named_nodes: std::sync::Mutex<Vec<servers::NamedNode>>,
     /// The last good connection, with its server's index in `servers`.
     kept: Mutex<Option<(usize, SendRequest<Full<Bytes>>)>>,
+    /// In a dry run, the receiver of the first change.
+    held: Option<tokio::sync::mpsc::Sender<HeldRequest>>,
 }
 
 struct Ask<'a> {
@@ -143,6 +148,7 @@ impl Client {
             key_support: KeySupport::default(),
             named_nodes: Default::default(),
             kept: Mutex::new(None),
+            held: None,
         })
     }
 
@@ -157,6 +163,7 @@ impl Client {
             key_support: KeySupport::default(),
             named_nodes: Default::default(),
             kept: Mutex::new(None),
+            held: self.held.clone(),
         }
     }
 
@@ -268,6 +275,7 @@ impl Client {
             let why = "a name in this request is far too long; names have at most 63 characters";
             return Err(ClientError::Problem(Problem::new(Code::Malformed, why)));
         }
+        self.hold_change(&ask).await?;
         match ask.method.is_safe() || self.token.is_none() {
             true => self.answer_after_election(&ask, None).await,
             false => self.write(&ask).await,

@@ -24,7 +24,7 @@ pub struct Profile {
 pub enum ProfileError {
     #[error(
         "there is no profile at {}; expected the file that `pgstead init` writes: copy it there with mode 600, or name \
-         it with --profile or PGSTEAD_PROFILE. If every profile is lost, run `pgstead access recover` as root on a host",
+         it with --profile or PGSTEAD_PROFILE. On a host of the deployment, run the command as root; `pgstead access recover` gives that host a profile",
         .0.display()
     )]
     Missing(PathBuf),

@@ -27,13 +27,13 @@ pub struct ApplyArgs {
     #[arg(long)]
     pub yes: bool,
     /// Show the differences and change nothing. Exit with 7 if there are any
-    #[arg(long, conflicts_with = "yes")]
+    #[arg(long, visible_alias = "dry-run", conflicts_with = "yes")]
     pub check: bool,
     /// Also delete the clusters that the file lacks, in the projects for which it has a table. They can be undeleted for 24h
     #[arg(long)]
     pub prune: bool,
     /// Accept changes that give up members, durability, backups, isolation or quotas, that widen access, or that both prune and create
-    #[arg(long)]
+    #[arg(long = "accept-loss", alias = "allow-loss")]
     pub allow_loss: bool,
     #[command(flatten)]
     pub consent: super::runtime::RuntimeConsentArgs,

@@ -5,7 +5,6 @@ use pgstead_types::autoscale::Autoscale;
 use pgstead_types::memory::MemorySize;
 use pgstead_types::resources::Cpus;
 use pgstead_types::wait::Wait;
-use serde_json::{Map, Value};
 
 #[derive(Subcommand, Clone, Debug)]
 pub enum AutoscaleCommands {
@@ -49,22 +48,6 @@ pub struct AutoscaleKeyArgs {
 impl AutoscaleKeyArgs {
     /// The table with the given keys changed, or `None` if no key is given.
     pub fn over(&self, held: Autoscale) -> Result<Option<Autoscale>, String> {
-        if self.autoscale_keys.is_empty() {
-            return Ok(None);
-        }
-        let mut keys: Map<String, Value> = held.in_words().into_iter().map(|(key, text)| (key, text.into())).collect();
-        for given in &self.autoscale_keys {
-            match given.split_once('=') {
-                Some((key, text)) => {
-                    keys.insert(
-                        key.replace('-', "_"),
-                        if matches!(text, "none" | "off") { Value::Null } else { text.into() },
-                    );
-                }
-                None if given == "off" || given == "none" => keys.clear(),
-                None => return Err(format!("--autoscale {given:?} has no value; expected KEY=VALUE, or off")),
-            }
-        }
-        serde_path_to_error::deserialize(Value::Object(keys)).map(Some).map_err(|error| format!("--autoscale {error}"))
+        super::table_keys::over("--autoscale", &self.autoscale_keys, held.in_words())
     }
 }

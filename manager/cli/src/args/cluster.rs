@@ -79,7 +79,7 @@ pub enum ClusterCommands {
     /// seconds, the gateways' connection strings stay, and the old cluster is kept. Without options, show the last upgrade
     #[command(
         after_help = "Examples:\n  pgstead cluster upgrade app --to 17 --rehearse\n  pgstead cluster upgrade app \
-        --to 17 --max-pause 15s\n  pgstead cluster upgrade app --undo --accept-data-loss"
+        --to 17 --max-pause 15s\n  pgstead cluster upgrade app --undo --accept-loss"
     )]
     Upgrade(super::UpgradeArgs),
     /// List clusters
@@ -90,6 +90,21 @@ pub enum ClusterCommands {
     },
     /// Show one cluster and explain its state
     Show {
+        /// Name or id
+        #[arg(value_name = "CLUSTER")]
+        name: String,
+    },
+    /// Pause a cluster: no failover, and no other work that nobody has asked for
+    #[command(after_help = "Examples:\n  pgstead cluster pause app --for 2h\n  pgstead cluster resume app")]
+    Pause {
+        /// Name or id
+        #[arg(value_name = "CLUSTER")]
+        name: String,
+        #[command(flatten)]
+        args: super::pause::PauseArgs,
+    },
+    /// End a cluster's pause, also if the whole deployment is paused
+    Resume {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
         name: String,
@@ -108,7 +123,7 @@ pub enum ClusterCommands {
     },
     /// Delete a cluster: it is stopped, and can be undeleted for a day
     #[command(after_help = "Examples:\n  pgstead cluster delete app\n  pgstead cluster undelete app\n  \
-        pgstead cluster delete app --now")]
+        pgstead cluster delete app --purge")]
     Delete {
         /// Name or id
         #[arg(value_name = "CLUSTER")]
@@ -117,7 +132,7 @@ pub enum ClusterCommands {
         #[arg(long, value_name = "TIME", value_parser = parse_duration, default_value = KEEP_DEFAULT, conflicts_with = "now")]
         keep: Duration,
         /// Remove all its data immediately. This also works on a cluster that is already deleted
-        #[arg(long)]
+        #[arg(long = "purge", alias = "now")]
         now: bool,
         /// Skip the confirmation prompt
         #[arg(long)]
@@ -169,7 +184,7 @@ pub enum ClusterCommands {
     )]
     Switchover(SwitchoverArgs),
     /// Force a member to lead when too few members are reachable to rule out data loss. Shows what may be lost, and
-    /// proceeds only with --accept-data-loss
+    /// proceeds only with --accept-loss
     Failover(FailoverArgs),
     /// Print connection strings, with the password
     #[command(
@@ -223,7 +238,7 @@ pub struct SwitchoverArgs {
     #[arg(long, conflicts_with = "to")]
     pub undo: bool,
     /// Proceed despite warnings, such as long transactions that would be aborted
-    #[arg(long)]
+    #[arg(long = "accept-loss", alias = "overrule")]
     pub overrule: bool,
     /// Do not wait for open transactions; their sessions end
     #[arg(long, conflicts_with_all = ["at", "in_window", "cancel"])]
@@ -244,7 +259,7 @@ pub struct FailoverArgs {
     #[arg(long, conflicts_with_all = ["to", "accept_data_loss", "timeout"])]
     pub cancel: bool,
     /// Accept the loss of acknowledged commits that only the missing members have
-    #[arg(long)]
+    #[arg(long = "accept-loss", alias = "accept-data-loss")]
     pub accept_data_loss: bool,
     /// Skip the confirmation prompt
     #[arg(long)]
@@ -332,8 +347,8 @@ pub struct RollbackArgs {
     /// Start from this backup, with any target [default: the newest one before the target]
     #[arg(long, value_name = "ID", conflicts_with_all = ["to", "undo", "cancel"])]
     pub from_backup: Option<pgstead_types::BackupId>,
-    /// Show the plan of a rollback from backups, or the changes of the spec that --undo makes, and change nothing
-    #[arg(long, conflicts_with_all = ["to", "cancel"])]
+    /// Show the plan of the rollback, or the changes of the spec that --undo makes, and change nothing
+    #[arg(long, conflicts_with = "cancel")]
     pub dry_run: bool,
     /// Swap back to the cluster that the last rollback kept. The current cluster is then kept aside, with the data
     /// written since the rollback

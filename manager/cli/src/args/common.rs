@@ -10,7 +10,7 @@ use std::time::Duration;
 /// Options of every command.
 #[derive(Args, Clone, Debug, Default)]
 pub struct GlobalArgs {
-    /// The file with the servers, the CA and the token [default: ~/.config/pgstead/profile.json]
+    /// The file with the servers, the CA and the token [default: ~/.config/pgstead/profile.json; without it, for root, this host's admin.json]
     #[arg(long, global = true, env = "PGSTEAD_PROFILE", value_name = "FILE", help_heading = "Global options")]
     pub profile: Option<PathBuf>,
     /// Ask this node instead of the profile's servers: a host, or host:port. May be repeated
@@ -19,6 +19,9 @@ pub struct GlobalArgs {
     /// Tables for people, or the API's JSON for programs
     #[arg(long, global = true, value_enum, default_value_t, value_name = "FORM", help_heading = "Global options")]
     pub output: Output,
+    /// The result of [`crate::is_rehearsed`].
+    #[arg(skip)]
+    pub rehearses: bool,
 }
 
 /// The default of `port` in `node.toml`.

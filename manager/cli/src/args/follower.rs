@@ -51,7 +51,7 @@ pub struct FollowArgs {
     /// The directory that `pgstead follower add` wrote in the source's deployment
     pub directory: PathBuf,
     /// Stop the cluster's writes, and discard its commits that the source lacks
-    #[arg(long)]
+    #[arg(long = "accept-loss", alias = "accept-data-loss")]
     pub accept_data_loss: bool,
     /// Do not ask for confirmation
     #[arg(long)]

@@ -37,7 +37,7 @@ pub struct PromoteArgs {
     #[arg(long, value_name = "COMMAND")]
     pub stop_source: Option<String>,
     /// Promote although the source is lost or silent. Its commits that have not arrived are lost
-    #[arg(long)]
+    #[arg(long = "accept-loss", alias = "accept-data-loss")]
     pub accept_data_loss: bool,
     /// For a logical import: do not replicate the new writes back to the source
     #[arg(long)]
@@ -45,7 +45,7 @@ pub struct PromoteArgs {
     /// Cancel a promotion that is waiting for the source
     #[arg(long, conflicts_with_all = ["stop_source", "accept_data_loss", "no_wait", "timeout"])]
     pub cancel: bool,
-    /// Skip the confirmation prompt of --accept-data-loss
+    /// Skip the confirmation prompt of --accept-loss
     #[arg(long)]
     pub yes: bool,
     #[command(flatten)]

@@ -13,8 +13,8 @@ pub struct RemoveNodeArgs {
     /// as exposed. The host is never contacted. This also works for a node that was removed before
     #[arg(long)]
     pub compromised: bool,
-    /// Show what the lock-out would do to each cluster, and change nothing
-    #[arg(long, requires = "compromised", conflicts_with_all = ["yes", "rotate_passwords"])]
+    /// Show what the removal or the lock-out would do, and change nothing
+    #[arg(long, conflicts_with_all = ["yes", "rotate_passwords"])]
     pub dry_run: bool,
     /// Also give every role whose password pgstead keeps a new one. Applications cannot log in until they have it
     #[arg(long, requires = "compromised")]

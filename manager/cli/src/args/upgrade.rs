@@ -44,11 +44,11 @@ pub struct UpgradeArgs {
     /// Go back to the cluster that the last upgrade kept. The current cluster is kept in turn
     #[arg(long, conflicts_with = "cancel")]
     pub undo: bool,
-    /// Show the changes of the spec that --undo makes, and change nothing
-    #[arg(long, requires = "undo", conflicts_with_all = ["to", "image", "minor", "cancel", "rehearse"])]
+    /// Show what the command would do, such as the changes of the spec that --undo makes, and change nothing
+    #[arg(long)]
     pub dry_run: bool,
     /// Accept that clients no longer see the writes since the upgrade
-    #[arg(long, requires = "undo", conflicts_with_all = ["to", "cancel"])]
+    #[arg(long = "accept-loss", alias = "accept-data-loss", requires = "undo", conflicts_with_all = ["to", "cancel"])]
     pub accept_data_loss: bool,
     /// Cancel the upgrade or rehearsal that is under way. The cluster keeps its version
     #[arg(long, conflicts_with_all = ["no_wait", "timeout"])]

@@ -35,7 +35,7 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
     let losing = plan.losing();
     if !losing.is_empty() && !args.allow_loss {
         let why = format!(
-            "nothing was done: the changes marked with ! in {} need --allow-loss. A key that the file lacks gets its default",
+            "nothing was done: the changes marked with ! in {} need --accept-loss. A key that the file lacks gets its default",
             losing.join(", ")
         );
         return Err(Failure::new(Exit::Refused, why));

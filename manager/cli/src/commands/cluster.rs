@@ -21,6 +21,9 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         }
         ClusterCommands::Create { args, .. } => {
             let spec = spec::read(args, screen.input)?;
+            if screen.rehearses {
+                return super::update::show_creation(&spec, client, screen).await;
+            }
             let accepted = client.create_cluster(&spec).await?;
             accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
             if !(spec.backups.is_default() && spec.recovery_window.is_default()) {
@@ -66,6 +69,8 @@ pub async fn run(command: &ClusterCommands, client: &Client, screen: &mut Screen
         ClusterCommands::Delete { name, keep, now, yes, wait } => {
             deletion::delete(name, (!now).then_some(*keep), *yes, *wait, client, screen).await
         }
+        ClusterCommands::Pause { name, args } => super::pause::pause(Some(name), args, client, screen).await,
+        ClusterCommands::Resume { name } => super::pause::resume(Some(name), client, screen).await,
         ClusterCommands::Sleep { name } => screen.line(&client.sleep_cluster(name).await?, |cluster| {
             format!("cluster {} is asleep; the next login wakes it", cluster.name)
         }),

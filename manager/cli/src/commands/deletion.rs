@@ -26,7 +26,7 @@ pub async fn delete(
         && let Some(kept) = upgrade.kept.filter(|kept| kept.id != cluster.id)
     {
         screen.warn(&format!(
-            "{0}, which an upgrade has kept, stays; `pgstead cluster delete {0} --now` removes it",
+            "{0}, which an upgrade has kept, stays; `pgstead cluster delete {0} --purge` removes it",
             kept.name
         ))?;
     }
@@ -65,7 +65,7 @@ pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut 
 fn stopped(name: &str, keep: Duration) -> String {
     format!(
         "cluster {name} is deleted: it is stopped, and its data is kept for {}. `pgstead cluster undelete {name}` brings it back; \
-         `pgstead cluster delete {name} --now` removes it permanently",
+         `pgstead cluster delete {name} --purge` removes it permanently",
         in_words(keep)
     )
 }

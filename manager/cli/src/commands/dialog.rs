@@ -5,7 +5,7 @@ use crate::exit::{Exit, Failure};
 use crate::screen::Screen;
 use crate::wait;
 use pgstead_api::client::{Client, Updated};
-use pgstead_api::view::AcceptedView;
+use pgstead_api::view::{AcceptedView, ActionCheckView};
 use serde::Serialize;
 
 /// Waits if that was asked, and says how it ended.
@@ -21,6 +21,15 @@ pub(super) async fn finish(
     }
     let ended = wait::for_end(client, accepted.operation, asked.timeout, screen).await?;
     screen.show(&ended, |_, _| done.to_string())
+}
+
+/// Shows a dry run. `what` names the action. A refusal is the command's failure.
+pub(super) fn show_check(check: ActionCheckView, what: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    screen.show(&check, |check, _| {
+        let verdict = format!("nothing was changed; {what} would {}", if check.refused.is_some() { "be refused" } else { "begin" });
+        check.warnings.iter().fold(verdict, |text, warning| format!("{text}\n  {warning}"))
+    })?;
+    check.refused.map_or(Ok(()), |why| Err(Failure::new(Exit::Refused, why)))
 }
 
 /// An answer with one more field, for programs that must know whether a repeated command did anything.
@@ -60,6 +69,9 @@ fn started(accepted: &AcceptedView) -> String {
 
 /// Says what is about to be done, and goes on only if the name is typed.
 pub fn type_the_name(name: &str, text: &str, doing: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    if screen.rehearses {
+        return Ok(writeln!(screen.err, "{text}")?);
+    }
     if !screen.asks {
         return Err(Failure::usage(format!(
             "{doing} {name} needs an answer and there is no terminal; give --yes if you are sure"

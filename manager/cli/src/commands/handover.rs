@@ -41,7 +41,7 @@ pub async fn demote(args: &DemoteArgs, client: &Client, screen: &mut Screen<'_>)
     if args.wait.no_wait || !is_follower {
         let done = format!(
             "{name} is demoted; promote {to} now. pgstead has not asked that cluster. If it does not exist, `pgstead cluster promote \
-             {name} --accept-data-loss` takes the demotion back"
+             {name} --accept-loss` takes the demotion back"
         );
         return finish(client, &accepted, args.wait, screen, &done).await;
     }

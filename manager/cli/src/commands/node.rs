@@ -42,8 +42,12 @@ pub async fn run(command: &NodeCommands, client: &Client, screen: &mut Screen<'_
             let node = client.set_node_service(name, NodeServiceView::Open).await?;
             screen.show(&node, |node, _| format!("{} takes members again", node.name))
         }
+        NodeCommands::Maintain(args) => super::maintain::run(args, client, screen).await,
         NodeCommands::Drain { name, yes, wait } => {
             let node = client.node(name).await?;
+            if screen.rehearses {
+                return show_drain(name, client, screen).await;
+            }
             let members = node.members.iter().map(|held| held.member.id).collect();
             Leaving { members, name: &node.name, is_confirmed: *yes }.confirm(client, screen).await?;
             drain(name, *wait, client, screen).await
@@ -71,6 +75,25 @@ async fn try_as_edge<T>(
         Some(Code::NotFound | Code::NoSuchRoute) => for_node,
         _ => error,
     })
+}
+
+async fn show_drain(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let check = client.check_drain(name).await?;
+    screen.show(&check, |check, _| {
+        let mut lines = vec![format!("a drain of {} would delete {} snapshots, and do this:", check.node.name, check.snapshots)];
+        lines.extend(check.members.iter().map(|one| {
+            let first = if one.leads { "hands over, and " } else { "" };
+            let then = match (&one.blocked, &one.to) {
+                (Some(why), _) => format!("stays: {why}"),
+                (None, Some(to)) => format!("moves to {}", to.name),
+                (None, None) => "leaves".to_string(),
+            };
+            format!("  {} {first}{then}", one.member.name)
+        }));
+        lines.extend((check.left_out > 0).then(|| format!("  {} more members are not shown", check.left_out)));
+        lines.join("\n")
+    })?;
+    check.refused.map_or(Ok(()), |why| Err(Failure::new(crate::exit::Exit::Refused, why)))
 }
 
 async fn drain(name: &str, asked: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {

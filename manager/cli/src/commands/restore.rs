@@ -38,7 +38,7 @@ async fn explain_taken_name(mut failure: Failure, name: &str, client: &Client) -
     let cause = match client.cluster(name).await {
         Ok(held) if held.deleted_until.is_some() => {
             format!(
-                "That cluster is deleted; `pgstead cluster delete {name} --now` removes its data and frees the name"
+                "That cluster is deleted; `pgstead cluster delete {name} --purge` removes its data and frees the name"
             )
         }
         Ok(held) if held.health == Health::Creating => {

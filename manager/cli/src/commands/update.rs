@@ -43,7 +43,7 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
     // These changes resend values as they were read, so they apply only if the spec is still unchanged.
-    let resends_table = change.io_limits.is_some() || change.gateway.is_some() || change.autoscale.is_some();
+    let resends_table = change.log.is_some() || change.io_limits.is_some() || change.gateway.is_some() || change.autoscale.is_some();
     let updated = match resends_table || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,
@@ -72,6 +72,20 @@ async fn create(args: &UpdateArgs, client: &Client, screen: &mut Screen<'_>) -> 
     accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     let created = Updated::Changed(accepted);
     finish_update(client, &created, args.wait, screen, &format!("cluster {} was created and serves", spec.name)).await
+}
+
+/// The dry run of `cluster create`.
+pub(super) async fn show_creation(spec: &ClusterSpec, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let plan = client.plan_cluster(spec, Default::default()).await?;
+    let exists = (plan.action != PlanAction::Create).then(|| format!("cluster {} exists already", spec.name));
+    if let Some(why) = exists.or(plan.project_refusal.clone()) {
+        return Err(Failure::new(crate::exit::Exit::Refused, why));
+    }
+    plan.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
+    screen.show(&plan, |plan, _| {
+        let keys = plan.differences.iter().map(|one| format!("\n  {}", one_line(&difference(one, PlanAction::Create))));
+        format!("cluster {} would be created{}", plan.name, String::from_iter(keys))
+    })
 }
 
 /// Refuses an empty or an oversized change. Warns of an `--unset` without effect: it is either a repetition or a misspelling.

@@ -44,7 +44,7 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     let id = cluster.id.to_string();
     let last = client.last_upgrade(&id).await.ok();
     let is_running = last.as_ref().is_some_and(|last| last.progress.is_some());
-    if args.dry_run {
+    if args.dry_run && args.undo {
         return undo::show_dry_run(&cluster.name, &client.check_upgrade_undo(&id).await?, screen);
     }
     if args.undo && !is_running {
@@ -95,7 +95,7 @@ pub async fn run(args: &UpgradeArgs, client: &Client, screen: &mut Screen<'_>) -
     Err(failure)
 }
 
-/// A first undo has its consent in `--accept-data-loss`, or loses no write. It asks only at a terminal, and only if more changes than the
+/// A first undo has its consent in `--accept-loss`, or loses no write. It asks only at a terminal, and only if more changes than the
 /// version.
 async fn confirm_undo(
     args: &UpgradeArgs,

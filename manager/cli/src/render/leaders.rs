@@ -8,7 +8,7 @@ pub fn switchover_check(view: &SwitchoverCheckView, width: u16) -> String {
         |member: &Option<pgstead_api::view::MemberRef>| or_dash(member.as_ref().map(|member| member.name.clone()));
     let verdict = match (view.clear, view.overrulable) {
         (true, _) => "nothing blocks it",
-        (false, true) => "blocked by warnings; --overrule goes on in spite of them",
+        (false, true) => "blocked by warnings; --accept-loss goes on in spite of them",
         (false, false) => "blocked",
     };
     let facts = vec![

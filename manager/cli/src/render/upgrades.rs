@@ -44,7 +44,7 @@ fn describe_result(view: &UpgradeView) -> Vec<String> {
     }
     if let Some(fork) = view.fork.as_ref().map(|fork| &fork.name) {
         let text =
-            format!("{fork} runs Postgres {to} for your tests; `pgstead cluster delete {fork} --now` removes it");
+            format!("{fork} runs Postgres {to} for your tests; `pgstead cluster delete {fork} --purge` removes it");
         lines.push(line("fork", &text));
     }
     if let (Some(kept), Some(until), Some(paused)) = (&view.kept, &view.kept_until, &view.paused_at) {

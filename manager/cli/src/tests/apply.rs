@@ -58,7 +58,7 @@ async fn one_refused_cluster_stops_the_whole_file() {
     let all = deployment().await;
     let before = all.fake.record();
     for (last, exit, says) in [
-        ("[clusters.app]\ndurability = 'available'", Exit::Refused, "--allow-loss"),
+        ("[clusters.app]\ndurability = 'available'", Exit::Refused, "--accept-loss"),
         ("[clusters.zoo.settings]\nmax_connections = 'many'", Exit::Usage, "cluster zoo: Postgres 15 refuses"),
         ("[clusters.zoo]\nproject = 'nope'", Exit::Refused, "nope"),
     ] {
@@ -68,7 +68,7 @@ async fn one_refused_cluster_stops_the_whole_file() {
     let unplanned = all.apply("[clusters.app.settings]\nmax_connections = 200", "--yes --restart in-window").await;
     assert_eq!(unplanned.exit(), Exit::Usage);
     assert!(all.fake.record() == before);
-    all.apply("[clusters.app]\ndurability = 'available'", "--yes --allow-loss").await.result.unwrap();
+    all.apply("[clusters.app]\ndurability = 'available'", "--yes --accept-loss").await.result.unwrap();
     assert_eq!(all.fake.record().clusters[&APP].spec.durability.as_str(), "available");
 }
 
@@ -119,10 +119,10 @@ async fn a_renamed_table_and_a_removed_quota_need_consent() {
     ] {
         let said = all.apply(file, "--yes --prune").await;
         assert!(said.out.contains(mark) && said.out.contains("! it stops now"), "{}", said.out);
-        assert!(said.result.unwrap_err().message.contains("--allow-loss"));
+        assert!(said.result.unwrap_err().message.contains("--accept-loss"));
     }
     assert!(all.fake.record() == before);
-    all.apply("[projects.default]\n[clusters.app2]\nmembers = 1", "--yes --prune --allow-loss").await.result.unwrap();
+    all.apply("[projects.default]\n[clusters.app2]\nmembers = 1", "--yes --prune --accept-loss").await.result.unwrap();
     assert!(all.fake.record().clusters[&APP].deleted().is_some());
 }
 

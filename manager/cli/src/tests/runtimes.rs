@@ -87,7 +87,7 @@ async fn apply_passes_consent_on_and_does_not_end_isolation_unasked() {
     assert!(said.out.contains("runtime: process -> container (needs a restart)"), "{}{:?}", said.out, said.result);
     assert!(all.spec_of("app").is_isolated());
     for keys in ["logical_replication = true", &format!("{keys}\negress = ['db']")] {
-        assert!(apply(keys, "--yes").await.result.unwrap_err().message.contains("--allow-loss"), "{keys}");
+        assert!(apply(keys, "--yes").await.result.unwrap_err().message.contains("--accept-loss"), "{keys}");
     }
 }
 

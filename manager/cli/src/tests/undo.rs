@@ -35,7 +35,7 @@ async fn an_undo_shows_the_differences_in_a_dry_run_and_before_it_asks() {
         let all = with_kept(by_upgrade).await;
         let before = all.fake.record();
         let dry = all.run(&format!("{line} --dry-run")).await;
-        let consent = if by_upgrade { "--accept-data-loss" } else { "" };
+        let consent = if by_upgrade { "--accept-loss" } else { "" };
         let asked = all.type_in(&format!("{line} {consent}"), Some("no\n")).await;
         assert!(asked.exit() == Exit::Refused && asked.err.ends_with("Type app to continue: "), "{}", asked.err);
         for text in [&dry.out, &asked.err] {

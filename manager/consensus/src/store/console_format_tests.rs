@@ -54,7 +54,7 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
 fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster() {
     let (before, mut record) = (migrated(), migrated());
     for (kind, version, form) in
-        [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11), ("begin_rights", 17, 12)]
+        [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11), ("begin_rights", 17, 12), ("begin_operator", 18, 13)]
     {
         record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
         assert_eq!(record.clusters, before.clusters);
@@ -63,8 +63,8 @@ fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster(
         assert_eq!((&stored["version"], &stored["body"]["form"]), (&json!(version), &json!(form)));
         assert_eq!(serde_json::from_value::<SnapshotEnvelope>(stored.clone()).unwrap(), snapshot);
 
-        stored["version"] = 18.into();
-        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 18, .. }));
+        stored["version"] = 19.into();
+        assert!(matches!(serde_json::from_value(stored).unwrap(), SnapshotEnvelope::Unknown { version: 19, .. }));
     }
 }
 

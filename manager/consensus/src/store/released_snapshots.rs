@@ -16,3 +16,18 @@ fn a_snapshot_of_each_released_version_is_read_and_written_back_unchanged() {
     }
     assert_eq!(versions, [1, 2, 3, 4, 5, 6, 7, 8]);
 }
+
+#[test]
+fn a_snapshot_of_each_released_version_migrates_to_the_newest_format() {
+    use pgstead_types::record::{Command, FORM};
+    for line in include_str!("../../golden/snapshots-0.2.0.jsonl").lines() {
+        let released = serde_json::from_str::<StoredSnapshot>(line).unwrap().into_raft().unwrap().snapshot;
+        let mut record = (*released).clone();
+        record.apply(&Command::begin_format(FORM, pgstead_types::WallTime(5)).unwrap()).unwrap();
+        assert!(record.clusters.values().map(|held| &held.spec).eq(released.clusters.values().map(|held| &held.spec)));
+        let snapshot = super::envelope::SnapshotEnvelope::Known(record.into());
+        let stored = serde_json::to_value(&snapshot).unwrap();
+        assert_eq!(stored["version"], super::envelope::SNAPSHOT_NEWEST);
+        assert_eq!(serde_json::from_value::<super::envelope::SnapshotEnvelope>(stored).unwrap(), snapshot);
+    }
+}

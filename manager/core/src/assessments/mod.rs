@@ -2,6 +2,7 @@
 //! record.
 
 pub mod addresses;
+pub(crate) mod by_hand;
 pub mod candidate_ranking;
 pub mod evacuation;
 pub mod evidence;
@@ -20,6 +21,7 @@ pub mod link_status;
 pub mod missing_software;
 pub(crate) mod needed_leader;
 pub mod node_roots;
+pub mod pause;
 pub(crate) mod planned_stop;
 pub mod promises;
 pub mod rebuild;

@@ -11,7 +11,7 @@ use pgstead_types::{Bytes, Position, Timeline};
 const BACKLOG_MAX: Bytes = Bytes(256 << 20);
 /// A lost deployment may go on assigning timelines. Its cluster can follow this one later only from a lower timeline.
 const TIMELINES_SKIPPED: u32 = 32;
-const OR_ACCEPT: &str = "if the source is lost for good, promote with --accept-data-loss";
+const OR_ACCEPT: &str = "if the source is lost for good, promote with --accept-loss";
 
 /// The state of a source, from one round of questions.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -20,9 +20,9 @@ pub enum SourceSeen {
     Hosts(HostStates),
     /// A pgstead cluster has recorded a seal that names this cluster. `position` is the start of its shutdown checkpoint.
     Sealed { position: Position, last_timeline: Timeline },
-    /// The source or another successor takes writes. Even `--accept-data-loss` does not overrule this.
+    /// The source or another successor takes writes. Even `--accept-loss` does not overrule this.
     Writable { why: String },
-    /// The source's repository has no seal. With `must_fetch`, it has commits that even `--accept-data-loss` waits for.
+    /// The source's repository has no seal. With `must_fetch`, it has commits that even `--accept-loss` waits for.
     Unsealed { why: String, last_timeline: Timeline, must_fetch: bool },
     /// No seal can be read.
     Unknown { why: String },

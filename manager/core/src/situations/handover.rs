@@ -29,7 +29,7 @@ pub fn decide_demotion(
     let name = &cluster.spec.name;
     if let Some(earlier) = cluster.demoted_to() {
         return Err(Refused(format!(
-            "{name} is demoted for {earlier}. If that will never be promoted, `pgstead cluster promote {name} --accept-data-loss` \
+            "{name} is demoted for {earlier}. If that will never be promoted, `pgstead cluster promote {name} --accept-loss` \
              takes the demotion back"
         )));
     }
@@ -128,13 +128,13 @@ pub fn check_follow(cluster: &ClusterRecord, source: &Published, loss: DataLoss)
         }
         (None, None, None) if loss == DataLoss::Refused => {
             return Err(Refused(format!(
-                "{name} was not demoted, and may have commits that {from} lacks; fork it to keep them, then give --accept-data-loss"
+                "{name} was not demoted, and may have commits that {from} lacks; fork it to keep them, then give --accept-loss"
             )));
         }
         (None, Some(_), None) => return Err(NotYet(format!("the leader of {name} is still stopping; try again"))),
         (None, Some(_), Some(_)) if cluster.sealed_at().is_none() && loss == DataLoss::Refused => {
             return Err(Refused(format!(
-                "the record was recovered, so the last commit of {name} is unknown; check {from}, then give --accept-data-loss"
+                "the record was recovered, so the last commit of {name} is unknown; check {from}, then give --accept-loss"
             )));
         }
         _ => {}

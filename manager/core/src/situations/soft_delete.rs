@@ -28,7 +28,7 @@ pub(crate) fn plan(
         // time.
         let text = format!(
             "{name} is deleted, and its members are being stopped; it is kept until all of them have and {} is past. \
-             `pgstead cluster undelete {name}` gives it back, `pgstead cluster delete {name} --now` removes it without waiting",
+             `pgstead cluster undelete {name}` gives it back, `pgstead cluster delete {name} --purge` removes it without waiting",
             deleted.until
         );
         plan = plan.with(Finding::info(FindingCode::Deleted, text).on_cluster(cluster.id));
@@ -41,7 +41,7 @@ pub(crate) fn plan(
     if cluster.recovering().is_some() {
         let text = format!(
             "{name} may have commits that the recovered record does not know, so it is kept without a time limit; \
-             `pgstead cluster delete {name} --now` removes it"
+             `pgstead cluster delete {name} --purge` removes it"
         );
         return plan.with(Finding::info(FindingCode::Deleted, text).on_cluster(cluster.id));
     }

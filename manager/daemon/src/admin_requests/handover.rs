@@ -96,7 +96,7 @@ impl NodeBackend {
         if let (Some(to), DataLoss::Refused) = (cluster.demoted_to(), loss) {
             return Err(conflict(format!(
                 "{} was demoted, and {to} may take writes. To get them back, follow {to} and demote it. If {to} is lost or will never \
-                 be promoted, give --accept-data-loss",
+                 be promoted, give --accept-loss",
                 cluster.spec.name
             )));
         }

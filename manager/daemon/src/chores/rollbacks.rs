@@ -1,6 +1,6 @@
 //! Carries out pending rollbacks, and reports the clusters that are kept aside.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_core::{CLIENT_HOLD_MAX, Observed, RollbackStep, decide_rollback};
@@ -23,6 +23,10 @@ pub struct Rollbacks {
 
 #[async_trait]
 impl Chore for Rollbacks {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_pending_rollbacks()
     }
@@ -41,15 +45,15 @@ impl Chore for Rollbacks {
                 }
                 None if cluster.is_kept_by_upgrade() && to.aside.is_none() => format!(
                     "{name} is stopped and kept: {by} has taken its place. `pgstead cluster upgrade {by} --undo` \
-                     swaps them back; `pgstead cluster delete {name} --now` removes it"
+                     swaps them back; `pgstead cluster delete {name} --purge` removes it"
                 ),
                 None if to.aside.is_some() => format!(
                     "{name} is kept aside and accepts no clients: {by} has taken its place, and is now kept aside \
-                     too. `pgstead cluster delete {name} --now` removes it"
+                     too. `pgstead cluster delete {name} --purge` removes it"
                 ),
                 None => format!(
                     "{name} is kept aside and accepts no clients: {by} has taken its place. `pgstead cluster \
-                     rollback {by} --undo` swaps them back; `pgstead cluster delete {name} --now` removes it"
+                     rollback {by} --undo` swaps them back; `pgstead cluster delete {name} --purge` removes it"
                 ),
             };
             Some(Finding::info(FindingCode::KeptAside, text).on_cluster(cluster.id))

@@ -83,6 +83,10 @@ impl Layout {
     pub fn history(&self) -> PathBuf {
         self.root.join("history")
     }
+    /// The directory of the members' JSON and CSV logs.
+    pub fn server_logs(&self) -> PathBuf {
+        self.root.join("server-logs")
+    }
     /// The directory of the clusters' half-hour peaks.
     pub fn peaks(&self) -> PathBuf {
         self.root.join("peaks")

@@ -1,7 +1,6 @@
 //! Every `pgstead ...` command in a message, a remedy, a help text or the manual exists, with its options.
 
-use crate::Cli;
-use clap::{Command, CommandFactory};
+use clap::Command;
 use std::path::{Path, PathBuf};
 
 /// The product's sources and the manual. Decisions also name commands that were rejected.
@@ -36,7 +35,7 @@ fn unknown_word<'a>(root: &Command, line: &'a str) -> Option<&'a str> {
     for word in line.split_whitespace().take_while(|word| !is_end(word)) {
         if let Some(option) = word.strip_prefix("--").filter(|option| !option.contains('{')) {
             let option = option.split('=').next();
-            if !command.get_arguments().any(|argument| argument.get_long() == option) {
+            if !command.get_arguments().any(|argument| argument.get_long_and_visible_aliases().into_iter().flatten().any(|long| Some(long) == option)) {
                 return Some(word);
             }
         } else if let Some(next) = command.find_subcommand(word) {
@@ -51,7 +50,7 @@ fn unknown_word<'a>(root: &Command, line: &'a str) -> Option<&'a str> {
 
 #[test]
 fn every_command_that_a_message_or_the_manual_names_exists() {
-    let mut root = Cli::command();
+    let mut root = crate::command_line();
     root.build();
     assert_eq!(unknown_word(&root, "cluster failover {name} --force"), Some("--force"));
     assert_eq!(unknown_word(&root, "cluster reboot app"), Some("reboot"));

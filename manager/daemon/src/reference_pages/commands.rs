@@ -2,8 +2,8 @@
 
 use super::fields::keys;
 use super::page::{Page, table_head, table_row};
-use crate::{Cli, EXIT_REMOVED};
-use clap::{Arg, Command, CommandFactory};
+use crate::EXIT_REMOVED;
+use clap::{Arg, Command};
 use pgstead_types::spec::ClusterSpec;
 use std::collections::BTreeMap;
 
@@ -128,7 +128,7 @@ fn exit_codes() -> Vec<String> {
 
 #[test]
 fn the_commands_page_has_every_command_and_option() {
-    let mut root = Cli::command();
+    let mut root = crate::command_line();
     root.build();
     let mut leaves = leaves(&root, "");
     let group = |leaf: &Leaf<'_>| leaf.name.split_once(' ').map_or("General", |(group, _)| group).to_string();

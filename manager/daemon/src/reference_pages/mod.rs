@@ -1,6 +1,7 @@
 //! Tests that generate the tables in `docs/reference` from the code, and fail if a page differs. `make bless` rewrites the pages.
 
 mod advice;
+mod command_line;
 mod commands;
 mod fields;
 mod node_file;

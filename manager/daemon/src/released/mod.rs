@@ -1,9 +1,7 @@
 //! Tests that scripts and configurations written for a released version still work. `commands.txt` of a release lists each command and its
 //! arguments, generated from that binary's help (`commands.py path/to/pgstead`). `node.toml` has every key that the release knew.
 
-use crate::Cli;
 use crate::host::config::NodeConfig;
-use clap::CommandFactory;
 use std::collections::BTreeSet;
 
 const COMMANDS: [(&str, &str); 2] =
@@ -12,8 +10,10 @@ const COMMANDS: [(&str, &str); 2] =
 const CONFIGS: [(&str, &str); 1] = [("0.1.0", include_str!("0.1.0-node.toml"))];
 
 fn lines(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {
-    let own = command.get_arguments().filter_map(|one| Some(format!("{words} --{}", one.get_long()?)));
-    found.extend(own);
+    for one in command.get_arguments() {
+        let spellings = one.get_long().into_iter().chain(one.get_all_aliases().unwrap_or_default());
+        found.extend(spellings.map(|long| format!("{words} --{long}")));
+    }
     let places = command.get_positionals().map(|one| one.is_required_set());
     found.insert(format!("{words} needs {}", places.filter(|needed| *needed).count()));
     found.insert(words.to_string());
@@ -24,7 +24,7 @@ fn lines(command: &clap::Command, words: &str, found: &mut BTreeSet<String>) {
 
 #[test]
 fn every_command_and_option_of_a_release_is_there() {
-    let mut command = Cli::command();
+    let mut command = crate::command_line();
     command.build();
     let mut present = BTreeSet::new();
     lines(&command, "pgstead", &mut present);

@@ -53,6 +53,7 @@ pub struct Reporter {
     pub mesh: crate::mesh::Mesh,
     pub backups: Backups,
     pub hooks: crate::hooks::Hooks,
+    pub server_logs: crate::server_logs::ServerLogs,
 }
 
 impl Reporter {
@@ -128,6 +129,7 @@ impl Reporter {
         let mut findings = self.gateway.findings();
         findings.extend(self.storage.findings());
         findings.extend(self.usage.findings());
+        findings.extend(self.server_logs.findings());
         findings.extend(self.images.findings(record, self.consensus.node()));
         findings.extend(self.mesh.findings(record));
         findings.extend(self.api_certificate.findings(self.consensus.node(), self.peers.clock()));

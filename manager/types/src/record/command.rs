@@ -279,6 +279,12 @@ pub enum Command {
         at: WallTime,
         change: ProjectChange,
     },
+    /// Needs the format version [`super::OPERATOR`].
+    Maintenance {
+        at: WallTime,
+        node: NodeId,
+        step: super::state::maintenance::MaintenanceStep,
+    },
     /// Another command, with the sender of the request that caused it.
     Requested {
         by: Requester,
@@ -627,6 +633,11 @@ pub enum ClusterChange {
     },
     EndRestart {
         failure: Option<String>,
+    },
+    /// A step of the restart, stop, start or rebuild of one member. Needs the format version [`super::OPERATOR`].
+    ByHand {
+        member: MemberId,
+        step: super::state::by_hand::ByHandStep,
     },
     RequestDelete {
         operation: OperationId,

@@ -63,6 +63,9 @@ impl ClusterSpec {
         if self.image.is_none() {
             return refuse("runtime", "a microVM takes its programs from an image; name one with --image");
         }
+        if !self.log.is_default() {
+            return refuse("log", "a microVM passes on only its text log; remove this table, or choose container");
+        }
         if self.wal_volume_size.is_some() {
             return refuse("wal_volume_size", "a microVM keeps data and WAL on one disk; remove this key");
         }

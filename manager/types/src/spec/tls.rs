@@ -35,7 +35,7 @@ impl TlsSpec {
     }
 }
 
-fn find_fault(name: &str) -> Option<&'static str> {
+pub(super) fn find_fault(name: &str) -> Option<&'static str> {
     if let Ok(address) = name.parse::<IpAddr>() {
         return address.is_unspecified().then_some("stands for every address; expected the one that clients use");
     }

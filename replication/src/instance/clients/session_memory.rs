@@ -20,7 +20,7 @@ const OVERHEAD: u64 = 48 * MIB;
 const BACKGROUND_MEMORY: [&str; 3] = ["maintenance_work_mem", "autovacuum_work_mem", "logical_decoding_work_mem"];
 /// Processes without a memory limit: a failed allocation in one of them stops recovery or the whole server. The postmaster starts them
 /// before it accepts connections and never again, because `restart_after_crash` is off.
-const CRITICAL: [&str; 3] = ["startup", "checkpointer", "background writer"];
+const CRITICAL: [&str; 4] = ["startup", "checkpointer", "background writer", "logger"];
 
 impl Instance {
     /// Applies the limit that follows from the member's `memory`, or removes it. Returns false if Postgres is still starting.
@@ -114,7 +114,7 @@ fn calc_limit(Bytes(memory): Bytes, settings: &BTreeMap<String, String>) -> u64 
 }
 
 /// Parses a memory setting into bytes (Postgres manual, "Parameter Names and Values"). `unit` applies to a bare number.
-fn bytes_of(value: &str, unit: u64) -> Option<u64> {
+pub(crate) fn bytes_of(value: &str, unit: u64) -> Option<u64> {
     let units = [("kB", KIB), ("MB", MIB), ("GB", 1 << 30), ("TB", 1 << 40), ("B", 1), ("", unit)];
     let (number, unit) = units.into_iter().find_map(|(name, unit)| Some((value.trim().strip_suffix(name)?, unit)))?;
     // A negative value, which tells Postgres to use another setting instead, is parsed as 0 bytes.

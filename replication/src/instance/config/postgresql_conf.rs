@@ -109,6 +109,11 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
     // The guard writes Postgres' stderr to the server log and rotates it.
     set("log_destination", "stderr");
     set("logging_collector", "off");
+    // With `[log]`, the collector appends to the same file, and writes the other form beside it. It runs until the next restart.
+    set("log_directory", &config.run_dir.to_string_lossy());
+    for (name, value) in pgstead_types::spec::log::COLLECTOR_SETTINGS {
+        set(name, value);
+    }
     for (name, value) in DEFAULTS {
         set(name, value);
     }

@@ -122,10 +122,12 @@ impl Instance {
                     Err(NoConnection::NotYet | NoConnection::Refused | NoConnection::Other(_)) => {}
                 }
             }
-            if guard.status().await?.postmaster != Some(postmaster) {
+            let (status, is_late) = (guard.status().await?, Tick::now().since(begun) > WATCHED);
+            // The logging collector may write the reason after the postmaster has exited.
+            if status.postmaster != Some(postmaster) && (status.tree_empty || is_late) {
                 return Err(ended_at_start(&self.config()));
             }
-            if Tick::now().since(begun) > WATCHED {
+            if is_late {
                 return Ok(Started::Recovering);
             }
             crate::slowness::pause(Duration::from_millis(5)).await;

@@ -73,7 +73,7 @@ async fn cut_over(bed: &Testbed, source: &ForeignPostgres, options: &[&str]) -> 
     let after = Contents::read(&target.connect_within(PATIENCE).await?).await?;
     before.ensure_kept(&after.without_writers().without(ForeignPostgres::SUPERUSER))?;
     // The standbys have no copy yet of the slot for the way back, which is not used here.
-    Ok((first.since(last), pause_of(bed, &target, "switchover", &["--overrule"]).await?))
+    Ok((first.since(last), pause_of(bed, &target, "switchover", &["--accept-loss"]).await?))
 }
 
 async fn write_row(target: &Target) -> anyhow::Result<()> {

@@ -60,7 +60,7 @@ async fn a_second_file_leaves_the_rights_that_it_would_give_alone() -> anyhow::R
         let text = format!(
             "[clusters.app]\nmembers = 1\n[clusters.app.roles.clerk]\n{options}\n[clusters.app.roles.{fresh}]\n{options}"
         );
-        let plan = bed.pgstead_with(&["apply", "-", "--yes", "--allow-loss"], &text).await?.output()?;
+        let plan = bed.pgstead_with(&["apply", "-", "--yes", "--accept-loss"], &text).await?.output()?;
         ensure!(file == 0 || plan.contains("the role stays"), "{plan}");
         let postgres = bed.superuser("app", "app").await?;
         let found = async |role: &str| anyhow::Ok(postgres.query_one(IN_EFFECT, &[&role]).await?.get::<_, String>(0));
@@ -93,7 +93,7 @@ async fn a_second_file_leaves_the_databases_and_settings_that_it_would_give_alon
         // `old` has had all earlier files. The other cluster has only this one.
         let fresh = format!("fresh{file}");
         let text = section("old", file) + &section(&fresh, file);
-        bed.pgstead_with(&["apply", "-", "--yes", "--allow-loss"], &text).await?.output()?;
+        bed.pgstead_with(&["apply", "-", "--yes", "--accept-loss"], &text).await?.output()?;
         let found = async |cluster: &str| {
             let row = session(&bed.read_write(cluster).await?).await?.query_one(ALL_IN_EFFECT, &[]).await?;
             anyhow::Ok(row.get::<_, String>(0))
@@ -115,7 +115,7 @@ async fn a_file_matches_only_if_it_is_in_effect_and_takes_nothing_over_unasked()
     bed.pgstead(&["role", "create", "app", "intern"]).await?.output()?;
     for more in ["roles.intern.member_of = ['pg_write_all_data']", "databases.app.owner = 'intern'"] {
         let said = apply(more, "--yes").await?;
-        ensure!(said.stderr.contains("need --allow-loss"), "{said:?}");
+        ensure!(said.stderr.contains("need --accept-loss"), "{said:?}");
     }
     let monitors = "roles.probe.member_of = ['pg_monitor']";
     apply(monitors, "--yes").await?.output()?;

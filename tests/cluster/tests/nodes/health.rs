@@ -1,8 +1,11 @@
-//! Tests that a cluster reports "healthy" and "RPO 0" only while that is true: under `ALTER SYSTEM`, failing logins and paused replay.
+//! Tests that a cluster reports "healthy" and "RPO 0" only while that is true: under `ALTER SYSTEM`, failing logins, paused replay
+//! and near a wraparound.
 
 use crate::support::{Bed, LATER, SOON, session};
 use anyhow::{Context, ensure};
 use pgstead_api::view::{Health, RpoState};
+use pgstead_cluster_tests::{run_postgres, wait_until_gone};
+use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 use std::time::Duration;
 use tokio_postgres::{Client, NoTls};
@@ -184,4 +187,60 @@ async fn settings_that_lock_clients_out_are_refused_and_a_failing_login_is_not_h
     ensure!(listed.contains("login_fails"), "{listed}");
     root.batch_execute("ALTER DATABASE app_old RENAME TO app").await?;
     bed.wait_healthy("app", SOON).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remedy() -> anyhow::Result<()> {
+    let mut bed = Bed::start(1).await?;
+    let mut spec = ClusterSpec { members: 1, logical_replication: true, ..ClusterSpec::named("app") };
+    // No host of a test has free pages of 1 GB.
+    let settings =
+        [("max_prepared_transactions", "2"), ("autovacuum_naptime", "5s"), ("huge_pages", "try"), ("huge_page_size", "1GB")];
+    spec.settings.extend(settings.map(|(name, value)| (name.to_string(), value.to_string())));
+    bed.create_cluster(&spec).await?;
+    let root = superuser(&bed, 1, "app").await?;
+    root.batch_execute("CREATE TABLE orders (id serial, n int); INSERT INTO orders (n) VALUES (1), (1)").await?;
+    root.batch_execute("SELECT setval('orders_id_seq', 1700000000)").await?;
+    ensure!(root.batch_execute("CREATE UNIQUE INDEX CONCURRENTLY failed ON orders (n)").await.is_err());
+    // The slot keeps the forced autovacuum from curing the age.
+    root.batch_execute("SELECT pg_create_logical_replication_slot('forgotten', 'pgoutput')").await?;
+    let data: String = root.query_one("SHOW data_directory", &[]).await?.get(0);
+    let config: String = root.query_one("SHOW config_file", &[]).await?.get(0);
+
+    let postmaster = bed.postmaster("app", 1).await?;
+    bed.kill_daemon(1)?;
+    ensure!(postmaster.signal(Signal::INT) && wait_until_gone(&[postmaster], SOON).is_empty());
+    // This number begins a file of `pg_xact`, which Postgres then makes. No standby starts after `pg_resetwal` until a primary has run.
+    run_postgres("pg_resetwal", &["-x", &(1621_u32 << 20).to_string(), "-D", &data]).await?;
+    run_postgres("postgres", &["--single", "-D", &data, "-c", &format!("config_file={config}"), "postgres"]).await?;
+    bed.start_daemon(1)?;
+
+    let said = bed.finding("app", "xid_age_high").await?;
+    ensure!(said.contains("age of 1699 million") && said.contains("pg_drop_replication_slot('forgotten')"), "{said}");
+    let view = bed.health("app", Health::Degraded).await?;
+    ensure!(view.why.contains("a wraparound is near"), "{}", view.why);
+    let root = superuser(&bed, 1, "app").await?;
+    root.batch_execute("BEGIN; SELECT txid_current(), 'a secret'; PREPARE TRANSACTION 'order-1'").await?;
+    for (code, part) in [
+        ("sequence_near_end", "Sequence public.orders_id_seq in database app has used 79 %"),
+        ("invalid_indexes", "public.failed in database app"),
+        ("huge_pages_missing", "Pages of 1048576 kB that it needs: 1."),
+        ("xid_age_high", "ROLLBACK PREPARED 'order-1'"),
+        ("xid_age_high", "at the present rate"),
+    ] {
+        let is_said = async || {
+            let said = bed.finding("app", code).await.map_err(|error| error.to_string())?;
+            if said.contains(part) && !said.contains("a secret") { Ok(()) } else { Err(said) }
+        };
+        bed.wait_for(&format!("{code} says {part}"), SOON, is_said).await?;
+    }
+    for series in ["xid_age{cluster=\"app\"} 16997", "xid_left_seconds{", "sequence_used_ratio{cluster=\"app\"} 0.79"] {
+        metric(&bed, &[1], &format!("pgstead_cluster_{series}")).await?;
+    }
+    let shown = bed.pgstead(&["cluster", "show", "app"]).await?.output()?;
+    ensure!(shown.contains("79 % of transaction IDs"), "{shown}");
+
+    root.batch_execute("ROLLBACK PREPARED 'order-1'").await?;
+    root.batch_execute("SELECT pg_drop_replication_slot('forgotten')").await?;
+    bed.health("app", Health::Healthy).await.map(drop)
 }

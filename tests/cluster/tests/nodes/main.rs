@@ -7,6 +7,7 @@ mod apply;
 mod audit_log;
 mod backups;
 mod bad_input;
+mod by_hand;
 mod cascading_standbys;
 mod cli;
 mod client_drivers;

@@ -82,13 +82,13 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         let said =
             bed.pgstead(&["cluster", "failover", "app", "--to", &name]).await.map_err(|error| error.to_string())?;
         let text = format!("{}{}", said.stdout, said.stderr);
-        if text.contains("--accept-data-loss does it") { Ok(()) } else { Err(text) }
+        if text.contains("--accept-loss does it") { Ok(()) } else { Err(text) }
     };
     bed.wait_for("the gap is shown", LATER, shows).await?;
     // The forced failover is refused (exit code 4) if the record changed after the command read it, which happens while the recovered
     // cluster settles. An operator would then run the command again.
     let forces = async || {
-        let said = bed.pgstead(&["cluster", "failover", "app", "--to", &name, "--accept-data-loss", "--yes"]).await;
+        let said = bed.pgstead(&["cluster", "failover", "app", "--to", &name, "--accept-loss", "--yes"]).await;
         let said = said.map_err(|error| error.to_string())?;
         if said.code == Some(4) { Err(said.stderr) } else { Ok(said) }
     };

@@ -111,7 +111,7 @@ async fn data_abandoned_by_a_forced_failover_is_kept_after_its_member_is_removed
     // The surviving standby may lack commits, so the operator must force the failover. The command succeeds once the controller knows which
     // nodes are lost.
     let forces = async || {
-        let args = ["cluster", "failover", "app", "--to", &survivor.name, "--accept-data-loss", "--yes"];
+        let args = ["cluster", "failover", "app", "--to", &survivor.name, "--accept-loss", "--yes"];
         let said = bed.pgstead(&args).await.map_err(|error| error.to_string())?;
         said.output().map_err(|error| format!("{error:#}"))
     };

@@ -19,7 +19,7 @@ const DAEMON: &[&[&str]] = &[
     &["host"],
     &["network", "member_state"],
     &["usage"],
-    &["lease", "storage", "io_limits", "audit", "backups", "gateway", "history", "mesh", "hooks", "webhooks"],
+    &["lease", "storage", "io_limits", "audit", "backups", "gateway", "history", "mesh", "hooks", "server_logs", "webhooks"],
     &["runtimes"],
     &["images"],
     &["controller", "member"],

@@ -115,7 +115,7 @@ impl Preflight<'_> {
                 let to = force.and_then(|member| cluster.members.get(&member));
                 let message = format!(
                     "the other reachable members cannot elect and confirm a leader. Bring its missing members back, or \
-                     force a failover, which may lose commits: `pgstead cluster failover {name} --to {} --accept-data-loss`",
+                     force a failover, which may lose commits: `pgstead cluster failover {name} --to {} --accept-loss`",
                     to.map_or("MEMBER", |member| member.name.as_str())
                 );
                 (true, message)

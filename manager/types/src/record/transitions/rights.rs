@@ -60,6 +60,10 @@ pub(super) fn with_rights_of(own: ClusterSpec, other: &ClusterSpec) -> ClusterSp
     let egress = if own.runtime == other.runtime { egress } else { own.egress.clone() };
     let mut spec =
         ClusterSpec { clients, tls, egress, roles, repositories, backups, recovery_window, drills, build_from, ..own };
+    // An undo must not end the audit. A microVM cannot have the table.
+    if !spec.is_in_vm() {
+        spec.log.clone_from(&other.log);
+    }
     spec.gateway.forward_writes = other.gateway.forward_writes;
     spec
 }

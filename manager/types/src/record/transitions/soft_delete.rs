@@ -33,7 +33,7 @@ impl ClusterRecord {
         self.check_active()?;
         let name = &self.spec.name;
         self.check_free(Request::Delete).map_err(|busy| {
-            conflict(format!("{busy}. `pgstead cluster delete {name} --now` does not wait, but keeps no data"))
+            conflict(format!("{busy}. `pgstead cluster delete {name} --purge` does not wait, but keeps no data"))
         })?;
         if deleted.keep().is_zero() || deleted.keep() > KEEP_MAX {
             return Err(conflict("a deleted cluster can be kept for 1 ms to 90 days; choose a time in that range"));

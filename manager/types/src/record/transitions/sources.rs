@@ -83,7 +83,7 @@ impl Record {
         let may_follow = self.clusters.get(&id).is_some_and(|held| !import.promoted && !held.lifecycle.is_deleting());
         if may_follow || self.promotions.contains_key(&id) {
             return Err(conflict(format!(
-                "cluster {name} still needs its source; promote it, or delete it with --now"
+                "cluster {name} still needs its source; promote it, or delete it with --purge"
             )));
         }
         self.imports.remove(&id);

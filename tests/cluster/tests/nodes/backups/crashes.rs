@@ -113,7 +113,7 @@ async fn a_second_replay_does_not_copy_later_rows_of_a_template() -> anyhow::Res
     bed.as_superuser(1, "commit prepared 'p'").await?;
     bed.wait_protected("app").await?;
     bed.run_command("cluster delete app --yes").await?;
-    bed.expect_refusal("cluster restore app app", "cluster delete app --now").await?;
+    bed.expect_refusal("cluster restore app app", "cluster delete app --purge").await?;
     bed.run_command("cluster delete app --now --yes").await?;
     bed.run_command("cluster restore app app --unset max_prepared_transactions --set max_connections=50").await?;
     let connections = bed.sql("app", "show max_connections").await?;
@@ -130,7 +130,7 @@ async fn a_backup_that_meets_a_switchover_goes_on_and_a_waiting_switchover_can_b
     let leader = bed.leader_node("app").await?;
     let open = crate::support::session(&bed.read_write("app").await?).await?;
     open.batch_execute("begin; insert into t values (1)").await?;
-    bed.run_command("cluster switchover app --overrule --no-wait").await?;
+    bed.run_command("cluster switchover app --accept-loss --no-wait").await?;
     bed.finding("app", "awaiting_sessions").await?;
     bed.run_command("cluster switchover app --cancel").await?;
     open.batch_execute("commit").await?;
@@ -140,7 +140,7 @@ async fn a_backup_that_meets_a_switchover_goes_on_and_a_waiting_switchover_can_b
     // Backups follow each other without a gap, so one of them meets every phase of the switchover.
     let is_over = std::cell::Cell::new(false);
     let switchover = async {
-        let ended = bed.run_command("cluster switchover app --overrule").await;
+        let ended = bed.run_command("cluster switchover app --accept-loss").await;
         is_over.set(true);
         ended.map(drop)
     };

@@ -81,7 +81,7 @@ async fn the_writes_go_to_another_deployment_and_back_without_a_copy() -> anyhow
 
     // A second cluster with the same credentials gets all WAL, but the seal does not name it.
     run(&far, &format!("cluster create twin --members 1 --follow {}", credentials(&home))).await?;
-    ensure_refused(&far, "cluster promote twin --accept-data-loss --yes", "was demoted for the cluster").await?;
+    ensure_refused(&far, "cluster promote twin --accept-loss --yes", "was demoted for the cluster").await?;
     run(&far, "cluster delete twin --now --yes").await?;
 
     let at_far = write_to(&far, "dr", 1_000_000).await?;
@@ -131,19 +131,19 @@ mod long {
         let before = fill(&home).await?;
         run(&home, "cluster demote app --to dr --yes").await?;
         let mut rows = at_home.stop().await.acknowledged;
-        run(&home, "cluster promote app --accept-data-loss --yes").await?;
+        run(&home, "cluster promote app --accept-loss --yes").await?;
         ensure_has(&home, "app", &before, &rows).await?;
         ensure_refused(&far, "cluster promote dr", "is not demoted").await?;
 
         home.kill_node(1)?;
-        ensure_refused(&far, "cluster promote dr", "--accept-data-loss").await?;
-        run(&far, "cluster promote dr --accept-data-loss --yes").await?;
+        ensure_refused(&far, "cluster promote dr", "--accept-loss").await?;
+        run(&far, "cluster promote dr --accept-loss --yes").await?;
         let at_far = write_to(&far, "dr", 1_000_000).await?;
         home.start_daemon(1)?;
         home.wait_healthy("app", SOON).await?;
         let given_up = write_to(&home, "app", 2_000_000).await?.stop().await.acknowledged;
 
-        run(&home, &format!("cluster follow app {} --accept-data-loss --yes", credentials(&far))).await?;
+        run(&home, &format!("cluster follow app {} --accept-loss --yes", credentials(&far))).await?;
         await_following(&home, "app").await?;
         repeat(&far, "cluster demote dr --to app --yes").await?;
         run(&home, "cluster promote app").await?;

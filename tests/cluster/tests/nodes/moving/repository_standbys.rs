@@ -61,11 +61,11 @@ async fn a_delayed_replica_keeps_a_dropped_table_through_a_restart_and_its_fork_
     before.without("role ").ensure_kept(&contents(&bed, "rescue").await?.without("role "))?;
     bed.run_command("cluster fork soon plain").await?;
 
-    bed.expect_refusal("cluster promote dr --accept-data-loss --yes", "app takes writes").await?;
+    bed.expect_refusal("cluster promote dr --accept-loss --yes", "app takes writes").await?;
 
     bed.run_command("cluster delete app --yes").await?;
     bed.expect_refusal("cluster promote dr", "has no seal").await?;
-    bed.run_command("cluster promote dr --accept-data-loss --yes").await?;
+    bed.run_command("cluster promote dr --accept-loss --yes").await?;
     bed.superuser("dr", "app").await?.batch_execute("insert into t values (9)").await?;
     all_have(&bed, "dr", "1 9").await
 }
@@ -88,8 +88,8 @@ async fn a_standby_cluster_follows_a_switchover_and_is_promoted_at_the_seal_in_t
     bed.expect_refusal("cluster promote dr", &format!("demote app --to {id}")).await?;
     bed.run_command(&format!("cluster demote app --to {id} --yes")).await?;
     bed.run_command("cluster promote dr").await?;
-    bed.expect_refusal("cluster promote other --accept-data-loss --yes", "only that successor").await?;
-    bed.expect_refusal("cluster promote app --accept-data-loss --yes", "dr may take writes").await?;
+    bed.expect_refusal("cluster promote other --accept-loss --yes", "only that successor").await?;
+    bed.expect_refusal("cluster promote app --accept-loss --yes", "dr may take writes").await?;
     let ids: Vec<i64> = writers.stop().await.acknowledged.iter().map(|row| row.id).collect();
     let leader = bed.superuser("dr", "app").await?;
     let found: i64 =
@@ -115,7 +115,7 @@ mod long {
         bed.run_command(&format!("repository add far {place}")).await?;
         bed.run_command("cluster create dr --follow-repository far/app --members 1").await?;
         all_have(&bed, "dr", "1").await?;
-        bed.expect_refusal("cluster promote dr --accept-data-loss --yes", "took writes at").await?;
+        bed.expect_refusal("cluster promote dr --accept-loss --yes", "took writes at").await?;
         bed.expect_refusal("repository remove far --yes", "follows a source").await?;
         bed.kill_node(1)?;
 
@@ -126,7 +126,7 @@ mod long {
         std::mem::swap(&mut *bed, &mut other);
         bed.start_daemon(1)?;
         let promote = async || {
-            bed.run_command("cluster promote dr --accept-data-loss --yes").await.map_err(|why| format!("{why:#}"))
+            bed.run_command("cluster promote dr --accept-loss --yes").await.map_err(|why| format!("{why:#}"))
         };
         bed.wait_for("the promotion is accepted", LATER, promote).await?;
         bed.superuser("dr", "app").await?.batch_execute("insert into t values (3)").await?;

@@ -67,8 +67,8 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     bed.run_command("cluster fork app-15 old").await?;
     bed.superuser("old", "app").await?.query_one("SELECT FROM last_commit WHERE word = 'new'", &[]).await?;
     bed.run_command("cluster delete old --now --yes").await?;
-    refused(&bed, "--undo", &["--accept-data-loss"]).await?;
-    upgraded(&bed, "--undo --accept-data-loss --max-pause 10m").await?;
+    refused(&bed, "--undo", &["--accept-loss"]).await?;
+    upgraded(&bed, "--undo --accept-loss --max-pause 10m").await?;
     runs_major(&bed, "app", 15).await?;
     is_stopped(&bed, &format!("app-{major}")).await?;
     before.ensure_kept(&contents(&bed, "app").await?.without("last_commit"))?;
@@ -76,8 +76,8 @@ async fn upgrade_and_undo(newer: Pinned, major: u16) -> anyhow::Result<()> {
     ensure!(check(&app, &written).await?.lost.is_empty(), "the kept cluster lacks commits from before the pause");
     ensure!(!check(&app, &later).await?.lost.is_empty(), "clients still see the upgraded cluster");
 
-    refused(&bed, "--undo --accept-data-loss", &["second undo", "--yes"]).await?;
-    upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
+    refused(&bed, "--undo --accept-loss", &["second undo", "--yes"]).await?;
+    upgraded(&bed, "--undo --accept-loss --yes --max-pause 10m").await?;
     ensure!(check(&app, &later).await?.lost.is_empty(), "the undo has destroyed the upgraded cluster's commits");
     bed.wait_healthy("app", LATER).await?;
 
@@ -132,7 +132,7 @@ mod slow {
             ("--to 17.10", "--minor"),
             ("--to 99 --yes", "Postgres 99 is missing"),
             ("--to 17 --yes --in-window", "no maintenance window"),
-            ("--undo --accept-data-loss", "nothing to undo"),
+            ("--undo --accept-loss", "nothing to undo"),
             ("--cancel", "no upgrade"),
         ] {
             refused(&bed, options, &[text]).await?;

@@ -79,7 +79,7 @@ mod long {
         bed.insert(2).await?;
         bed.run_command("backup create app").await?;
         bed.run_command("cluster create dr --follow-repository near/app --delay 1m").await?;
-        bed.run_command("cluster upgrade app --undo --accept-data-loss --yes").await?;
+        bed.run_command("cluster upgrade app --undo --accept-loss --yes").await?;
         ensure!(bed.finding("dr", "source_replaced").await?.contains("undo of its upgrade"));
         bed.insert(3).await?;
         bed.wait_protected("app").await?;

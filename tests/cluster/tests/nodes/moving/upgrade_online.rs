@@ -42,7 +42,7 @@ async fn clients_write_during_an_online_upgrade_to_a_newer_postgres() -> anyhow:
     answers(&bed, "app", LEFT_BY_LINK, "0").await?;
     is_stopped(&bed, "app-15").await?;
 
-    upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
+    upgraded(&bed, "--undo --accept-loss --yes --max-pause 10m").await?;
     runs_major(&bed, "app", 15).await?;
     before.ensure_kept(&contents(&bed, "app").await?)?;
     answers(&bed, "app", LEFT_BY_LINK, "0").await?;

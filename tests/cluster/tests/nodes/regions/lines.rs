@@ -83,7 +83,7 @@ fn a_node_without_a_line_to_the_controller_follows_the_leader_and_the_faults_are
         // A change that is asked of c reaches the controller through a peer.
         bed.client_of(2)?.create_token(None).await?;
         let member = bed.member_on("app", next).await?.name;
-        bed.pgstead(&["cluster", "switchover", "app", "--to", &member, "--overrule"]).await?.output()?;
+        bed.pgstead(&["cluster", "switchover", "app", "--to", &member, "--accept-loss"]).await?.output()?;
         let switched = Tick::now();
         let writes = async || {
             let client = in_c.connect().await.map_err(|error| format!("{error:#}"))?;

@@ -76,7 +76,7 @@ fn the_retention_is_bounded_and_a_changing_cluster_is_not_kept() {
     assert!(change(&mut record, delete(0)).is_err());
     assert!(change(&mut record, delete(u64::try_from(KEEP_MAX.as_millis()).unwrap() + 1)).is_err());
     record.clusters.get_mut(&APP).unwrap().updating = Some(BACK);
-    assert!(change(&mut record, delete(1000)).unwrap_err().to_string().contains("--now"));
+    assert!(change(&mut record, delete(1000)).unwrap_err().to_string().contains("--purge"));
 }
 
 #[test]

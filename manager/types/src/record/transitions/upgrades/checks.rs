@@ -67,6 +67,12 @@ impl Record {
         Some(window.next(now).0).filter(|opens| *opens > now)
     }
 
+    /// Whether an upgrade may stop the writes now. One that has waited for the maintenance window also waits for the end of a pause.
+    pub fn is_upgrade_due(&self, upgrade: &Upgrade, now: WallTime) -> bool {
+        let is_paused = self.clusters.get(&upgrade.of).is_some_and(|old| !old.may_act_unasked());
+        !(upgrade.asked.in_window && is_paused) && self.upgrade_window_opens(upgrade, now).is_none()
+    }
+
     /// Refuses a request with the first reason that the record shows.
     pub fn check_upgrade(&self, old: &ClusterRecord, asked: &UpgradeAsked) -> Result<(), Refusal> {
         let (name, from, to) = (&old.spec.name, old.postgres_major, asked.to_major);

@@ -119,8 +119,8 @@ mod long {
         import(&bed, &source, &source.uri("app"), "--members 1 --repository near").await?;
         caught_up(&bed, &source).await?;
         source.stop("immediate").await?;
-        refused(&bed, "cluster promote app", &["--accept-data-loss"]).await?;
-        run(&bed, "cluster promote app --accept-data-loss --yes").await?;
+        refused(&bed, "cluster promote app", &["--accept-loss"]).await?;
+        run(&bed, "cluster promote app --accept-loss --yes").await?;
         let backed_up = |view: &ClusterView| view.backups.iter().any(|one| one.restorable.is_some());
         wait_until(&bed, "the first backup is complete", backed_up).await?;
         run(&bed, "cluster restore app copy --latest").await?;

@@ -20,7 +20,7 @@ async fn a_link_lifts_only_its_own_fence_and_the_source_can_do_without_pgstead()
     run(&bed, &import).await?;
     run(&bed, &import.replace("import app", "import trial")).await?;
     refused(&bed, "cluster promote app", &["another import follows database app"]).await?;
-    refused(&bed, "cluster promote app --accept-data-loss --yes", &["admits clients"]).await?;
+    refused(&bed, "cluster promote app --accept-loss --yes", &["admits clients"]).await?;
 
     // Somebody else closes the source. Neither a refused promotion nor a deletion may open it.
     outside.batch_execute("ALTER DATABASE app CONNECTION LIMIT 0").await?;

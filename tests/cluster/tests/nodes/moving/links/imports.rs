@@ -159,7 +159,7 @@ mod long {
         source.stop("immediate").await?;
         refused(&bed, "cluster promote app", &["the writes stay with"]).await?;
         ensure!(imported(&bed).await?.connect().await.is_err());
-        run(&bed, "cluster promote app --accept-data-loss --yes").await?;
+        run(&bed, "cluster promote app --accept-loss --yes").await?;
         session(&imported(&bed).await?).await?.batch_execute("INSERT INTO orders DEFAULT VALUES").await?;
         source.start_again().await?;
         bed.finding("app", "link_fence_lifted").await?;

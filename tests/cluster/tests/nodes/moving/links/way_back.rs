@@ -71,7 +71,7 @@ mod long {
         bed.kill_postmaster("app-15", bed.leader_node("app-15").await?).await?;
         bed.leader_after("app-15", epoch).await?;
         undo_keeps_everything(&bed, orders).await?;
-        upgraded(&bed, "--undo --accept-data-loss --yes --max-pause 10m").await?;
+        upgraded(&bed, "--undo --accept-loss --yes --max-pause 10m").await?;
         as_owner(&bed, "INSERT INTO orders DEFAULT VALUES").await
     }
 
@@ -89,8 +89,8 @@ mod long {
         orders.are_all_in(&bed, &bed.superuser("app-15", "app").await?).await?;
         super::super::steps::run(&bed, "link remove app.way-back").await?;
         is_stopped(&bed, "app-15").await?;
-        refused(&bed, "--undo", &["--accept-data-loss"]).await?;
-        upgraded(&bed, "--undo --accept-data-loss --max-pause 10m").await?;
+        refused(&bed, "--undo", &["--accept-loss"]).await?;
+        upgraded(&bed, "--undo --accept-loss --max-pause 10m").await?;
         as_owner(&bed, "INSERT INTO orders DEFAULT VALUES").await
     }
 }
