@@ -92,3 +92,31 @@ tests:
             exp_annotations:
               summary: "Pool fast of node n1 takes no new volumes."
               description: "Add disks or remove snapshots before it is full: then its leaders hand over. `pgstead status` has the reason."
+
+  - name: each limit of Postgres raises its own alert
+    interval: 1m
+    input_series:
+      - series: 'pgstead_finding{cluster="near", code="xid_age_high", severity="error"}'
+        values: "1x70"
+      - series: 'pgstead_finding{cluster="late", code="multixact_age_high", severity="warning"}'
+        values: "1x70"
+      - series: 'pgstead_finding{cluster="keys", code="sequence_near_end", severity="warning"}'
+        values: "1x70"
+      - series: 'pgstead_finding{cluster="index", code="invalid_indexes", severity="warning"}'
+        values: "1x70"
+      - series: 'pgstead_finding{cluster="pages", code="huge_pages_missing", severity="warning"}'
+        values: "1x70"
+    promql_expr_test:
+      - expr: count by (alertname, cluster) (ALERTS{alertstate="firing", alertname!="PgsteadErrorFinding"})
+        eval_time: 65m
+        exp_samples:
+          - labels: '{alertname="PgsteadWraparoundNear", cluster="near"}'
+            value: 1
+          - labels: '{alertname="PgsteadVacuumBehind", cluster="late"}'
+            value: 1
+          - labels: '{alertname="PgsteadSequenceNearEnd", cluster="keys"}'
+            value: 1
+          - labels: '{alertname="PgsteadInvalidIndexes", cluster="index"}'
+            value: 1
+          - labels: '{alertname="PgsteadHugePagesMissing", cluster="pages"}'
+            value: 1

@@ -30,6 +30,14 @@ groups:
         annotations:
           summary: "No reachable node is the controller, so nothing decides about failovers."
 
+      - alert: PgsteadClusterPausedLong
+        expr: max by (cluster) (pgstead_cluster_paused and on (instance) pgstead_raft_leader == 1) == 1
+        for: 4h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has been paused for 4 hours, and would not fail over."
+
       - alert: PgsteadClusterWithoutLeader
         expr: max by (cluster) (pgstead_cluster_confirmed and on (instance) pgstead_raft_leader == 1) == 0
         for: 30s
@@ -117,6 +125,51 @@ groups:
         annotations:
           summary: "A standby of cluster {{ $labels.cluster }} has stopped replaying WAL."
           description: "Its clients read old data. `pgstead cluster show {{ $labels.cluster }}` names it."
+
+      - alert: PgsteadWraparoundNear
+        expr: max by (cluster) (pgstead_finding{code=~"xid_age_high|multixact_age_high", severity="error"}) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Postgres will soon refuse writes in cluster {{ $labels.cluster }}, to prevent a wraparound."
+          description: "`pgstead findings --cluster {{ $labels.cluster }}` has the details and the command to run."
+
+      - alert: PgsteadVacuumBehind
+        expr: max by (cluster) (pgstead_finding{code=~"xid_age_high|multixact_age_high|vacuum_held_back|slot_keeps_rows", severity="warning"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Vacuum is late or held back in cluster {{ $labels.cluster }}."
+          description: "`pgstead findings --cluster {{ $labels.cluster }}` has the details and the command to run."
+
+      - alert: PgsteadSequenceNearEnd
+        expr: max by (cluster) (pgstead_finding{code="sequence_near_end"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A sequence or an integer key of cluster {{ $labels.cluster }} is near its end."
+          description: "`pgstead findings --cluster {{ $labels.cluster }}` has the details and the command to run."
+
+      - alert: PgsteadInvalidIndexes
+        expr: max by (cluster) (pgstead_finding{code="invalid_indexes"}) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cluster {{ $labels.cluster }} has invalid indexes."
+          description: "`pgstead findings --cluster {{ $labels.cluster }}` has the details and the command to run."
+
+      - alert: PgsteadHugePagesMissing
+        expr: max by (cluster) (pgstead_finding{code="huge_pages_missing"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A member of cluster {{ $labels.cluster }} lacks its huge pages."
+          description: "`pgstead findings --cluster {{ $labels.cluster }}` has the details and the command to run."
 
       - alert: PgsteadErrorFinding
         expr: max by (cluster, code) (pgstead_finding{severity="error"}) > 0

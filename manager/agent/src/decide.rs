@@ -69,6 +69,9 @@ pub fn decide_while_serving(
         }
         return Next::act(Action::SavePromise { epoch: context.epoch() });
     }
+    if cluster.stays_down(member.id) {
+        return stay_down(&context);
+    }
     match &cluster.leadership {
         Leadership::Electing { reason, .. } => promise::next(&context, *reason),
         Leadership::Following { head } | Leadership::Sealed { head } => following::next(&context, *head),
@@ -123,6 +126,19 @@ fn leave(context: &MemberContext<'_>, released: bool) -> Next {
         }
     }
     remove(context)
+}
+
+/// Keeps Postgres down for an operator. For a rebuild it then removes the volume, if the controller has told this run of the daemon that
+/// the other members have all the data. The member then reports its data as lost, and is copied like any such member.
+fn stay_down(context: &MemberContext<'_>) -> Next {
+    let MemberContext { cluster, member, seen, .. } = context;
+    let is_released = cluster.may_delete_volume(member.id, seen.session)
+        && seen.incarnation() == Some(member.current())
+        && !cluster.holds_abandoned_data(seen);
+    match seen.postgres {
+        PostgresSeen::Down { .. } if is_released => Next::act(Action::RemoveVolume),
+        _ => stop(context),
+    }
 }
 
 /// Stops Postgres of a sleeping cluster, or of a deleted one that can still be undeleted. The data stays.

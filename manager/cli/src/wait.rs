@@ -30,6 +30,7 @@ const OBSTACLES: &[FindingCode] = &[
     FindingCode::SourceUnavailable,
     FindingCode::AwaitingConfirmation,
     FindingCode::MemberLeaving,
+    FindingCode::MemberOperationWaits,
     FindingCode::MemberNotReplaced,
     FindingCode::MembersNotMoved,
     FindingCode::DrainBlocked,

@@ -54,6 +54,8 @@ pub use lifecycle::start_stop::{StartAs, Started};
 pub use observe::collations::CollationScan;
 pub use observe::dependencies::{Dependencies, Outgoing};
 pub use observe::health::RecoveryProgress;
+pub use observe::huge_pages::MissingHugePages;
+pub use observe::limits::{Ages, CatalogPage, Counter, Holder, HolderKind, SequenceUse};
 pub use observe::query_text::password_start;
 pub use observe::statistics::{OldSession, Statistics};
 pub use restore::prepared_transactions::PreparedTransaction;

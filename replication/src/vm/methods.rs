@@ -215,6 +215,10 @@ methods! {
     Lasts software_used(epoch: val Epoch) -> Done<SoftwareUsed>;
     Asks top_statements() -> Done<StatementsSeen>;
     Asks statistics() -> Done<Statistics>;
+    Lasts ages() -> Done<Ages>;
+    Lasts user_databases() -> Done<Vec<String>>;
+    Lasts catalog_page(database: ref str, after: val u32) -> Done<CatalogPage>;
+    Lasts missing_huge_pages() -> Done<Option<MissingHugePages>>;
     Lasts databases_bytes() -> Done<u64>;
     Lasts check_version_fits() -> Result<Vec<String>, (String, InstanceError)>;
 }

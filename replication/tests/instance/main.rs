@@ -16,6 +16,7 @@ mod guard;
 mod health;
 mod lease;
 mod lifecycle;
+mod limits;
 mod logical_slot_copies;
 mod logical_slot_sync;
 mod major_upgrade;

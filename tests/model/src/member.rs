@@ -199,6 +199,7 @@ impl Member {
             fetched: None,
             slots: None,
             objects: None,
+            limits: None,
             conversion: None,
             session: 1,
             kept: Default::default(),

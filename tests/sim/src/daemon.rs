@@ -141,6 +141,7 @@ impl World {
             overrides: self.overrides_seen(n, cluster),
             slots: None,
             objects: None,
+            limits: None,
             conversion: None,
             session: self.session(n).unwrap_or_default(),
             kept: machine.disk.kept.clone(),
@@ -226,6 +227,8 @@ impl World {
     fn begin(&mut self, n: usize, revision: u64, action: Option<Action>) {
         self.serial += 1;
         let (serial, now) = (self.serial, self.now);
+        let stays = |cluster: &ClusterRecord| cluster.members.contains_key(&member_id(n)) && !cluster.lifecycle.is_deleting();
+        let rebuilds = action == Some(Action::RemoveVolume) && self.record_of(n).clusters.get(&CLUSTER).is_some_and(stays);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         if let Some(work) = &daemon.work {
             if !work.action.is_interruptible() || action.as_ref() == Some(&work.action) {
@@ -258,6 +261,7 @@ impl World {
             source: None,
             near_source: None,
             lowers_max_connections: false,
+            rebuilds,
         });
         self.count(crate::coverage::of_step(step));
         self.say(format!("{:<9} {step}", World::member_name(n)));

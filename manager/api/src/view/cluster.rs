@@ -50,6 +50,9 @@ pub struct ClusterView {
     pub deleted_until: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sleep: Option<super::sleep::SleepView>,
+    /// The cluster's own pause or the deployment's, whichever ends later.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pause: Option<super::pause::PauseView>,
     #[schema(value_type = crate::schema::SpecSchema)]
     pub spec: ClusterSpec,
     /// The chosen size, if the spec has `autoscale`.
@@ -87,6 +90,9 @@ pub struct ClusterView {
     pub members: Vec<MemberView>,
     /// The leader's replication slots; `null` while they are not observed.
     pub slots: Option<SlotsView>,
+    /// How near Postgres is to a wraparound, or to the end of a sequence. Absent until a leader has reported it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<super::limits::LimitsView>,
     /// One entry per promotion, oldest first.
     pub history: Vec<HistoryView>,
     /// A scheduled switchover.
@@ -176,6 +182,7 @@ impl ClusterView {
             takes_place_of: cluster.takes_place.as_ref().map(|place| cluster_named(world.record, place.of)),
             deleted_until: cluster.deleted().map(|deleted| deleted.until.to_string()),
             sleep: super::sleep::SleepView::of(world, cluster, &members),
+            pause: super::pause::PauseView::of_cluster(world.record, cluster),
             restored: cluster.restored.as_ref().map(RestoredView::from),
             backups: protection(world, cluster),
             forked: cluster.forked.as_ref().map(|forked| ForkedView {
@@ -209,6 +216,7 @@ impl ClusterView {
             host_losses,
             members,
             slots: SlotsView::of(world, cluster),
+            limits: super::limits::LimitsView::of(world, cluster),
             history: cluster.history.iter().map(|entry| HistoryView::new(cluster, entry)).collect(),
             scheduled: ScheduledView::of(cluster),
             forced: cluster.forced.iter().map(|forced| ForcedView::new(cluster, forced)).collect(),
@@ -254,6 +262,7 @@ fn operation(cluster: &ClusterRecord) -> Option<OperationId> {
         Lifecycle::Deleting { operation } => Some(operation),
         Lifecycle::Deleted(deleted) => deleted.operation,
         Lifecycle::Active => (cluster.restart.as_ref().map(|restart| restart.operation))
+            .or(cluster.planned.by_hand.running.values().next().map(|task| task.operation))
             .or(cluster.switchover.as_ref().map(|switchover| switchover.operation))
             .or(cluster.forced.last().filter(|forced| !forced.ended).map(|forced| forced.operation))
             .or(cluster.moving.map(|moving| moving.operation))

@@ -139,8 +139,13 @@ pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: 
 }
 
 fn seen_of_cluster(world: &World<'_>, cluster: &ClusterRecord) -> Vec<FindingView> {
-    let Some(observed) = world.observed else { return vec![FindingView::new(world, &not_observed(world))] };
+    let shared = super::pause::deployment_paused(world.record).filter(|_| cluster.planned.paused_with_deployment);
+    let pauses = Vec::from_iter(shared.into_iter().chain(super::pause::cluster_paused(cluster)));
+    let Some(observed) = world.observed else {
+        return [not_observed(world)].iter().chain(&pauses).map(|finding| FindingView::new(world, finding)).collect();
+    };
     let mut all: Vec<&Finding> = observed.findings.about(Subject::Cluster(cluster.id)).collect();
+    all.extend(&pauses);
     for member in cluster.members.values() {
         all.extend(observed.findings.about(Subject::Member(member.id)));
         let of_node = observed.findings.about(Subject::Node(member.node));

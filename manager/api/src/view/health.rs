@@ -90,6 +90,21 @@ fn judge_unseen_leader(world: &World<'_>, cluster: &ClusterRecord, leader: &str)
 }
 
 pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
+    let (health, why) = judge_members(world, cluster, members);
+    let wraparound = super::limits::wraparound(world, cluster);
+    // The finding has the details and the remedy.
+    match (health, wraparound) {
+        (Health::Healthy | Health::Degraded, Some((_, true))) => {
+            (Health::WritesWait, "Postgres refuses writes to prevent a wraparound of transaction IDs".to_string())
+        }
+        (Health::Healthy | Health::Degraded, Some((found, false))) => {
+            (Health::Degraded, format!("{why}; a wraparound is near ({})", found.code))
+        }
+        _ => (health, why),
+    }
+}
+
+fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
         return (Health::Deleting, format!("{} members still have a volume", members.len()));
     }

@@ -89,6 +89,24 @@ mod tests {
         primary
     }
 
+    #[test]
+    fn a_cluster_near_a_wraparound_is_not_healthy() {
+        use pgstead_types::report::limits::{AGE_MAX, AgeSeen, LimitsSeen};
+        let record = record();
+        for (age, finding, health) in [
+            (600_000_000, Finding::warning(FindingCode::XidAgeHigh, "old"), Health::Healthy),
+            (1_700_000_000, Finding::error(FindingCode::XidAgeHigh, "old"), Health::Degraded),
+            (5, Finding::error(FindingCode::MultixactAgeHigh, "old"), Health::Degraded),
+            (AGE_MAX, Finding::error(FindingCode::XidAgeHigh, "old"), Health::WritesWait),
+        ] {
+            let mut observed = observations(&record);
+            let report = leader(&mut observed);
+            report.limits = Some(Box::new(LimitsSeen { xids: AgeSeen { age, per_day: 0 }, ..LimitsSeen::default() }));
+            report.findings.push(finding.on_cluster(APP));
+            assert_eq!(judged(&record, &observed).0, health, "{age}");
+        }
+    }
+
     /// Each of these has left a cluster "healthy" while every INSERT failed or waited.
     #[test]
     fn a_cluster_that_takes_no_writes_is_not_healthy() {

@@ -30,6 +30,7 @@ pub(crate) fn unfit(cluster: &ClusterRecord, observed: &Observed) -> BTreeSet<Me
 pub(crate) fn is_healthy(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: MemberId) -> bool {
     let current = cluster.members.get(&member).map(MemberRecord::current);
     observed.fresh(cluster, member, policy).is_some_and(|report| report.incarnation() == current)
+        && !cluster.is_stopped(member)
         && !troubles(cluster, observed, member).any(Trouble::disqualifies_as_leader)
 }
 
@@ -145,7 +146,9 @@ pub(crate) fn may_rebuild_from(
 ) -> Option<Tick> {
     let next = cluster.next_incarnation(member);
     let last = memory.rebuilds.get(&member.id).filter(|last| last.incarnation != next)?;
-    if last.under != cluster.leads_since() {
+    // An operator's rebuild has deleted the volume, so waiting would gain nothing.
+    let is_asked = cluster.member_operation(member.id).is_some_and(|task| task.action == pgstead_types::record::MemberAction::Rebuild);
+    if last.under != cluster.leads_since() || is_asked {
         return None;
     }
     let factor = 1u32 << (last.times - 1).min(6);

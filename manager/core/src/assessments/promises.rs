@@ -28,6 +28,7 @@ pub(crate) fn reachable_with_data(
     let has_data = |incarnation: &Incarnation| {
         observed
             .fresh(cluster, incarnation.member, policy)
+            .filter(|_| !cluster.is_stopped(incarnation.member))
             .is_some_and(|report| report.incarnation() == Some(*incarnation))
     };
     cluster.members.values().map(|member| member.current()).filter(has_data).collect()

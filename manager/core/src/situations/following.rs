@@ -14,7 +14,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, StandbyStep};
 use pgstead_types::report::following::SourceProblem;
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 
 pub(crate) fn plan(
     cluster: &ClusterRecord,
@@ -63,11 +63,11 @@ fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head:
         let finding = match seen.and_then(|member| member.seen.problem.as_ref()) {
             _ if seen.is_some_and(|member| member.is_following()) => continue,
             _ if member.id != head => {
-                Finding::warning("not_following", format!("{name} does not stream from the head"))
+                Finding::warning(FindingCode::NotFollowing, format!("{name} does not stream from the head"))
             }
-            None => Finding::warning("not_following", format!("the head {name} does not stream from the source")),
-            Some(problem @ SourceProblem::Unavailable { .. }) => Finding::warning("source_unavailable", lost(problem)),
-            Some(problem) => Finding::error("source_mismatch", lost(problem)),
+            None => Finding::warning(FindingCode::NotFollowing, format!("the head {name} does not stream from the source")),
+            Some(problem @ SourceProblem::Unavailable { .. }) => Finding::warning(FindingCode::SourceUnavailable, lost(problem)),
+            Some(problem) => Finding::error(FindingCode::SourceMismatch, lost(problem)),
         };
         findings.push(finding.on_cluster(cluster.id).on_member(member.id));
     }

@@ -7,7 +7,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, SyncSet};
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{Finding, Incarnation, Lsn, MemberId};
+use pgstead_types::{Finding, FindingCode, Incarnation, Lsn, MemberId};
 
 /// Reports `commits_wait` once commits have hung for `commits_patience`. A standby's restart or a slow disk may delay them briefly.
 pub(crate) fn plan(
@@ -33,7 +33,7 @@ pub(crate) fn plan(
     if observed.now < until {
         return Plan::default().until(until);
     }
-    Plan::wait(Finding::error("commits_wait", describe(cluster, set, primary)).on_cluster(cluster.id).on_member(leader))
+    Plan::wait(Finding::error(FindingCode::CommitsWait, describe(cluster, set, primary)).on_cluster(cluster.id).on_member(leader))
 }
 
 /// The highest LSN that `k` standbys of the sync set have flushed.
@@ -65,7 +65,7 @@ fn describe(cluster: &ClusterRecord, set: &SyncSet, primary: &PrimarySeen) -> St
     let why = match (away.as_str(), stuck.as_str()) {
         ("", stuck) => format!("{stuck} receives WAL but writes none of it to disk; check its disk"),
         (away, _) => {
-            let replaced = match cluster.spec.replace_after.0 {
+            let replaced = match cluster.replace_after() {
                 Some(_) => format!(
                     ", or wait: members of a lost host are replaced on another one after {}",
                     cluster.spec.replace_after

@@ -8,7 +8,7 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Switchover};
+use pgstead_types::record::{ByHandStep, ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Switchover};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::routes::sessions::LeaderPhase;
 use pgstead_types::spec::gateway::SessionPolicy;
@@ -138,6 +138,7 @@ fn stopped_by(
         (
             ClusterChange::RestartMember { member: Some(member) }
             | ClusterChange::RemoveMember { member, .. }
+            | ClusterChange::ByHand { member, step: ByHandStep::Begin | ByHandStep::Hold }
             | ClusterChange::Extra { step: ExtraStep::Assign { member, duty: Duty::Warm } },
             _,
         ) => BTreeSet::from([*member]),

@@ -1,5 +1,6 @@
 //! Opens a new epoch, if its election can succeed. Otherwise the plan says which members are missing.
 
+use crate::assessments::pause::{self, Election};
 use crate::assessments::promises::{could_promise, missing_finding};
 use crate::assessments::{lease, recovered_record, streaming};
 use crate::observed::Observed;
@@ -19,6 +20,11 @@ pub(crate) fn begin(
     reason: EpochReason,
     preferred: Option<MemberId>,
 ) -> Plan {
+    let preferred = match (pause::kept_leader(cluster, observed), pause::election_for(reason)) {
+        (Some(kept), Election::Withheld) => return Plan::wait(pause::no_failover(cluster, kept)),
+        (Some(kept), Election::InPlace) => Some(kept),
+        (None, _) | (_, Election::Ordinary) => preferred,
+    };
     let reachable = could_promise(cluster, observed, policy);
     if let Some(finding) = recovered_record::waits_for(cluster, observed, policy, &reachable) {
         return Plan::wait(finding);

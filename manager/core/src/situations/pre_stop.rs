@@ -7,7 +7,7 @@ use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::hooks::PRE_STOP_TIME_MAX;
-use pgstead_types::record::{ClusterChange, ClusterRecord};
+use pgstead_types::record::{ByHandStep, ClusterChange, ClusterRecord};
 use pgstead_types::{Finding, FindingCode, MemberId};
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ pub(crate) fn wait(
     Some(Plan::wait(Finding::info(FindingCode::AwaitingHook, text).on_cluster(cluster.id).on_member(member)).until(until))
 }
 
-/// Puts off a plan that restarts or removes a standby, until the standby's hook has ended.
+/// Puts off a plan that restarts, stops or removes a standby, until the standby's hook has ended.
 pub(crate) fn before_standby_stops(
     cluster: &ClusterRecord,
     observed: &Observed,
@@ -52,6 +52,12 @@ pub(crate) fn before_standby_stops(
         Some(
             ClusterChange::RestartMember { member: Some(member) } | ClusterChange::RemoveMember { member, lost: false },
         ) => member,
+        Some(ClusterChange::ByHand { member, step: ByHandStep::Begin | ByHandStep::Hold })
+            if observed.fresh(cluster, member, policy).is_some_and(|report| report.as_standby().is_some())
+                && cluster.member_operation(member).is_some_and(|task| !task.handed_over) =>
+        {
+            member
+        }
         _ => return plan,
     };
     let Some(waiting) = wait(cluster, observed, policy, memory, member) else { return plan };

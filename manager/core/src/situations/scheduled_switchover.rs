@@ -5,8 +5,8 @@ use super::switchover_check::{Overrule, check_switchover};
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode};
-use pgstead_types::record::{ClusterChange, ClusterRecord, ScheduledSwitchover};
+use pgstead_types::{Finding, FindingCode, MemberId};
+use pgstead_types::record::{ClusterChange, ClusterRecord, Request, ScheduledSwitchover};
 use std::time::Duration;
 
 /// The schedule is checked at least this often, because the system clock may be adjusted.
@@ -28,17 +28,10 @@ pub(crate) fn plan(
     if observed.wall >= scheduled.not_after {
         return Plan::default(); // The latest start has passed; `missed` records that.
     }
-    let check = check_switchover(cluster, observed, policy, scheduled.to);
-    match check.to {
-        Some(to) if check.is_clear(Overrule::Nothing) => {
-            Plan::change(ClusterChange::BeginScheduledSwitchover { operation: scheduled.operation, to })
-        }
-        _ => {
-            let text = format!(
-                "the scheduled switchover waits until {} for what blocks it: {}",
-                scheduled.not_after,
-                reasons(&check.findings)
-            );
+    match target(cluster, observed, policy, scheduled) {
+        Ok(to) => Plan::change(ClusterChange::BeginScheduledSwitchover { operation: scheduled.operation, to }),
+        Err(why) => {
+            let text = format!("the scheduled switchover waits until {} for what blocks it: {why}", scheduled.not_after);
             let finding = Finding::warning(FindingCode::ScheduledSwitchoverBlocked, text).on_cluster(cluster.id);
             Plan::wait(finding).until(observed.now + RECHECK_INTERVAL)
         }
@@ -48,16 +41,26 @@ pub(crate) fn plan(
 /// Records a scheduled switchover as missed after its latest start, so that it never runs late. Any other change is recorded first.
 pub(crate) fn missed(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<ClusterChange> {
     let scheduled = cluster.planned.scheduled.as_ref().filter(|scheduled| observed.wall >= scheduled.not_after)?;
-    let check = check_switchover(cluster, observed, policy, scheduled.to);
-    let why = match check.is_clear(Overrule::Nothing) {
-        true => format!("no controller checked it before {}", scheduled.not_after),
-        false => format!("until {} this blocked it: {}", scheduled.not_after, reasons(&check.findings)),
+    let why = match target(cluster, observed, policy, scheduled) {
+        Ok(_) => format!("no controller checked it before {}", scheduled.not_after),
+        Err(why) => format!("until {} this blocked it: {why}", scheduled.not_after),
     };
     Some(ClusterChange::MissSwitchover { operation: scheduled.operation, why })
 }
 
-fn reasons(findings: &[Finding]) -> String {
-    findings.iter().map(|finding| finding.message.as_str()).collect::<Vec<_>>().join("; ")
+/// The member that would take over now, or the reasons against the switchover.
+fn target(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    scheduled: &ScheduledSwitchover,
+) -> Result<MemberId, String> {
+    if let Some(activity) = cluster.obstacle_to(Request::Unasked) {
+        return Err(activity.in_words().to_string());
+    }
+    let check = check_switchover(cluster, observed, policy, scheduled.to);
+    let reasons = || Vec::from_iter(check.findings.iter().map(|finding| finding.message.as_str())).join("; ");
+    check.to.filter(|_| check.is_clear(Overrule::Nothing)).ok_or_else(reasons)
 }
 
 #[cfg(test)]

@@ -177,13 +177,18 @@ pub(crate) fn planned_restart(
              cancel the restart with `pgstead cluster restart --cancel`";
         return Plan::wait(Finding::warning(FindingCode::RestartPlanned, text).on_cluster(cluster.id));
     };
+    if !cluster.may_act_unasked() {
+        let text = "every member is restarted in the first maintenance window after the pause";
+        return Plan::wait(Finding::info(FindingCode::RestartPlanned, text).on_cluster(cluster.id));
+    }
     let (from, _) = window.next(observed.wall);
     if observed.wall >= from && cluster.members_surplus() > 0 {
         let text = "the maintenance window is open; the restart begins when the members that are leaving have left";
         return Plan::wait(Finding::info(FindingCode::RestartPlanned, text).on_cluster(cluster.id)).until(again);
     }
     if observed.wall >= from {
-        let Some(why) = obstacle_to_restart(cluster, observed, policy) else {
+        let busy = cluster.check_free(pgstead_types::record::Request::Restart).err().map(|refusal| refusal.to_string());
+        let Some(why) = busy.or_else(|| obstacle_to_restart(cluster, observed, policy)) else {
             return Plan::change(ClusterChange::BeginPlannedRestart { operation });
         };
         let text = format!("the maintenance window is open, but the restart does not begin: {why}");

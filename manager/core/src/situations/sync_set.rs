@@ -153,7 +153,7 @@ struct View {
     standbys: BTreeSet<Incarnation>,
     /// The standbys outside the sync set that have caught up.
     joining: BTreeSet<Incarnation>,
-    /// The members of the sync set that need a rebuild, and must leave the set first.
+    /// The members of the sync set that need a rebuild or are to go down by plan, and must leave the set first.
     leaving: BTreeSet<Incarnation>,
     /// The members of the sync set that are leaving the cluster. They leave the set once enough others stream.
     departing: BTreeSet<Incarnation>,
@@ -218,6 +218,9 @@ impl View {
             let can_be_rebuilt = || health::no_good_source(cluster, observed, leader, member).is_none();
             match (view.now.members.contains(&incarnation), broken) {
                 (true, true) if can_be_rebuilt() => _ = view.leaving.insert(incarnation),
+                (true, false) if cluster.withdraws(member.id) => _ = view.leaving.insert(incarnation),
+                // A member that is to go down returns to the set only if commits would otherwise wait for ever.
+                (false, _) if cluster.withdraws(member.id) && !(is_short && cluster.spec.durability == Durability::Strict) => {}
                 (false, _) if is_neighbour(member) => {}
                 (false, _)
                     if !is_short && !node_roots::is_trusted_by_set(cluster, observed, policy, &view.now, member) => {}

@@ -4,9 +4,11 @@
 use super::checks::{
     collations::CollationWatch, logins::LoginWatch, settings::SettingsWatch, stalled_replay::ReplayWatch,
 };
+use super::checks::{huge_pages::HugePageWatch, limits::LimitWatch};
 use super::periodic::Turn;
 use super::upkeep::{followers::FollowerWatch, replication_slots::SlotWatch, roles_and_databases::ObjectsWatch};
 use crate::member_state::durable_notes::Notes;
+use pgstead_types::report::limits::LimitsSeen;
 use pgstead_types::{Bytes, Finding, Step, objects::ObjectsSeen, settings::SettingsSeen, slots::SlotsSeen};
 
 #[derive(Default)]
@@ -18,6 +20,8 @@ pub struct Background {
     collations: CollationWatch,
     logins: LoginWatch,
     replay: ReplayWatch,
+    limits: LimitWatch,
+    huge_pages: HugePageWatch,
 }
 
 /// The latest results.
@@ -25,6 +29,7 @@ pub struct Found {
     pub slots: Option<SlotsSeen>,
     pub objects: Option<ObjectsSeen>,
     pub settings: Option<SettingsSeen>,
+    pub limits: Option<Box<LimitsSeen>>,
     pub findings: Vec<Finding>,
     /// The standby has stopped replaying in a way that only a restart of Postgres repairs.
     pub needs_restart: bool,
@@ -41,15 +46,18 @@ impl Background {
         self.collations.look(turn);
         let mut findings = self.followers.look(turn);
         findings.extend(self.logins.look(turn).into_iter().chain(self.replay.finding(turn)));
+        let limits = self.limits.look(turn);
+        findings.extend(self.limits.findings().map(|finding| finding.on_cluster(cluster.id)));
         if let Some(member) = cluster.members.get(&seen.member) {
+            let pages = self.huge_pages.look(turn, &member.name);
             let own =
                 self.collations.finding(&member.name).into_iter().chain(self.slots.findings(cluster, &member.name));
-            findings.extend(own.map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)));
+            findings.extend(own.chain(pages).map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)));
         }
         // A creation ends with the report of the spec's roles. The first round of slots makes pgstead's own, so it goes first.
         let objects =
             self.objects.look(&Turn { may_start: turn.may_start && !self.slots.is_in_first_round(), ..*turn });
-        Found { slots, objects, settings: self.settings.look(turn, notes), findings, needs_restart }
+        Found { slots, objects, limits, settings: self.settings.look(turn, notes), findings, needs_restart }
     }
 
     /// Cancels the upkeep of slots and roles, which the step may change too. Forgets the answers of a Postgres that has ended.

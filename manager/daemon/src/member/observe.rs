@@ -82,6 +82,7 @@ impl Observer {
             overrides,
             slots: None,
             objects: None,
+            limits: None,
             conversion: None,
             session: self.session,
             kept,
@@ -93,7 +94,7 @@ impl Observer {
         if cluster.spec.is_in_vm() {
             super::checks::oversized_report::bound(&mut report);
         }
-        let stays_down = (cluster.deleted().is_some() || cluster.is_asleep())
+        let stays_down = (cluster.deleted().is_some() || cluster.is_asleep() || cluster.stays_down(self.member))
             && matches!(report.postgres, PostgresSeen::Down { .. });
         self.unsettled = !stays_down && !is_steady(&report);
         report

@@ -292,6 +292,7 @@ impl MemberTask {
         let turn = Turn { context, instance, cluster, seen, generation, is_loaded, may_start, wake };
         let found = self.background.look(&turn, &mut self.notes, free);
         (seen.slots, seen.objects, seen.settings) = (found.slots, found.objects, found.settings);
+        seen.limits = found.limits;
         seen.findings.extend(found.findings);
         // These steps repeat themselves while they wait. The upkeep cannot undo their work, and would never end if each repeat cancelled it.
         let only_waits =

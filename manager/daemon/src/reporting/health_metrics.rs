@@ -1,6 +1,6 @@
 //! The metrics that repeat the API's judgement of a cluster, so that an alert and `pgstead cluster show` always agree.
 
-use pgstead_api::view::{ClusterView, Health, RpoState, World};
+use pgstead_api::view::{ClusterView, Health, LimitsView, RpoState, World};
 use pgstead_types::record::{ClusterRecord, Lifecycle};
 use pgstead_types::{Severity, settings};
 use std::collections::BTreeMap;
@@ -18,9 +18,28 @@ const HEALTHS: [(Health, &str); 7] = [
     (Health::Deleting, "deleting"),
 ];
 
+type OfLimits = fn(&LimitsView) -> Option<f64>;
+
+const LIMITS: [(&str, &str, OfLimits); 7] = [
+    ("pgstead_cluster_xid_age", "Age of the oldest transaction ID.", |seen| Some(seen.xid_age.into())),
+    ("pgstead_cluster_xid_left_seconds", "Time until its wraparound, without vacuum.", |seen| {
+        Some(seen.xid_left_seconds? as f64)
+    }),
+    ("pgstead_cluster_multixact_age", "Age of the oldest multixact.", |seen| Some(seen.multixact_age.into())),
+    ("pgstead_cluster_multixact_left_seconds", "Time until its wraparound, without vacuum.", |seen| {
+        Some(seen.multixact_left_seconds? as f64)
+    }),
+    ("pgstead_cluster_vacuum_held_back_xids", "Age of the oldest holder.", |seen| Some(seen.held_back_xids.into())),
+    ("pgstead_cluster_sequence_used_ratio", "Used share of the fullest sequence or integer key.", |seen| {
+        Some(f64::from(seen.sequence_used_percent?) / 100.0)
+    }),
+    ("pgstead_cluster_invalid_indexes", "Invalid indexes.", |seen| Some(seen.invalid_indexes?.into())),
+];
+
 /// The Prometheus metrics for the health of these clusters. They have no series unless `world` has the controller's observations of the
 /// members.
-pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> [Family; 7] {
+pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a ClusterRecord>) -> Vec<Family> {
+    let mut limits: [Family; 7] = LIMITS.map(|(name, help, _)| (name, help, Vec::new()));
     let [mut health, mut writable, mut rpo_zero, mut findings, mut replay_lag, mut versions, mut source_lag] =
         [const { Vec::new() }; 7];
     for cluster in clusters.filter(|_| world.observed.is_some()) {
@@ -32,6 +51,9 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             rpo_zero.push((label.clone(), f64::from(matches!(view.rpo.state, RpoState::Zero | RpoState::WritesWait))));
         }
         source_lag.extend(view.standby.as_ref().and_then(|standby| Some((label.clone(), standby.lag_bytes? as f64))));
+        for ((.., series), (.., value)) in limits.iter_mut().zip(LIMITS) {
+            series.extend(view.limits.as_ref().and_then(value).map(|value| (label.clone(), value)));
+        }
         let mut counts: BTreeMap<String, f64> = BTreeMap::new();
         for finding in &view.findings {
             let severity = match finding.severity {
@@ -51,7 +73,7 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             }
         }
     }
-    [
+    let all = [
         ("pgstead_cluster_health", "1 for the cluster's present health, and 0 for the others.", health),
         ("pgstead_cluster_writable", "Whether clients can log in and their commits are acknowledged.", writable),
         ("pgstead_cluster_rpo_zero", "Whether the loss of the leader would lose no acknowledged commit.", rpo_zero),
@@ -67,7 +89,8 @@ pub fn families<'a>(world: &World<'_>, clusters: impl Iterator<Item = &'a Cluste
             replay_lag,
         ),
         ("pgstead_member_postgres_info", "The running and the installed version of Postgres; always 1.", versions),
-    ]
+    ];
+    all.into_iter().chain(limits).collect()
 }
 
 /// Whether the cluster is expected to accept writes. One that takes none on purpose, such as a read-only or deleted cluster, gets no series

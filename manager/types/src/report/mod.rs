@@ -2,6 +2,7 @@
 //! the same facts.
 
 pub mod following;
+pub mod limits;
 pub(crate) mod member_trouble;
 pub mod sessions;
 pub mod storage;
@@ -144,6 +145,9 @@ pub struct MemberReport {
     /// The state of the spec's roles and databases. Only a leader reports it, after its first check.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub objects: Option<ObjectsSeen>,
+    /// Only a leader reports it, from a few seconds after its confirmation. It stays while the cluster sleeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<Box<limits::LimitsSeen>>,
     /// The member's progress while a major upgrade makes its cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub conversion: Option<Box<crate::upgrades::ConversionSeen>>,

@@ -7,6 +7,8 @@ pub mod collations;
 pub mod dependencies;
 pub mod health;
 pub mod hot_blocks;
+pub mod huge_pages;
+pub mod limits;
 pub mod probe;
 pub mod queries;
 pub mod query_text;

@@ -204,6 +204,7 @@ fn without_volume(cluster: ClusterId, member: MemberId) -> MemberReport {
         overrides: None,
         slots: None,
         objects: None,
+        limits: None,
         conversion: None,
         session: 0,
         kept: BTreeSet::new(),

@@ -2,9 +2,9 @@
 
 use super::nodes::unreachable_since;
 use crate::caller::Caller;
-use crate::view::{FindingView, World, edge, finding};
+use crate::view::{FindingView, World, edge, finding, pause};
 use pgstead_types::network::edges::EdgeSeen;
-use pgstead_types::record::{ClusterRecord, NodeRecord, NodeService};
+use pgstead_types::record::{Chore, ClusterRecord, NodeRecord, NodeService};
 use pgstead_types::{ClusterId, Finding, FindingCode, NodeId, Severity};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,6 +41,11 @@ pub(crate) struct FindingFilter<'a> {
 pub(super) fn collect(world: &World<'_>, edges: &BTreeMap<NodeId, EdgeSeen>) -> Vec<Listed> {
     let for_all = |finding| Listed { finding, audience: Audience::EveryToken };
     let mut all: Vec<Listed> = finding::no_quorum(world).map(for_all).into_iter().collect();
+    all.extend(pause::deployment_paused(world.record).map(for_all));
+    for cluster in world.record.clusters_with_chore(Chore::Pause) {
+        let audience = Audience::Cluster(cluster.id);
+        all.extend(pause::cluster_paused(cluster).map(|finding| Listed { finding, audience }));
+    }
     let Some(observed) = world.observed else {
         all.push(for_all(finding::not_observed(world)));
         return all;

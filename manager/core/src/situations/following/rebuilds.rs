@@ -1,6 +1,7 @@
 //! Rebuilds the members of a standby cluster that can never follow again. A member's WAL may be the last copy of the source's last
 //! commits, so it is discarded only while the source is reachable and has gone on without it.
 
+use crate::assessments::pause;
 use crate::assessments::following::{Replaying, has_own_commits};
 use crate::assessments::health;
 use crate::assessments::promises::has_lost_data;
@@ -10,7 +11,7 @@ use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord};
 use pgstead_types::report::following::SourceProblem;
-use pgstead_types::{Finding, MemberId};
+use pgstead_types::{Finding, FindingCode, MemberId};
 
 pub(super) fn plan(
     cluster: &ClusterRecord,
@@ -27,10 +28,14 @@ pub(super) fn plan(
                 .and_then(|head| why_rebuild(cluster, observed, policy, member, head)),
         };
         let Some(why) = why else { continue };
+        if let Some(finding) = pause::no_rebuild(cluster, member, &why) {
+            plan.findings.push(finding);
+            continue;
+        }
         if let Some(from) = health::may_rebuild_from(cluster, policy, memory, member).filter(|at| *at > observed.now) {
             let text =
                 format!("{} was rebuilt recently and needs it again ({why}); the next rebuild waits", member.name);
-            let finding = Finding::error("rebuilt_in_vain", text).on_cluster(cluster.id).on_member(member.id);
+            let finding = Finding::error(FindingCode::RebuiltInVain, text).on_cluster(cluster.id).on_member(member.id);
             plan = plan.until(from).with(finding);
             continue;
         }

@@ -128,8 +128,7 @@ pub fn no_wal(
         Support::Unsupported { why } => format!("its pool cannot provide one: {why}"),
         Support::Offered => {
             format!(
-                "the member was created without a WAL volume; `pgstead member move {name}` rebuilds it on another \
-                 node"
+                "the member was created without a WAL volume; `pgstead member rebuild {name}` gives it one"
             )
         }
     };
@@ -363,7 +362,7 @@ mod tests {
         let told = |spec, wal, support| no_wal(spec, &member(), &volume(wal), support).map(|finding| finding.message);
         assert_eq!(told(&plain, None, Support::Offered), None);
         assert_eq!(told(&asked, Some(20), Support::Offered), None);
-        assert!(told(&asked, None, Support::Offered).unwrap().contains("member move app-1"));
+        assert!(told(&asked, None, Support::Offered).unwrap().contains("member rebuild app-1"));
         assert!(told(&asked, None, Support::Unsupported { why: "a folder" }).unwrap().contains("a folder"));
     }
 

@@ -33,6 +33,8 @@ pub enum OperationKind {
     RollBackCluster,
     UpgradeCluster,
     UndeleteCluster,
+    /// Released clients cannot parse this kind, so the API shows another.
+    Member(super::by_hand::MemberAction),
 }
 
 /// The failure of every operation that an operator has cancelled. Released builds know no other end than success and failure.

@@ -80,6 +80,8 @@ impl ClusterRecord {
             && self.is_confirmed()
             && self.switchover.is_none()
             && self.restart.is_none()
+            && self.planned.by_hand.away.is_empty()
+            && self.planned.by_hand.running.values().all(|task| task.stage == crate::record::MemberStage::Begun)
     }
 
     pub(crate) fn set_upstreams(

@@ -162,6 +162,8 @@ impl ClusterRecord {
         if let Some(restart) = self.planned.restart.take() {
             outcome.also_end.push((restart, Some(why.to_string())));
         }
+        let by_hand = std::mem::take(&mut self.planned.by_hand.running).into_values();
+        outcome.also_end.extend(by_hand.map(|task| (task.operation, Some(why.to_string()))));
         let moves = self.take_moves(|_| true).into_iter();
         outcome.also_end.extend(moves.map(|moving| (moving.operation, Some(why.to_string()))));
         if let Some(place) = self.takes_place.take() {
