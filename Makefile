@@ -60,9 +60,9 @@ test-images: ## Make the tests' OCI images in target/test-images (LONG=1 adds Po
 SEEDS ?= 200
 START ?= 1
 .PHONY: sim
-sim: ## Simulate SEEDS courses of faults from seed START on (VERBOSE=1 tells each); the last line is the verdict
+sim: ## Simulate SEEDS courses of faults from seed START on (KIND=--combined picks a kind, VERBOSE=1 tells each); the last line is the verdict
 	@scripts/setup.sh build
-	@cargo run --quiet --release $(LOCKED) -p pgstead-sim --bin sim -- --seeds $(SEEDS) --start $(START) $(if $(VERBOSE),--verbose)
+	@cargo run --quiet --release $(LOCKED) -p pgstead-sim --bin sim -- $(KIND) --seeds $(SEEDS) --start $(START) $(if $(VERBOSE),--verbose)
 
 .PHONY: faults
 faults: ## Run the tests with real faults in their long form, as root: some half an hour
@@ -116,6 +116,11 @@ FROM ?= 2d6163f bce2dfa
 upgrade: ## Upgrade a deployment of each commit in FROM to this build, host by host, while clients write
 	@scripts/setup.sh build postgres
 	@for commit in $(FROM); do FROM=$$commit scripts/upgrade.sh $(LOCKED); done
+
+.PHONY: try-reboot
+try-reboot: ## Reboot the leader's host under a writer, with systemd in namespaces, as root
+	@$(BUILD_DEBUG)
+	@scripts/try-reboot.sh
 
 # These four use a release build, or the binary that PGSTEAD_BIN names.
 .PHONY: package

@@ -97,7 +97,8 @@ pub fn required_of_combined() -> Vec<String> {
     let activities = Activity::ALL.iter().flat_map(|activity| of_activity(*activity));
     let chores = Chore::ALL.iter().map(|chore| of_chore(*chore));
     let steps = Step::ALL.iter().filter(|step| step.is_of_upgrade()).map(|step| of_step(*step));
-    activities.chain(chores).chain(steps).chain(SUCCESSES.iter().map(|kind| format!("event: {kind}"))).collect()
+    let by_hand = ["volumes deleted for a rebuild", "reboots"].map(String::from);
+    activities.chain(chores).chain(steps).chain(by_hand).chain(SUCCESSES.iter().map(|kind| format!("event: {kind}"))).collect()
 }
 
 /// The totals of a series of simulation runs.

@@ -112,6 +112,8 @@ pub struct Work {
     pub near_source: Option<usize>,
     /// Whether this action is running Postgres briefly as a primary without clients, in order to lower `max_connections`.
     pub lowers_max_connections: bool,
+    /// Whether this action removes the volume of a member that stays in its cluster.
+    pub rebuilds: bool,
 }
 
 #[derive(Default)]

@@ -6,7 +6,7 @@ use crate::faults::{Fault, Phase};
 use crate::invariants::{lost_rows, unsettled};
 use crate::world::{World, member_id, node_id};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, Command, Deleted, EpochReason, NodeService};
+use pgstead_types::record::{ClusterChange, Command, Deleted, EpochReason, MaintenanceStep, MemberAction, NodeService, PauseChange};
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
 use std::time::Duration;
@@ -366,6 +366,42 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
             world.find_hosts();
             Ok(())
         }
+        ["pause", scope @ ("app" | "all"), length @ ..] => {
+            let at = world.wall(resolve_machine(world, "controller")?);
+            let until = match length {
+                ["for", span] => Some(at.plus(time(span)?)),
+                [] => None,
+                _ => return Err("expected `pause app|all [for TIME]`".into()),
+            };
+            let cluster = world.cluster().filter(|_| *scope == "app").map(|cluster| cluster.id);
+            world.propose(Command::BeginOperator { at });
+            world.propose(Command::Pause { at, cluster, change: PauseChange::Begin { until, reason: None } });
+            Ok(())
+        }
+        ["end", "the", "pause", "of", scope @ ("app" | "all")] => {
+            let cluster = world.cluster().filter(|_| *scope == "app").map(|cluster| cluster.id);
+            let at = WallTime(world.now.as_millis() as i64);
+            world.propose(Command::Pause { at, cluster, change: PauseChange::Resume });
+            Ok(())
+        }
+        ["member", action, member] => {
+            let action = MemberAction::ALL.into_iter().find(|one| one.as_str() == *action);
+            let action = action.ok_or("expected restart, stop, start or rebuild")?;
+            let member = member_id(resolve_machine(world, member)?);
+            world.propose(Command::BeginOperator { at: WallTime(0) });
+            world.ask_controller(|requests, cluster| requests.by_hand(cluster, member, action))
+        }
+        ["maintain", node, done @ ..] if matches!(done, [] | ["done"]) => {
+            let (at, node) = (WallTime(world.now.as_millis() as i64), node_id(resolve_machine(world, node)?));
+            let step = if done.is_empty() { MaintenanceStep::Begin } else { MaintenanceStep::Return };
+            world.propose(Command::BeginOperator { at });
+            world.propose(Command::Maintenance { at, node, step });
+            Ok(())
+        }
+        ["update", "app", "hosts", rules @ ..] => {
+            world.propose(Command::BeginOperator { at: WallTime(0) });
+            world.ask_controller(|requests, cluster| requests.set_host_rules(cluster, rules))
+        }
         ["cordon", node] => {
             let (at, node) = (WallTime(world.now.as_millis() as i64), node_id(resolve_machine(world, node)?));
             world.propose(Command::SetNodeService { at, node, service: NodeService::Cordoned });
@@ -386,6 +422,15 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
                 |world: &World| world.cluster().is_some_and(|c| c.members.keys().any(|member| c.is_leaving(*member)));
             if !world.run_until(end, leaving)? {
                 return Err("nobody left in 60 s".into());
+            }
+            run(world, &rest.join(" "))
+        }
+        // This script command waits until a member is held down for its rebuild, and then runs the rest of its line.
+        ["while", "a", "member", "is", "held", rest @ ..] => {
+            let end = world.now + Duration::from_secs(120);
+            let held = |world: &World| world.cluster().is_some_and(|c| c.members.keys().any(|id| c.stays_down(*id) && !c.is_stopped(*id)));
+            if !world.run_until(end, held)? {
+                return Err("nobody was held in 120 s".into());
             }
             run(world, &rest.join(" "))
         }

@@ -4,17 +4,18 @@
 pub(crate) mod requests;
 
 use crate::controller::Proposer;
+use crate::invariants::pause_starts_nothing;
 use crate::raft::Outcome;
 use crate::world::{CLUSTER, World};
 use pgstead_core::{
     Autoscaler, BusyNodes, CLIENT_HOLD_MAX, Cutover, DrainAction, DrainStep, Drains, Facts, MinorStep, NoticeMemory,
     NoticeTimes, Observed, Policy, Rebalancer, RegionMemory, RegionStep, RollbackStep, Sighting, decide_minor,
-    decide_regions, decide_rollback, decide_stages, formats, has_stages_left, is_extra_due,
+    decide_regions, decide_rollback, decide_stages, expired_pauses, formats, has_stages_left, is_extra_due,
 };
 use pgstead_types::rebalance::Relief;
 use pgstead_types::record::minor_version::MinorChange;
 use pgstead_types::record::{
-    Chore as Indexed, ClusterChange, ClusterRecord, Command, FORM, Record, Refusal, SourceChange,
+    Chore as Indexed, ClusterChange, ClusterRecord, Command, FORM, MaintenanceStep, Record, Refusal, SourceChange,
 };
 use pgstead_types::upgrades::{UpgradeChange, UpgradeStage};
 use pgstead_types::{ClusterId, Finding, Tick};
@@ -57,6 +58,8 @@ chores! {
     Autoscaling every 2000,
     Rebalancing every 500,
     Notices every 2000,
+    Pauses every 1000,
+    Maintenance every 250,
 }
 
 impl Chore {
@@ -76,6 +79,8 @@ impl Chore {
             Self::Autoscaling => record.count_scaling_clusters() > 0,
             Self::Rebalancing => record.clusters.values().any(|cluster| cluster.spec.rebalance),
             Self::Notices => is_combined && record.has_format(FORM),
+            Self::Pauses => record.pause.is_some() || record.has_chore(Indexed::Pause),
+            Self::Maintenance => !record.maintenance.is_unused(),
         }
     }
 }
@@ -127,6 +132,7 @@ impl World {
             let Some(observed) = view.get_or_insert_with(|| self.view(n)).as_ref() else { break };
             let requests = Requests { world: self, record, observed };
             if let Some(command) = (Round { requests, record, observed, policy, chores: &mut chores, n }).run(chore) {
+                self.checks.note(pause_starts_nothing::check_chore(record, chore, chores.drain_step.as_ref(), &command));
                 chores.due[place] = now + Duration::MAX;
                 self.propose_as(n, Proposer::Chore(chore), command);
             }
@@ -202,6 +208,25 @@ impl Round<'_> {
             }
             Chore::Rebalancing => self.rebalance(),
             Chore::Notices => self.notice(),
+            Chore::Pauses => expired_pauses(record, observed, &self.policy).pop(),
+            Chore::Maintenance => self.maintain(),
+        }
+    }
+
+    fn maintain(&mut self) -> Option<Command> {
+        let (maintenance, seen) = (&self.record.maintenance, &self.observed.nodes);
+        let mut shutdowns = maintenance.shutdowns.iter();
+        let started = shutdowns.find(|(node, session)| seen.get(node).is_some_and(|it| it.report.session != **session));
+        if let Some((node, _)) = started {
+            return Some(self.requests.maintenance(*node, MaintenanceStep::Started));
+        }
+        let lock = maintenance.lock?;
+        match lock.returning {
+            true if self.requests.hosts().unhealthy(lock.node).is_empty() => {
+                Some(self.requests.maintenance(lock.node, MaintenanceStep::End))
+            }
+            true => None,
+            false => self.requests.hand_over_from(lock.node),
         }
     }
 

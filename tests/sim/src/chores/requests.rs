@@ -89,10 +89,9 @@ impl Requests<'_> {
         change_of(cluster, self.observed.wall, ClusterChange::RequestDelete { operation: self.world.next_operation() })
     }
 
-    /// A new fork is deleted. A cluster that an earlier rollback has kept stays aside.
-    pub fn abandon_rollback(&mut self, taker: &ClusterRecord, why: &str) -> Option<Command> {
-        let cancel = ClusterChange::CancelPlace { operation: taker.takes_place.as_ref()?.operation, why: why.into() };
-        Some(if taker.aside.is_some() { change_of(taker, self.observed.wall, cancel) } else { self.delete(taker) })
+    pub fn abandon_rollback(&self, taker: &ClusterRecord, why: &str) -> Option<Command> {
+        let change = self.record.rollback_abandonment(taker, taker.takes_place.as_ref()?.operation, why.into());
+        Some(change_of(taker, self.observed.wall, change))
     }
 
     pub fn free_name(&self, of: &ClusterRecord, suffix: &str) -> Result<String, String> {

@@ -7,10 +7,11 @@ use crate::following::Outside;
 use crate::invariants::seal_is_final::sealed_wal;
 use crate::rollback::successor;
 use crate::wal::WalContent;
-use crate::world::{CLUSTER, World};
+use crate::world::{CLUSTER, World, machine_of};
 use pgstead_core::{SourceSeen, could_serve_again, obstacle_to_restart};
+use pgstead_types::FindingCode;
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, Command, FollowerChange, HandoverStep, NodeService, Promotion, SourceChange,
+    MaintenanceStep, MemberAction, PauseChange, ClusterChange, ClusterRecord, Command, FollowerChange, HandoverStep, NodeService, Promotion, SourceChange,
     StandbyStep,
 };
 use pgstead_types::trust::authority::{RotationPhase, RotationStep};
@@ -43,6 +44,10 @@ impl Operator {
         let takes_back = self.takes_back;
         let ask = |requests: &mut Requests<'_>, cluster: &ClusterRecord| {
             let mut all = requests.second_steps(cluster, takes_back);
+            all.extend(requests.let_hosts_go(is_ending));
+            if is_ending || requests.world.rng.chance(20) {
+                all.extend(requests.end_holds(cluster));
+            }
             if is_ending {
                 all.extend(requests.last_steps(cluster));
             }
@@ -117,6 +122,45 @@ impl Requests<'_> {
         all
     }
 
+    /// A host in maintenance reboots when it may. One that shuts down goes whether or not its leader has handed over.
+    fn let_hosts_go(&mut self, is_ending: bool) -> Vec<Command> {
+        let (maintenance, mut all) = (&self.record.maintenance, Vec::new());
+        for (node, session) in &maintenance.shutdowns {
+            if self.world.session(machine_of(*node)) == Some(*session) {
+                all.extend(self.hand_over_from(*node));
+                if self.world.rng.chance(30) {
+                    self.world.reboot(*node);
+                }
+            }
+        }
+        if let Some(lock) = maintenance.lock.filter(|lock| !lock.returning) {
+            let is_up = self.world.machines[machine_of(lock.node)].powered;
+            if is_ending || (is_up && self.world.rng.chance(15)) {
+                all.push(self.maintenance(lock.node, MaintenanceStep::Return));
+            } else if is_up && self.hosts().waits(lock.node).is_empty() {
+                self.world.reboot(lock.node);
+            }
+        }
+        all
+    }
+
+    /// Ends what keeps a cluster from healing. A pause with an end must expire by itself, and a rule stays unless a finding names it.
+    fn end_holds(&mut self, cluster: &ClusterRecord) -> Vec<Command> {
+        let (at, mut all) = (self.observed.wall, Vec::new());
+        for (cluster, pause) in [(None, &self.record.pause), (Some(cluster.id), &cluster.planned.pause)] {
+            let is_endless = pause.as_ref().is_some_and(|pause| pause.until.is_none());
+            all.extend(is_endless.then_some(Command::Pause { at, cluster, change: PauseChange::Resume }));
+        }
+        for member in &cluster.planned.by_hand.stopped {
+            all.extend(self.by_hand(cluster, *member, MemberAction::Start));
+        }
+        if self.world.findings.0.iter().any(|finding| finding.code == FindingCode::NoPossibleLeader) {
+            let lifted = Vec::from_iter(cluster.spec.hosts.keys().map(|host| format!("{host}=none")));
+            all.extend(self.set_host_rules(cluster, &Vec::from_iter(lifted.iter().map(String::as_str))));
+        }
+        all
+    }
+
     fn last_steps(&mut self, cluster: &ClusterRecord) -> Vec<Command> {
         let (record, at, operation) = (self.record, self.observed.wall, self.world.next_operation());
         let mut all = Vec::new();
@@ -129,7 +173,7 @@ impl Requests<'_> {
         }
         // A drain must end by itself if the member has somewhere to go.
         let has_room = record.nodes.values().any(|node| node.service.is_open() && cluster.member_on(node.id).is_none());
-        for node in record.nodes.values().filter(|node| !node.service.is_open()) {
+        for node in record.nodes.values().filter(|node| !node.service.is_open() && record.maintenance.lock_of(node.id).is_none()) {
             if node.service == NodeService::Cordoned || !has_room || cluster.member_on(node.id).is_none() {
                 all.push(Command::SetNodeService { at, node: node.id, service: NodeService::Open });
             }

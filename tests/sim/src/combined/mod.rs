@@ -153,6 +153,8 @@ fn unfinished(world: &World) -> Option<String> {
     }
     match world.newest_controller() {
         None => Some("no node is the controller".into()),
+        Some(_) if record.pause.is_some() => Some("the deployment is paused".into()),
+        Some(_) if !record.maintenance.is_unused() => Some(format!("a host has not returned: {:?}", record.maintenance)),
         Some(_) if record.clusters.len() > 1 => Some("another cluster is left".into()),
         Some(_) if pgstead_core::has_stages_left(record) => Some("the certificates are not at their last stage".into()),
         Some(_) => unsettled(world),

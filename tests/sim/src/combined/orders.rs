@@ -10,7 +10,7 @@ use pgstead_core::{PlacementRequest, obstacle_to_restart, running_versions};
 use pgstead_types::autoscale::{Autoscale, Bounds, Mode, Target};
 use pgstead_types::record::minor_version::{MinorChange, MinorPhase, MinorUpgrade};
 use pgstead_types::record::{
-    Activity, ClusterChange, ClusterRecord, Command, Deleted, FollowerChange, HandoverStep, MemberRecord, NodeService,
+    Activity, Cancellable, MaintenanceStep, MemberAction, PauseChange, ClusterChange, ClusterRecord, Command, Deleted, FollowerChange, HandoverStep, MemberRecord, NodeService,
     Restored, ScheduledSwitchover,
 };
 use pgstead_types::resources::Cpus;
@@ -24,6 +24,7 @@ use std::time::Duration;
 
 /// A deleted cluster is kept, and a far switchover waits, for longer than any run lasts.
 pub(super) const FAR_AHEAD: Duration = Duration::from_secs(24 * 3600);
+const HOST_RULES: &[&str] = &[".leads=false", ".leads=false", ".acknowledges=false", ".priority=1", "=none"];
 
 macro_rules! orders {
     ($($name:ident)+) => {
@@ -38,6 +39,7 @@ macro_rules! orders {
 orders! {
     Delete Switchover ScheduleSwitchover Restart PlanRestart Settings Members Warm Move Drain LoseHost MinorUpgrade MajorUpgrade
     RollBack Demote Drill AddFollower RotateCa ChangePassword Sleep Autoscale Rebalance Home Cancel
+    Pause HostRule RestartMember StopMember RebuildMember Maintain ShutDown
 }
 
 impl Order {
@@ -61,13 +63,19 @@ impl Order {
             Activity::CaRotation => Self::RotateCa,
             Activity::PasswordChange => Self::ChangePassword,
             Activity::Sleep => Self::Sleep,
+            Activity::Pause => Self::Pause,
+            Activity::ByHand => Self::RebuildMember,
+            Activity::Stopped => Self::StopMember,
+            Activity::HostAway => Self::Maintain,
         }
     }
 
     pub(super) fn draw(rng: &mut Rng) -> Self {
-        match rng.chance(30) {
-            true => Self::leading_to(Activity::ALL[rng.below(Activity::ALL.len() as u64) as usize]),
-            false => Self::ALL[rng.below(Self::ALL.len() as u64) as usize],
+        match rng.below(100) {
+            // A rule matters only together with what comes after it.
+            0..6 => Self::HostRule,
+            6..33 => Self::leading_to(Activity::ALL[rng.below(Activity::ALL.len() as u64) as usize]),
+            _ => Self::ALL[rng.below(Self::ALL.len() as u64) as usize],
         }
     }
 }
@@ -190,6 +198,22 @@ impl Requests<'_> {
                 return Ok(self.update(cluster, |spec| spec.leader_regions = vec![region]));
             }
             Order::Cancel => return self.cancel(cluster),
+            Order::Pause => {
+                let change = PauseChange::Begin { until: (!is_rare).then(|| at.plus(time * 3)), reason: None };
+                return Ok(Command::Pause { at, cluster: self.world.rng.chance(50).then_some(cluster.id), change });
+            }
+            Order::HostRule => {
+                let rule = HOST_RULES[self.world.rng.below(HOST_RULES.len() as u64) as usize];
+                return self.set_host_rules(cluster, &[&format!("{}{rule}", self.record.nodes[&member.node].name)]);
+            }
+            Order::RestartMember => return self.by_hand(cluster, member.id, MemberAction::Restart),
+            Order::StopMember => return self.by_hand(cluster, member.id, MemberAction::Stop),
+            Order::RebuildMember => return self.by_hand(cluster, member.id, MemberAction::Rebuild),
+            Order::Maintain => return Ok(self.maintenance(member.node, MaintenanceStep::Begin)),
+            Order::ShutDown => {
+                let session = self.world.session(machine_of(member.node)).ok_or("its daemon does not run")?;
+                return Ok(self.maintenance(member.node, MaintenanceStep::ShutDown { session }));
+            }
         };
         Ok(change_of(cluster, at, change))
     }
@@ -252,10 +276,12 @@ impl Requests<'_> {
     /// Cancels one of the running operations.
     pub(super) fn cancel(&mut self, cluster: &ClusterRecord) -> Result<Command, String> {
         let (record, at, why) = (self.record, self.observed.wall, || "it was cancelled".to_string());
-        let restart = cluster.restart_cancellation().ok().map(|(_, change)| change);
-        let scheduled = cluster.planned.scheduled.as_ref().map(|it| ClusterChange::CancelSwitchover { operation: it.operation });
+        let kinds = [Cancellable::Restart, Cancellable::Switchover, Cancellable::MinorUpgrade];
+        let kinds = kinds.into_iter().chain(cluster.planned.by_hand.running.keys().map(|id| Cancellable::Member(*id)));
+        let changes = kinds.filter_map(|what| Some(record.cancellation(cluster, what).ok()?.1));
         let moves = cluster.moves().map(|moving| ClusterChange::CancelMove { operation: moving.operation, why: why() });
-        let mut all = Vec::from_iter(moves.chain(restart).chain(scheduled).map(|change| change_of(cluster, at, change)));
+        let mut all = Vec::from_iter(moves.chain(changes).map(|change| change_of(cluster, at, change)));
+        all.extend(record.maintenance.lock.map(|lock| self.maintenance(lock.node, MaintenanceStep::Cancel)));
         for upgrade in record.running_upgrades().filter(|upgrade| upgrade.can_be_abandoned()) {
             let change = UpgradeChange::Abandon { why: why(), obstacles: Vec::new() };
             all.push(Command::Upgrade { at, operation: upgrade.operation, change });

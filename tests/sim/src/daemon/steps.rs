@@ -189,15 +189,7 @@ impl World {
             Action::PrepareUpgrade | Action::Convert | Action::TakeDelta => {
                 unreachable!("only the members of other clusters are converted")
             }
-            Action::RemoveVolume => {
-                self.machines[n].remove_volume();
-                let disk = &mut self.machines[n].disk;
-                disk.data = None;
-                disk.aside = None;
-                disk.kept.clear();
-                disk.notes = Default::default();
-                Part::Done
-            }
+            Action::RemoveVolume => self.remove_volume(n, work),
         }
     }
 

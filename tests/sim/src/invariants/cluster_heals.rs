@@ -21,7 +21,13 @@ pub fn unsettled(world: &World) -> Option<String> {
     if cluster.moving.is_some() {
         return Some("a member is being replaced".into());
     }
+    if !cluster.planned.by_hand.running.is_empty() {
+        return Some("an operation on one member is under way".into());
+    }
     let leader = world.leader()?;
+    if cluster.never_leads(member_id(leader)) {
+        return Some(format!("app-{} leads against the rule for its host", leader + 1));
+    }
     let Some(run) = world.machines[leader].run.as_ref().filter(|run| run.is_primary() && run.postmaster) else {
         return Some(format!("app-{} is recorded as leader and is no primary", leader + 1));
     };

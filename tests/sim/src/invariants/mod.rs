@@ -11,6 +11,7 @@ pub(crate) mod evidence_decides_nothing;
 mod extras_count_for_nothing;
 mod history_is_whole;
 pub(crate) mod hooks_delay_no_failover;
+mod host_rules_hold;
 mod lease_before_replacement;
 mod leaves_set_before_rebuild;
 mod never_streams_older_epoch;
@@ -19,6 +20,7 @@ mod no_row_lost;
 mod one_leader_per_epoch;
 mod one_side_writes;
 pub(crate) mod outage_ignores_copy_time;
+pub(crate) mod pause_starts_nothing;
 mod regions_are_respected;
 mod rpo_zero_is_true;
 pub(crate) mod seal_is_final;
@@ -28,10 +30,12 @@ pub(crate) mod slow_members_take_no_turns;
 pub(crate) mod worker_excerpt_is_true;
 
 use crate::wal::Wal;
-use crate::world::World;
+use crate::world::{CLUSTER, World};
+use pgstead_types::record::Record;
 use pgstead_types::spec::Durability;
 use pgstead_types::{ClusterId, Epoch, MemberId};
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub use cluster_heals::{final_state, unsettled};
 pub use commit_survives_zone_loss::acknowledging_outside;
@@ -61,7 +65,10 @@ pub struct Checks {
     pub windows: BTreeMap<Epoch, Window>,
     pub rows: Rows,
     home: regions_are_respected::Homecomings,
-    revision: u64,
+    /// The last record that was checked.
+    record: Arc<Record>,
+    /// The leader of a paused cluster, while no operator changes it.
+    kept_leader: Option<MemberId>,
     events: u64,
     /// The value of [`World::changes`] at the last check.
     changes: u64,
@@ -85,8 +92,12 @@ impl Checks {
 
 pub fn check(world: &mut World) -> Result<(), String> {
     world.checks.events += 1;
-    if world.record.revision != world.checks.revision {
-        world.checks.revision = world.record.revision;
+    if world.record.revision != world.checks.record.revision {
+        let before = std::mem::replace(&mut world.checks.record, world.record.clone());
+        if let Some(before) = before.clusters.get(&CLUSTER) {
+            pause_starts_nothing::check(world, before)?;
+            host_rules_hold::check(world, before)?;
+        }
         one_leader_per_epoch::check(world)?;
         no_row_lost::check(world)?;
         continuity_is_true::check(world)?;
@@ -108,8 +119,13 @@ pub fn check(world: &mut World) -> Result<(), String> {
         set_covers_senders::check(world)?;
     }
     if world.checks.events.is_multiple_of(200) {
-        a_complete_copy_exists::check(world)?;
-        enough_copies::check(world)?;
+        check_copies(world)?;
     }
     world.checks.broken.take().map_or(Ok(()), Err)
+}
+
+/// It reads every disk, so it runs only now and then, and whenever a rebuild has deleted a volume.
+pub(crate) fn check_copies(world: &mut World) -> Result<(), String> {
+    a_complete_copy_exists::check(world)?;
+    enough_copies::check(world)
 }
