@@ -18,8 +18,8 @@ stop_postgres() {
 
 stop() {
     trap : TERM INT
-    "$here/hand-over.sh" || echo "container: stopping without a handover" >&2
-    # The daemon goes first, or it would start Postgres again.
+    pgstead node shutdown --timeout 25s || echo "container: stopping without a handover" >&2
+    # The daemon now stops Postgres too, unless it was not running to hear of the shutdown.
     for daemon in $(jobs -p); do kill "$daemon" || true; done
     wait
     stop_postgres

@@ -129,6 +129,8 @@ pub struct Memory {
     /// The timers for changes of the current leader's sync set.
     pub(crate) set: SetMemory,
     pub(crate) cascade: CascadeMemory,
+    /// For each operation on one member: whether it has handed over, whether it has begun, and since when both have been so.
+    pub(crate) by_hand: BTreeMap<OperationId, ((bool, bool), Tick)>,
     /// Set when a cluster restart has restarted a standby a second time, to copy a logical slot.
     pub(crate) started_again: Option<StartedAgain>,
     /// The revision at which the controller first saw the cluster being deleted. An older report may predate the creation of a volume.

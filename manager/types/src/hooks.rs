@@ -22,6 +22,8 @@ pub enum StopCause {
     Restart { operation: OperationId, restarts: u32 },
     /// A standby leaves the cluster, because it has moved or the cluster shrinks.
     Removal,
+    /// An operator restarts, stops or rebuilds this standby.
+    ByHand { operation: OperationId },
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -225,6 +225,7 @@ pub(super) fn filled(path: &str) -> String {
     let path = path.replace("{role}", "app").replace("{database}", "shop").replace("{extension}", "hstore");
     let path = path
         .replace("{address}", "db")
+        .replace("{member}", "app-2")
         .replace("{import}", "app")
         .replace("{link}", "app-eu")
         .replace("{follower}", "dr")

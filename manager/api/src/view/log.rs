@@ -5,7 +5,7 @@ use super::{ClusterRef, World};
 use crate::schema::ToSchema;
 use pgstead_types::OperationId;
 use pgstead_types::record::{
-    ClusterRecord, Leadership, MemberRecord, OperationKind, OperationRecord, OperationState, Record, Standing,
+    ClusterRecord, Leadership, MemberAction, MemberRecord, MemberStage, OperationKind, OperationRecord, OperationState, Record, Standing,
 };
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,10 @@ pub struct OperationView {
     /// `forced_failover`, `move_member`, `upgrade_cluster` or `roll_back_cluster`.
     #[schema(value_type = String, example = "create_cluster")]
     pub kind: OperationKind,
+    /// Present if it acts on one member. The kind of a rebuild is `move_member`, and that of the others is `restart_cluster`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, pattern = "^(restart|stop|start|rebuild)$")]
+    pub member_action: Option<MemberAction>,
     /// Kept even after the cluster is removed.
     pub cluster: ClusterRef,
     pub started_at: String,
@@ -48,9 +52,16 @@ impl OperationView {
             OperationState::Failed { at, why } => (OperationStateView::Failed, Some(at.to_string()), Some(why.clone())),
         };
         let running = state == OperationStateView::Running;
+        // Released clients cannot parse a list of operations with an unknown kind in it.
+        let (kind, member_action) = match operation.kind {
+            OperationKind::Member(MemberAction::Rebuild) => (OperationKind::MoveMember, Some(MemberAction::Rebuild)),
+            OperationKind::Member(action) => (OperationKind::RestartCluster, Some(action)),
+            kind => (kind, None),
+        };
         Self {
             id: operation.id,
-            kind: operation.kind,
+            kind,
+            member_action,
             cluster: ClusterRef { id: operation.cluster, name: operation.cluster_name.clone() },
             started_at: operation.started_at.to_string(),
             state,
@@ -64,9 +75,15 @@ impl OperationView {
                     upgrade.and_then(|upgrade| super::upgrades::describe_upgrade(record, upgrade)).unwrap_or_default()
                 }
                 OperationKind::MoveMember => describe_move(cluster, operation.id),
+                OperationKind::Member(_) => describe_by_hand(cluster, operation.id),
                 kind => describe_progress(kind, cluster),
             }),
         }
+    }
+
+    /// The kind as the record has it.
+    pub fn exact_kind(&self) -> OperationKind {
+        self.member_action.map_or(self.kind, OperationKind::Member)
     }
 
     pub fn ended(&self) -> bool {
@@ -96,6 +113,22 @@ fn describe_rollback(record: &Record, operation: OperationId) -> String {
             format!("{name} is being made: {}", describe_progress(OperationKind::CreateCluster, taker))
         }
         _ => format!("waiting for {name} to match its spec"),
+    }
+}
+
+fn describe_by_hand(cluster: &ClusterRecord, operation: OperationId) -> String {
+    let mut running = cluster.planned.by_hand.running.keys().filter_map(|id| Some((*id, cluster.member_operation(*id)?)));
+    let Some((member, task)) = running.find(|(_, task)| task.operation == operation) else { return "it is over".to_string() };
+    let name = member_name(cluster, member);
+    match (task.stage, task.action) {
+        (MemberStage::Waiting, _) if cluster.switchover.is_some() || !cluster.is_confirmed() => {
+            describe_progress(OperationKind::Switchover, cluster)
+        }
+        (MemberStage::Waiting, _) => format!("waiting until the cluster can spare {name}"),
+        (MemberStage::Held { .. }, _) => format!("{name} stops, and its volume is deleted"),
+        (MemberStage::Begun, MemberAction::Stop) => format!("{name} is stopping"),
+        (MemberStage::Begun, MemberAction::Rebuild) => format!("{name} is being copied"),
+        (MemberStage::Begun, MemberAction::Restart | MemberAction::Start) => format!("waiting for {name} to start and catch up"),
     }
 }
 

@@ -1,13 +1,15 @@
-//! `pgstead member list` and `move`.
+//! `pgstead member list`, `move`, `restart`, `stop`, `start` and `rebuild`.
 
-use super::dialog::finish;
+use super::dialog::{finish, show_check};
 use super::snapshot_loss::Leaving;
-use crate::args::{MemberCommands, WaitArgs};
+use crate::args::{MemberActionArgs, MemberCommands, WaitArgs};
 use crate::exit::{Exit, Failure};
 use crate::render;
 use crate::screen::Screen;
 use pgstead_api::MoveBody;
 use pgstead_api::client::Client;
+use pgstead_api::view::MemberView;
+use pgstead_types::record::MemberAction;
 
 pub async fn run(command: &MemberCommands, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     match command {
@@ -21,7 +23,46 @@ pub async fn run(command: &MemberCommands, client: &Client, screen: &mut Screen<
         MemberCommands::Move { name, to, cancel, yes, wait } => {
             move_to(name, to.as_deref(), *cancel, *yes, *wait, client, screen).await
         }
+        MemberCommands::Restart(args) => act(MemberAction::Restart, args, true, client, screen).await,
+        MemberCommands::Stop(args) => act(MemberAction::Stop, args, true, client, screen).await,
+        MemberCommands::Start(args) => act(MemberAction::Start, args, true, client, screen).await,
+        MemberCommands::Rebuild { args, yes } => act(MemberAction::Rebuild, args, *yes, client, screen).await,
     }
+}
+
+async fn find(name: &str, client: &Client) -> Result<MemberView, Failure> {
+    let all = client.members().await?;
+    all.into_iter().find(|member| member.name == name || member.id.to_string() == name).ok_or_else(|| {
+        Failure::new(Exit::NotFound, format!("no member {name:?} in this deployment; `pgstead member list` shows all members"))
+    })
+}
+
+async fn act(action: MemberAction, args: &MemberActionArgs, yes: bool, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    let member = find(&args.name, client).await?;
+    let (cluster, id, name, verb) = (member.cluster.id.to_string(), member.id.to_string(), &member.name, action.as_str());
+    if args.cancel {
+        if let Some(other) = member.action.filter(|running| *running != action).map(MemberAction::as_str) {
+            let text = format!("no {verb} of {name} is under way, but a {other}; `pgstead member {other} {name} --cancel` cancels that");
+            return Err(Failure::new(Exit::Refused, text));
+        }
+        let ended = client.cancel_member_operation(&cluster, &id).await?;
+        return screen.show(&ended, |_, _| format!("the {verb} of {name} is cancelled"));
+    }
+    if action == MemberAction::Rebuild {
+        Leaving { members: vec![member.id], name, is_confirmed: yes || args.dry_run }.confirm(client, screen).await?;
+    }
+    if args.dry_run {
+        return show_check(client.check_member_action(&cluster, &id, action).await?, &format!("the {verb} of {name}"), screen);
+    }
+    let accepted = client.act_on_member(&cluster, &id, action).await?;
+    accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
+    let done = match action {
+        MemberAction::Restart => format!("{name} has restarted"),
+        MemberAction::Stop => format!("{name} is stopped until you run `pgstead member start {name}`"),
+        MemberAction::Start => format!("{name} runs again"),
+        MemberAction::Rebuild => format!("{name} has a new copy of the data"),
+    };
+    finish(client, &accepted, args.wait, screen, &done).await
 }
 
 async fn move_to(
@@ -33,12 +74,7 @@ async fn move_to(
     client: &Client,
     screen: &mut Screen<'_>,
 ) -> Result<(), Failure> {
-    let all = client.members().await?;
-    let member = all.into_iter().find(|member| member.name == name || member.id.to_string() == name);
-    let Some(member) = member else {
-        let text = format!("no member {name:?} in this deployment; `pgstead member list` shows all members");
-        return Err(Failure::new(Exit::NotFound, text));
-    };
+    let member = find(name, client).await?;
     let cluster = member.cluster.id.to_string();
     if cancel {
         let ended = client.cancel_move(&cluster, &member.id.to_string()).await?;

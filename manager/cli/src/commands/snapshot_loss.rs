@@ -55,7 +55,7 @@ impl<'a> Leaving<'a> {
             return Ok(());
         }
         let text = format!(
-            "Snapshots do not move. Each of these is deleted when its member leaves:\n{}\nTo keep the data of one, \
+            "Snapshots do not move. Each of these is deleted when its member leaves or is rebuilt:\n{}\nTo keep the data of one, \
              fork it first: pgstead cluster fork CLUSTER NAME --snapshot SNAPSHOT",
             shown(render::snapshots(&snapshots, screen.width).trim_end())
         );

@@ -4,6 +4,10 @@ use super::layout::{or_dash, pairs, table, words};
 use crate::plain::one_line;
 use pgstead_api::view::{EventView, OperationView};
 
+fn kind(view: &OperationView) -> String {
+    view.member_action.map_or_else(|| words(&view.kind), |action| format!("{} member", action.as_str()))
+}
+
 fn state(view: &OperationView) -> String {
     if view.cancelled { "cancelled".to_string() } else { words(&view.state) }
 }
@@ -15,7 +19,7 @@ pub fn operations(all: &[OperationView], width: u16) -> String {
     let row = |one: &OperationView| {
         vec![
             one.id.to_string(),
-            words(&one.kind),
+            kind(one),
             one.cluster.name.clone(),
             state(one),
             or_dash(one.failure.clone().filter(|_| !one.cancelled).or(one.progress.clone())),
@@ -27,7 +31,7 @@ pub fn operations(all: &[OperationView], width: u16) -> String {
 pub fn operation(view: &OperationView, width: u16) -> String {
     let mut facts = vec![
         ("operation", view.id.to_string()),
-        ("kind", words(&view.kind)),
+        ("kind", kind(view)),
         ("cluster", format!("{} ({})", view.cluster.name, view.cluster.id)),
         ("state", state(view)),
         ("started", view.started_at.clone()),

@@ -11,7 +11,7 @@ use maud::{Markup, html};
 use pgstead_api::percent::encode;
 use pgstead_api::view::{EventsView, OperationStateView, OperationView};
 use pgstead_types::OperationId;
-use pgstead_types::record::OperationKind;
+use pgstead_types::record::{MemberAction, OperationKind};
 
 pub(super) fn path(operation: OperationId) -> String {
     format!("/ui/operations/{operation}")
@@ -84,6 +84,10 @@ fn title(kind: OperationKind, purpose: &str) -> &'static str {
         OperationKind::MoveMember => "Move",
         OperationKind::RollBackCluster => "Rollback",
         OperationKind::UpgradeCluster => "Major upgrade",
+        OperationKind::Member(MemberAction::Restart) => "Restart of a member",
+        OperationKind::Member(MemberAction::Stop) => "Stop of a member",
+        OperationKind::Member(MemberAction::Start) => "Start of a member",
+        OperationKind::Member(MemberAction::Rebuild) => "Rebuild of a member",
     }
 }
 
@@ -127,7 +131,7 @@ pub(super) async fn page(visit: Visit, Path(id): Path<String>, Query(fields): Qu
     };
     let progress = Progress {
         subject: Subject::cluster(name),
-        title: title(operation.kind, fields.text("for")),
+        title: title(operation.exact_kind(), fields.text("for")),
         section: Section::Clusters,
         stage: Ok(stage),
         next,

@@ -65,7 +65,7 @@ async fn show(visit: Visit, Path(name): Path<String>, asked: Asked) -> Response 
             h1 { a href="/ui/hosts" { "Hosts" } span { " / " } (node.name) }
             (badge(tone, &state))
             p { (node.region) " · zone " (node.zone) }
-            div.buttons { (crate::buttons::drain(&visit, node)) }
+            div.buttons { (crate::buttons::maintain(&visit, node)) (crate::buttons::drain(&visit, node)) }
         }
         (outlook(node, visit.now))
         (finding_card(&node.name, &findings, visit.now))

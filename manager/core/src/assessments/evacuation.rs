@@ -61,7 +61,7 @@ pub(crate) fn is_given_up(
     policy: &Policy,
 ) -> bool {
     standby_silence(cluster, member, observed, policy).is_some_and(|silent| {
-        observed.locked_out.contains(&member.node) || cluster.spec.replace_after.0.is_some_and(|after| silent >= after)
+        observed.locked_out.contains(&member.node) || cluster.replace_after().is_some_and(|after| silent >= after)
     })
 }
 
@@ -107,7 +107,7 @@ pub fn obstacle_to_leaving(
     }
 }
 
-/// How long the node of a standby has been unreachable. `None` for a leader, and for a standby that still streams.
+/// How long the node of a standby has been unreachable. `None` for a leader, a stopped member, and a standby that still streams.
 pub(crate) fn standby_silence(
     cluster: &ClusterRecord,
     member: &MemberRecord,
@@ -118,7 +118,7 @@ pub(crate) fn standby_silence(
     if observed.locked_out.contains(&member.node) {
         return (!leads).then_some(Duration::MAX);
     }
-    silence(member.node, observed, policy).filter(|_| !leads && !is_streaming(cluster, member, observed))
+    silence(member.node, observed, policy).filter(|_| !leads && !cluster.is_stopped(member.id) && !is_streaming(cluster, member, observed))
 }
 
 /// Whether a move is still copying the new member that will replace `member`.

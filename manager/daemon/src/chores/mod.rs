@@ -10,9 +10,11 @@ mod former_sources;
 mod home_regions;
 mod links;
 mod lock_outs;
+mod maintenance;
 mod minor_upgrades;
 mod node_keys;
 mod notices;
+mod pauses;
 mod promotions;
 mod rebalancing;
 mod record_format;
@@ -38,9 +40,11 @@ const ALL: &[Listed<NodeBackend>] = &[
     listed::<_, home_regions::HomeRegions>(),
     listed::<_, links::LinkDriver>(),
     listed::<_, lock_outs::LockOuts>(),
+    listed::<_, maintenance::HostsAway>(),
     listed::<_, minor_upgrades::MinorSteps>(),
     listed::<_, node_keys::NodeKeys>(),
     listed::<_, notices::Notices>(),
+    listed::<_, pauses::Pauses>(),
     listed::<_, promotions::Promoting>(),
     listed::<_, rebalancing::Rebalancing>(),
     listed::<_, record_format::RecordFormat>(),

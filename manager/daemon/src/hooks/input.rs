@@ -96,6 +96,10 @@ impl Input {
             StopCause::Switchover { .. } if cluster.restart.is_none() => "switchover",
             StopCause::Switchover { .. } | StopCause::Restart { .. } => "restart",
             StopCause::Removal => "removal",
+            StopCause::ByHand { operation } => {
+                let task = cluster.planned.by_hand.running.values().find(|task| task.operation == operation);
+                task.map_or("restart", |task| task.action.as_str())
+            }
         };
         Self { hook: Hook::PreStop, reason: Some(reason), ..self }
     }

@@ -9,5 +9,7 @@ pub mod make_pool;
 pub(crate) mod man_pages;
 pub mod recover_access;
 pub mod recover_quorum;
+pub mod report;
 pub mod rotate_luks_key;
 mod round_trips;
+pub mod shut_down;

@@ -70,6 +70,9 @@ pub struct Noted {
     /// `None` while the member's files are as its volume was created with them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub owner: Option<FilesOwner>,
+    /// An operator's rebuild has begun to delete the volume, and the new one is not made yet.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deletes_volume: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -4,12 +4,13 @@ use super::served_copies::ServedCopies;
 use super::shared_answers::SharedAnswers;
 use crate::tasks;
 use pgstead_replication::AnyInstance;
+use pgstead_replication::guard::StopMode;
 use pgstead_replication::instance::{CloneProgress, WalNeeded};
 use pgstead_replication::proc::ProcessId;
 use pgstead_types::queries::{QueriesSeen, StatementsSeen};
 use pgstead_types::sessions::SessionsSeen;
 use pgstead_types::software::SoftwareUsed;
-use pgstead_types::{Bytes, Epoch, MemberId};
+use pgstead_types::{Bytes, Epoch, MemberId, Tick};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
@@ -22,6 +23,8 @@ pub struct Instances {
     served_copies: ServedCopies,
     queries: SharedAnswers<Result<QueriesSeen, String>>,
     statements: SharedAnswers<Result<StatementsSeen, String>>,
+    /// When the host last announced its shutdown.
+    shutdown: Arc<Mutex<Option<Tick>>>,
 }
 
 impl Instances {
@@ -36,6 +39,25 @@ impl Instances {
     }
     pub fn remove(&self, member: MemberId) {
         self.by_member.lock().expect("nothing panics while it holds the instances").remove(&member);
+    }
+    pub fn note_shutdown(&self) {
+        *self.shutdown.lock().expect("nothing panics while it holds the time") = Some(Tick::now());
+    }
+    pub fn expects_shutdown(&self) -> bool {
+        let noted = *self.shutdown.lock().expect("nothing panics while it holds the time");
+        noted.is_some_and(|at| Tick::now().since(at) < pgstead_core::SHUTDOWN_TIME_MAX)
+    }
+    /// Shuts every Postgres down cleanly, and kills one that takes longer than `time_max`. The members' tasks must have ended.
+    pub async fn stop_all(&self, time_max: Duration) {
+        let all = self.by_member.lock().expect("nothing panics while it holds the instances").clone();
+        let stop = |(member, instance): (MemberId, Arc<AnyInstance>)| async move {
+            if let Err(error) = instance.stop(StopMode::Fast, time_max).await {
+                tracing::warn!(%member, %error, "Postgres has not stopped cleanly, and is killed");
+                let _ = instance.fence().await;
+            }
+            let _ = instance.release_guard().await;
+        };
+        futures::future::join_all(all.into_iter().map(stop)).await;
     }
     /// Whether the member has a task on this node.
     pub fn has(&self, member: MemberId) -> bool {

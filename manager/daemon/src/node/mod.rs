@@ -24,7 +24,11 @@ use tokio::sync::watch;
 /// How long a stopping daemon waits for its server, and then again for the supervisor of its members.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs the daemon until it is told to stop. Postgres, the guards and the gateway keep running after that.
+/// How long Postgres gets for its last checkpoint when the host shuts down.
+const POSTGRES_STOP_TIME: Duration = Duration::from_secs(25);
+
+/// Runs the daemon until it is told to stop. Postgres, the guards and the gateway keep running after that, unless the host has announced
+/// its shutdown.
 pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     // `host` holds the lock on the data directory. It comes first, so that it is dropped last.
     let host = LocalHost::open(config).await?;
@@ -49,7 +53,7 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let instances = Instances::default();
     let revision = open_raft_store::publish_revision(&consensus);
     let storage = open_pools::assemble(&host, drivers, &consensus, &instances);
-    let services = Services::new(&host, &consensus, peers, reachability, controller, instances, &storage, mesh.clone());
+    let services = Services::new(&host, &consensus, peers, reachability, controller, instances.clone(), &storage, mesh.clone());
     let backend = services.backend(revision);
     let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 
@@ -69,7 +73,8 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
 
     announce_ready(&host);
     let outcome = wait_for_stop(&consensus, removed).await;
-    if outcome.as_ref().is_err_and(|why| why.is::<Removed>()) {
+    let shuts_down = outcome.is_ok() && instances.expects_shutdown();
+    if shuts_down || outcome.as_ref().is_err_and(|why| why.is::<Removed>()) {
         gateway.end().await;
     }
     let _ = stopping.send(true);
@@ -79,7 +84,12 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
         mesh.remove_device().await;
     }
     consensus.stop().await;
-    tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
+    if shuts_down {
+        instances.stop_all(POSTGRES_STOP_TIME).await;
+        tracing::info!("the daemon, its Postgres and its gateway have stopped, because the host shuts down");
+    } else {
+        tracing::info!("the daemon has stopped; its Postgres, guards and gateway keep running");
+    }
     outcome
 }
 

@@ -125,6 +125,7 @@ impl Executor<'_> {
         match action {
             Action::CreateVolume => {
                 self.note(|noted| noted.owner = None)?;
+                self.finish_deletion().await?;
                 self.create_volume().await
             }
             Action::InitDatabase { .. } => {

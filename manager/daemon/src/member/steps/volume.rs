@@ -3,10 +3,10 @@
 use super::execute::{ExecuteError, Executor};
 use super::keep_abandoned_data;
 use pgstead_types::record::ClusterRecord;
-use pgstead_types::report::DataSeen;
+use pgstead_types::report::{DataSeen, Upstream};
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pgstead_volumes::{
-    Creation, Extension, Forking, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeTags,
+    Creation, Extension, Forking, Left, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeTags,
 };
 
 impl Executor<'_> {
@@ -106,10 +106,41 @@ impl Executor<'_> {
         if let Some(fork) = record.clusters.values().find(|fork| fork.is_being_forked() && of_it(fork)) {
             return Err(ExecuteError::ForkUnderWay(fork.spec.name.clone()));
         }
+        if self.cluster.members.contains_key(&self.member) && !self.cluster.lifecycle.is_deleting() {
+            self.check_may_rebuild().await?;
+            self.note(|noted| noted.deletes_volume = true)?;
+        }
+        self.delete(volume).await
+    }
+
+    async fn delete(&self, volume: VolumeId) -> Result<(), ExecuteError> {
         match self.context.storage.remove_volume(volume, &self.tags(), Removal::Hard).await? {
             Removed::Refused(why) => Err(ExecuteError::VolumeRefused(why)),
             Removed::NotThere | Removed::SetAside | Removed::Deleted => Ok(()),
         }
+    }
+
+    /// The last check before a rebuild deletes a member's data. This node's record may be old, so the leader itself must accept a login of
+    /// this epoch. The controller's permission must still stand after that.
+    async fn check_may_rebuild(&self) -> Result<(), ExecuteError> {
+        let leader = self.cluster.leadership.leader().filter(|leader| *leader != self.member);
+        let source = self.source(Upstream::of(leader.ok_or(ExecuteError::Overtaken)?, self.cluster.epoch))?;
+        self.instance.check_admission(&source).await.map_err(ExecuteError::NoSource)?;
+        let record = self.context.consensus.record();
+        let task = |cluster: &ClusterRecord| cluster.member_operation(self.member);
+        match record.clusters.get(&self.cluster.id).and_then(task) {
+            Some(now) if Some(now) == task(self.cluster) => Ok(()),
+            _ => Err(ExecuteError::AnotherVolume),
+        }
+    }
+
+    /// Removes what an interrupted deletion for a rebuild has left. The new volume has the same id.
+    pub(super) async fn finish_deletion(&mut self) -> Result<(), ExecuteError> {
+        let volume = self.record()?.volume;
+        if self.notes.get().deletes_volume && self.context.storage.left_of(volume).await? == Left::Remains {
+            self.delete(volume).await?;
+        }
+        self.note(|noted| noted.deletes_volume = false)
     }
 
     /// Checks again, just before the removal, that the volume has no abandoned data. Its file system may have been mounted since the last

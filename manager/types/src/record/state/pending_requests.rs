@@ -59,6 +59,8 @@ pub struct Planned {
     pub stops: BTreeMap<MemberId, AnnouncedStop>,
     #[serde(default, skip_serializing_if = "MinorVersion::is_default")]
     pub minor: MinorVersion,
+    #[serde(default, skip_serializing_if = "super::by_hand::ByHand::is_unused")]
+    pub by_hand: super::by_hand::ByHand,
     /// The cluster's own pause. It needs the format version [`crate::record::OPERATOR`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause: Option<super::pause::Pause>,

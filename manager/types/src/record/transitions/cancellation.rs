@@ -2,7 +2,7 @@
 
 use super::outcome::Outcome;
 use crate::codes::EventKind;
-use crate::ids::OperationId;
+use crate::ids::{MemberId, OperationId};
 use crate::record::activity::LEADER_STOPS;
 use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict};
@@ -20,6 +20,8 @@ pub enum Cancellable {
     Switchover,
     ForcedFailover,
     MinorUpgrade,
+    /// The restart, stop, start or rebuild of this member.
+    Member(MemberId),
 }
 
 impl Record {
@@ -34,6 +36,12 @@ impl Record {
             Cancellable::Restart => cluster.restart_cancellation(),
             Cancellable::Switchover => cluster.switchover_cancellation(),
             Cancellable::MinorUpgrade => cluster.minor_cancellation(),
+            Cancellable::Member(_) if cluster.members.len() == 1 => cluster.restart_cancellation(),
+            Cancellable::Member(member) => {
+                let none = || conflict(format!("no operation of {} is under way", cluster.member_name(member)));
+                let operation = cluster.member_operation(member).ok_or_else(none)?.operation;
+                Ok((operation, ClusterChange::ByHand { member, step: crate::record::ByHandStep::End { failure: cancelled() } }))
+            }
             Cancellable::ForcedFailover => {
                 let operation = cluster.undecided_force()?;
                 self.check_format(RIGHTS)?;
