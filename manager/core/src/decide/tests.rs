@@ -13,6 +13,7 @@ mod election;
 mod far_standbys;
 mod image_changes;
 mod needed_leader;
+mod pause;
 mod planned_operations;
 mod pre_stop;
 mod sessions;

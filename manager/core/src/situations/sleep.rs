@@ -31,7 +31,7 @@ pub(crate) fn when_idle(cluster: &ClusterRecord, observed: &Observed, policy: &P
         let report = observed.fresh(cluster, *member, policy).filter(|report| report.revision >= cluster.revision);
         report.and_then(|report| rest(cluster, report)).is_some_and(|rest| rest.is_idle)
     };
-    let is_due = !cluster.spec.sleep_after.is_off() && cluster.members.keys().all(is_idle);
+    let is_due = !cluster.spec.sleep_after.is_off() && cluster.may_act_unasked() && cluster.members.keys().all(is_idle);
     if is_due && why_awake(cluster, observed, policy).or_else(|| why_unhealthy(cluster, observed, policy)).is_none() {
         return take(SleepStep::Close);
     }
@@ -148,7 +148,7 @@ pub(crate) fn watch(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
         return wake(observed, why);
     }
     // The restart of a daemon must not wake all clusters on its node.
-    let patience = cluster.spec.replace_after.0.map_or(policy.shrink_after, |after| after.min(policy.shrink_after));
+    let patience = cluster.replace_after().map_or(policy.shrink_after, |after| after.min(policy.shrink_after));
     let mut plan = Plan::default();
     for member in cluster.members.values().filter(|member| observed.presence(member.node, policy) != Presence::Fresh) {
         let heard = observed.nodes.get(&member.node).map_or(observed.elected, |seen| seen.reported_at);
@@ -167,7 +167,7 @@ pub(crate) fn watch(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
 fn would_be_replaced(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> bool {
     cluster.members.len() > 1
         && match observed.service_of(member.node) {
-            NodeService::Open => cluster.spec.replace_after.0.is_some(),
+            NodeService::Open => cluster.replace_after().is_some(),
             NodeService::Cordoned => false,
             NodeService::Draining | NodeService::LockedOut => true,
         }

@@ -240,7 +240,7 @@ impl Run<'_> {
             })
         };
         let is_time =
-            self.upgrade.is_online() || self.record.upgrade_window_opens(self.upgrade, self.observed.wall).is_none();
+            self.upgrade.is_online() || self.record.is_upgrade_due(self.upgrade, self.observed.wall);
         let Leadership::Following { head } = self.copy.leadership else { return None };
         (is_time && self.copy.members.keys().all(has_caught_up)).then_some(head)
     }

@@ -76,7 +76,7 @@ impl Online<'_> {
             && self.old_slots().all(|slot| slot.retained <= Some(RETAINED_MAX))
             && is_complete(self.copy, self.observed, self.policy).is_ok()
             && self.copy.spec.repositories.iter().all(has_backup)
-            && self.record.upgrade_window_opens(self.upgrade, self.observed.wall).is_none();
+            && self.record.is_upgrade_due(self.upgrade, self.observed.wall);
         is_ready.then_some(UpgradeChange::CutOver)
     }
 

@@ -1,6 +1,6 @@
 //! Runs the rounds of the autoscaler, and records their steps. The API shares the autoscaler, to explain it and to post figures.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use crate::tasks;
@@ -24,6 +24,10 @@ pub struct Autoscaling;
 
 #[async_trait]
 impl Chore for Autoscaling {
+    fn in_pause() -> InPause {
+        InPause::AsksTable
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_format(FLEET) && record.count_scaling_clusters() > 0
     }

@@ -1,6 +1,6 @@
 //! Takes the steps of the rotations of CAs that are due without a request.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use crate::admin_requests::certificates::{own, schedule};
@@ -24,6 +24,10 @@ pub struct CaSchedule {
 
 #[async_trait]
 impl Chore for CaSchedule {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn findings(node: &NodeBackend, record: &Record, _: &Observed) -> Vec<Finding> {
         let now = node.peers.clock().now();
         [schedule::findings(record, &node.ca_dates, node.consensus.node(), now), own::findings(record, now)].concat()

@@ -1,7 +1,7 @@
 //! Raises the stages of clusters that still have a shared certificate, until each host signs its own. Until then it renews the shared
 //! certificate when clients can dial a new host or name, because that certificate must have them all.
 
-use super::runner::{Chore, Next, record_shows};
+use super::runner::{Chore, InPause, Next, record_shows};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use crate::controller::certificates::{missing, server_hosts};
@@ -23,6 +23,10 @@ pub struct CertificateStages;
 
 #[async_trait]
 impl Chore for CertificateStages {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_chore(TrustStage) || has_stages_left(record)
     }

@@ -1,6 +1,6 @@
 //! Moves members off draining and lost nodes, and begins early copies. `pgstead_core::Drains` decides.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use super::extra_standbys::add_extra;
 use crate::admin_requests::leader_changes::AskedBy;
 use crate::admin_requests::node_backend::NodeBackend;
@@ -28,6 +28,10 @@ pub struct Draining {
 
 #[async_trait]
 impl Chore for Draining {
+    fn in_pause() -> InPause {
+        InPause::AsksTable
+    }
+
     fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
         drain_findings(record, observed, &node.policy)
     }

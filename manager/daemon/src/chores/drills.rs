@@ -1,6 +1,6 @@
 //! Starts the restore drills that are due, one at a time, and records the results of drills and failed restores.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use crate::backups::status::reported;
@@ -23,7 +23,9 @@ const RETRY: Duration = Duration::from_secs(60);
 
 fn is_due(record: &Record, seen: &ArchiveSeen) -> bool {
     let cluster =
-        record.clusters.get(&seen.cluster).filter(|cluster| cluster.aside.is_none() && cluster.takes_place.is_none());
+        record.clusters.get(&seen.cluster).filter(|cluster| {
+            cluster.aside.is_none() && cluster.takes_place.is_none() && cluster.may_act_unasked()
+        });
     let Some(every) = cluster.and_then(|cluster| cluster.spec.drills.0) else { return false };
     let last = record.drilled(seen.cluster, &seen.repository).map(|drilled| Moment::from(drilled.last_at));
     seen.restorable.is_some() && last.is_none_or(|last| last.distance(WallTime::now().into()) >= every)
@@ -37,6 +39,10 @@ pub struct Drills {
 
 #[async_trait]
 impl Chore for Drills {
+    fn in_pause() -> InPause {
+        InPause::AsksTable
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_chore(record::Chore::Restore) || record.has_chore(record::Chore::Drills)
     }

@@ -1,6 +1,6 @@
 //! Places and records new readers, warm standbys and early copies. The controller's decisions then give them their duties.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use crate::admin_requests::move_members::new_members;
@@ -24,6 +24,10 @@ pub struct ExtraStandbys {
 
 #[async_trait]
 impl Chore for ExtraStandbys {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn has_work(record: &Record) -> bool {
         record.clusters_lacking_extras().next().is_some()
     }

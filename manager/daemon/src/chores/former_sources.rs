@@ -1,7 +1,7 @@
 //! Looks after a server that an import no longer follows: drops the import's slot there, and reports if the server takes writes
 //! beside the promoted cluster.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::imports::ImportService;
@@ -27,6 +27,10 @@ pub struct FormerSource;
 
 #[async_trait]
 impl Chore for FormerSource {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn subjects(record: &Record) -> Vec<Uuid> {
         let former = record.imports.iter().filter(|(_, import)| !record.is_importing(import));
         former.filter(|(id, _)| !record.promotions.contains_key(id)).map(|(id, _)| id.as_uuid()).collect()

@@ -1,6 +1,6 @@
 //! Drives one link. Each step decides, runs one job, and records the result.
 
-use super::runner::{Chore, Next, record_shows};
+use super::runner::{Chore, InPause, Next, record_shows};
 use crate::admin_requests::links::sides::{Route, Worker};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
@@ -22,6 +22,10 @@ pub struct LinkDriver(Option<Worker>);
 
 #[async_trait]
 impl Chore for LinkDriver {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn subjects(record: &Record) -> Vec<Uuid> {
         record.links.keys().map(|id| id.as_uuid()).collect()
     }

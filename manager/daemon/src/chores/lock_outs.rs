@@ -1,7 +1,7 @@
 //! Finishes a lock-out, in this order: it records that Raft has dropped the node, announces new CAs, and removes the node
 //! from the record when its members are replaced. It also records which nodes have heard, and lifts the denial of a reused address.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::lock_out;
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
@@ -35,6 +35,10 @@ pub struct LockOuts {
 
 #[async_trait]
 impl Chore for LockOuts {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn has_work(record: &Record) -> bool {
         !record.trust.lock_outs.all.is_empty()
     }

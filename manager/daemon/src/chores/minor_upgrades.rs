@@ -1,6 +1,6 @@
 //! Carries out the steps of minor upgrades, with one task for each cluster. A new controller continues from the record.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::minor_upgrade::hosts::Question;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::node_backend::{NodeBackend, node_of};
@@ -20,6 +20,10 @@ pub struct MinorSteps;
 
 #[async_trait]
 impl Chore for MinorSteps {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn subjects(record: &Record) -> Vec<Uuid> {
         record.clusters_with_chore(record::Chore::MinorUpgrade).map(|cluster| cluster.id.as_uuid()).collect()
     }

@@ -1,7 +1,7 @@
 //! Looks at the findings, the nodes and the backups about once a second, and records their changes as events.
 //! `pgstead_core::NoticeMemory` decides.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::Backend;
@@ -25,6 +25,10 @@ pub struct Notices(NoticeMemory);
 
 #[async_trait]
 impl Chore for Notices {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     async fn step(&mut self, node: &NodeBackend, _: Uuid) -> Option<Next> {
         node.await_first_reports().await;
         let begun = Tick::now();

@@ -1,6 +1,6 @@
 //! Drives one pending promotion: asks the source, lets `core` decide, and records the result.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::imports::ImportService;
@@ -26,6 +26,10 @@ pub struct Promoting {
 
 #[async_trait]
 impl Chore for Promoting {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn subjects(record: &Record) -> Vec<Uuid> {
         record.promotions.keys().map(|id| id.as_uuid()).collect()
     }

@@ -1,6 +1,6 @@
 //! Takes one step of rebalancing at a time, for the clusters whose specs allow that.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
@@ -21,6 +21,10 @@ pub struct Rebalancing {
 
 #[async_trait]
 impl Chore for Rebalancing {
+    fn in_pause() -> InPause {
+        InPause::Stops
+    }
+
     fn has_work(record: &Record) -> bool {
         record.has_chore(record::Chore::Rebalance)
     }

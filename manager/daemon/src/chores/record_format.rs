@@ -1,6 +1,6 @@
 //! Begins newer formats of the record, until it has this build's.
 
-use super::runner::{Chore, Next, record_shows};
+use super::runner::{Chore, InPause, Next, record_shows};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
 use pgstead_core::{Observed, sessions_not_kept};
@@ -16,6 +16,10 @@ pub struct RecordFormat;
 
 #[async_trait]
 impl Chore for RecordFormat {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn has_work(record: &Record) -> bool {
         !record.has_format(FORM)
     }

@@ -24,6 +24,10 @@ const AFTER_PANIC: Duration = Duration::from_secs(10);
 /// `N` is another type only in the runner's tests.
 #[async_trait]
 pub trait Chore<N = NodeBackend>: Send {
+    fn in_pause() -> InPause
+    where
+        Self: Sized;
+
     /// The runner asks after every change of the record, so the answer must not read all clusters.
     fn has_work(_: &Record) -> bool
     where
@@ -53,6 +57,17 @@ pub trait Chore<N = NodeBackend>: Send {
 
     /// Removes what the chore has shared with the API.
     fn forget(&self, _: &N, _subject: Uuid) {}
+}
+
+/// What a chore does while an operator has paused a cluster or the deployment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum InPause {
+    /// It only carries out requests, records facts, or keeps keys and certificates valid.
+    GoesOn,
+    /// Its decision asks the table of activities before it begins work on a cluster without a request.
+    AsksTable,
+    /// Like `AsksTable`, and the runner stops it while the deployment is paused. It then forgets what it has measured.
+    Stops,
 }
 
 /// The result of a step: the chore's findings, and the time of its next step.
@@ -87,12 +102,13 @@ pub fn record_shows(node: &NodeBackend, holds: impl Fn(&Record) -> bool + Send +
 /// A chore in the runner's list.
 pub struct Listed<N> {
     subjects: fn(&Record) -> Vec<Uuid>,
+    in_pause: fn() -> InPause,
     pub findings: fn(&N, &Record, &Observed) -> Vec<Finding>,
     new: fn() -> Box<dyn Chore<N>>,
 }
 
 pub const fn listed<N, C: Chore<N> + Default + 'static>() -> Listed<N> {
-    Listed { subjects: C::subjects, findings: C::findings, new: || Box::new(C::default()) }
+    Listed { subjects: C::subjects, in_pause: C::in_pause, findings: C::findings, new: || Box::new(C::default()) }
 }
 
 pub struct Runner<N: 'static> {
@@ -112,7 +128,8 @@ impl<N: Clone + Send + Sync> Runner<N> {
     /// Stops and starts chores. `term` is the Raft term in which this node leads.
     pub async fn adjust(&mut self, term: Option<u64>, record: &Record) {
         let mut wanted = BTreeSet::new();
-        for (place, chore) in self.list.iter().enumerate().filter(|_| term.is_some()) {
+        let runs = |chore: &Listed<N>| term.is_some() && (record.pause.is_none() || (chore.in_pause)() != InPause::Stops);
+        for (place, chore) in self.list.iter().enumerate().filter(|(_, chore)| runs(chore)) {
             wanted.extend((chore.subjects)(record).into_iter().map(|subject| (place, subject)));
         }
         let is_same_term = std::mem::replace(&mut self.term, term) == term;

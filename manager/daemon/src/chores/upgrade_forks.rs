@@ -1,6 +1,6 @@
 //! Forks a cluster whenever its major upgrade needs a copy.
 
-use super::runner::{Chore, Next};
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::admin_requests::rollback::free_name;
@@ -26,6 +26,10 @@ pub struct UpgradeFork {
 
 #[async_trait]
 impl Chore for UpgradeFork {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+
     fn subjects(record: &Record) -> Vec<Uuid> {
         forking(record).map(|upgrade| upgrade.operation.as_uuid()).collect()
     }

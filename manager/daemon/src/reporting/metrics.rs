@@ -82,6 +82,11 @@ pub fn render(world: &World<'_>, raft: Leadership, has_quorum: bool, view: Optio
         "Whether the current epoch has a confirmed leader.",
         in_service().filter(|c| !c.serves_only_reads()).map(|c| (label(c), flag(c.is_confirmed()))).collect(),
     );
+    family(
+        "pgstead_cluster_paused",
+        "Whether an operator has paused the cluster or the deployment, so that no failover happens.",
+        clusters().map(|c| (label(c), flag(!c.may_act_unasked()))).collect(),
+    );
     let sleepers = || clusters().filter(|c| !c.spec.sleep_after.is_off() || !c.sleep.is_unused());
     family(
         "pgstead_cluster_asleep",

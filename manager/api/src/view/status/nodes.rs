@@ -134,7 +134,7 @@ fn members_replaced_at(world: &World<'_>, node: &NodeRecord, lost: &[LostMember<
     let replaceable = lost.iter().filter(|(cluster, member, prospect)| {
         *prospect == Prospect::Replaceable && cluster.spec.members > 1 && cluster.leadership.leader() != Some(member.id)
     });
-    replaceable.filter_map(|(cluster, ..)| cluster.spec.replace_after.0).min().map(|after| since.plus(after))
+    replaceable.filter_map(|(cluster, ..)| cluster.replace_after()).min().map(|after| since.plus(after))
 }
 
 /// The lines between different regions. One dead host does not count against its region's lines.

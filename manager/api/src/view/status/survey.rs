@@ -120,6 +120,7 @@ impl Survey {
             controller: world.controller.map(|node| world.node_ref(node)),
             quorum,
             no_quorum: world.raft.no_quorum.clone(),
+            pause: world.record.pause.as_ref().map(|pause| crate::view::PauseView::new(pause, true)),
             observed_at: world.observed.map(|observed| observed.at.to_string()),
             observed_age_ms: reporting.filter(|seen| seen.reachable).filter_map(|seen| seen.silent_ms).max(),
             counts,

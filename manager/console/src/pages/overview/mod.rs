@@ -8,6 +8,7 @@ mod verdict;
 use super::shared::commits::Commits;
 use super::shared::listing::{Asked, unread_page};
 use super::shared::windows::{Window, read_windows};
+use crate::buttons::pause;
 use crate::console::Console;
 use crate::frame::{Page, Section};
 use crate::visit::Visit;
@@ -41,9 +42,13 @@ async fn show(visit: Visit, asked: Asked) -> Response {
     let grouping = Grouping::choose(&status, asked.text("by"));
     let body = html! {
         (verdict::verdict(&status, &commits, visit.now))
+        @if let Some(paused) = &status.pause {
+            div.buttons id="paused" { p.note.warn { "All clusters are paused " (paused.in_words()) "." } (pause(&visit, None, true)) }
+        }
         (findings(&status, visit.now))
         (map::map(&status, grouping, &commits, visit.now))
         div.split id="past" { (restorable(&status, &windows, visit.now)) (happened::card(&events, visit.now)) }
+        @if status.pause.is_none() && status.counts.clusters > 0 { div.buttons id="pause" { (pause(&visit, None, false)) } }
     };
     visit.show(Page::live(verdict::title(&status), Section::Overview, body))
 }

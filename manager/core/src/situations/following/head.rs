@@ -1,5 +1,6 @@
 //! Replaces a head that is lost, unhealthy, leaving, or behind another member.
 
+use crate::assessments::pause;
 use crate::assessments::following::{Replaying, best_head};
 use crate::assessments::health;
 use crate::observed::{Observed, Presence};
@@ -16,6 +17,11 @@ pub(super) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
         // A first copy can take hours, and would begin again.
         Presence::Silent { since } if cluster.begins() && observed.now < since + policy.shrink_after => {
             return Plan::default().until(since + policy.shrink_after);
+        }
+        Presence::Gone | Presence::Silent { .. }
+            if !cluster.may_act_unasked() && cluster.creating.is_none() && !observed.locked_out.contains(&head.node) =>
+        {
+            return Plan::wait(pause::no_failover(cluster, head.id));
         }
         Presence::Gone | Presence::Silent { .. } => Some("is unreachable"),
         Presence::Fresh if cluster.begins() => None,

@@ -1,7 +1,8 @@
 //! Tests of the runner, with chores that tell when they and their child tasks begin and end.
 
 use super::*;
-use pgstead_types::FindingCode;
+use pgstead_types::record::Pause;
+use pgstead_types::{FindingCode, WallTime};
 use tokio::sync::watch;
 
 /// The names of the parts that are alive.
@@ -26,6 +27,9 @@ struct Waiting(JoinSet<()>);
 
 #[async_trait]
 impl Chore<Alive> for Waiting {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
     async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
         let child = part(alive, "child");
         self.0.spawn(async move {
@@ -46,6 +50,9 @@ struct Hanging;
 
 #[async_trait]
 impl Chore<Alive> for Hanging {
+    fn in_pause() -> InPause {
+        InPause::Stops
+    }
     fn subjects(record: &Record) -> Vec<Uuid> {
         record.clusters.keys().take(1).map(|id| id.as_uuid()).collect()
     }
@@ -85,10 +92,11 @@ async fn every_chore_and_its_children_stop_when_the_term_ends() {
 }
 
 #[tokio::test]
-async fn a_chore_runs_only_while_the_record_has_work_for_it() {
+async fn a_chore_runs_only_while_the_record_has_work_for_it_and_no_pause_stops_it() {
     let (mut runner, record) = (Runner::new(Alive::default(), LIST, Default::default()), pgstead_api::fake::record());
-    for _ in 0..2 {
-        runner.adjust(Some(1), &Record::default()).await;
+    let paused = Record { pause: Some(Pause::begun(None, WallTime(0), None, None)), ..record.clone() };
+    for without in [Record::default(), paused, Record::default()] {
+        runner.adjust(Some(1), &without).await;
         see(&runner, &["child", "shared"], 1).await;
         runner.adjust(Some(1), &record).await;
         see(&runner, &["child", "shared", "step"], 1).await;

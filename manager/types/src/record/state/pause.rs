@@ -16,6 +16,12 @@ pub struct Pause {
 impl Pause {
     pub const REASON_CHARS_MAX: usize = 200;
 
+    /// The pause after [`PauseChange::Begin`].
+    pub fn begun(before: Option<&Self>, at: WallTime, until: Option<WallTime>, reason: Option<String>) -> Self {
+        let reason = reason.or_else(|| before?.reason.clone());
+        Self { since: before.map_or(at, |before| before.since), until, reason }
+    }
+
     /// Such as `until 2026-03-01T10:00:00Z (switch firmware)`.
     pub fn in_words(&self) -> String {
         let until = self.until.map_or_else(|| "it is resumed".to_string(), |until| until.to_string());

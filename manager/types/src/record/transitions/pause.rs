@@ -39,8 +39,7 @@ impl Record {
         let (after, event) = match change {
             PauseChange::Begin { until, reason } => {
                 held.map_or(Ok(()), ClusterRecord::check_active)?;
-                let reason = reason.clone().or_else(|| before?.reason.clone());
-                let pause = Pause { since: before.map_or(at, |before| before.since), until: *until, reason };
+                let pause = Pause::begun(before, at, *until, reason.clone());
                 let message = format!("{subject} is paused {}", pause.in_words());
                 (Some(pause), Some((EventKind::Paused, message)))
             }

@@ -1,0 +1,29 @@
+//! `pause` and `resume`, for one cluster or, without one, for the deployment.
+
+use crate::args::PauseArgs;
+use crate::exit::Failure;
+use crate::screen::Screen;
+use pgstead_api::client::Client;
+use pgstead_api::view::PauseBody;
+
+fn subject(cluster: Option<&str>) -> String {
+    cluster.map_or_else(|| "the deployment".to_string(), |name| format!("cluster {name}"))
+}
+
+pub(super) async fn pause(
+    cluster: Option<&str>,
+    args: &PauseArgs,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
+    let for_seconds = args.length.map(|length| length.as_secs());
+    let body = PauseBody { for_seconds, indefinitely: args.indefinitely, reason: args.reason.clone() };
+    let pause = client.pause(cluster, &body).await?;
+    screen.show(&pause, |pause, _| format!("{} is paused {}", subject(cluster), pause.in_words()))?;
+    screen.note("A leader that reaches neither the controller nor its standbys still stops. It comes back in place.")
+}
+
+pub(super) async fn resume(cluster: Option<&str>, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    client.resume(cluster).await?;
+    screen.show(&serde_json::json!({ "paused": false }), |_, _| format!("{} is resumed", subject(cluster)))
+}
