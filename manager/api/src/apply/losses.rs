@@ -20,6 +20,7 @@ pub(crate) fn losses(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
     all.extend(of_isolation(before, after));
     all.extend(of_runtime(before, after));
     all.extend(of_availability(before, after));
+    all.extend(of_hosts(before, after));
     all.extend(of_log(&before.log, &after.log));
     all
 }
@@ -62,6 +63,14 @@ fn of_copies(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
             "logical_replication: consumers are locked out".into(),
         ),
     ])
+}
+
+fn of_hosts(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
+    let lifted = before.hosts.iter().filter(|(name, rule)| {
+        let now = after.hosts.get(*name).cloned().unwrap_or_default();
+        (now.may_lead() && !rule.may_lead()) || (now.may_acknowledge() && !rule.may_acknowledge())
+    });
+    lifted.map(|(name, _)| format!("hosts: members on {name} may lead or acknowledge commits again")).collect()
 }
 
 fn of_backups(before: &ClusterSpec, after: &ClusterSpec) -> Vec<String> {
@@ -322,6 +331,7 @@ mod tests {
             ("gateway.edges", none.clone(), json!({ "gateway": { "edges": true } })),
             ("memory", json!({ "memory": "8GB" }), none.clone()),
             ("io_limits", json!({ "io_limits": { "read_rate": "200MB" } }), none.clone()),
+            ("hosts", json!({ "hosts": { "db3": { "leads": false } } }), none.clone()),
             ("regions", json!({ "regions": ["eu"] }), json!({ "regions": ["eu", "us"] })),
         ] {
             assert_eq!(lost(&before, &after), key, "{before} to {after}");
