@@ -267,7 +267,9 @@ fn has_reacted(fault: &Fault, before: &ClusterView, now: &ClusterView, hit: &Hit
         // The same member may lead again.
         Action::KillPostmaster if leader_is_hit(before) => has_new_leader,
         action if action.ends_leader() && leader_is_hit(before) => has_new_leader && !leader_is_hit(now),
-        _ if fault.on.contains(&Aim::Quorum) => now.findings.iter().any(|finding| finding.code == FindingCode::NoQuorum),
+        _ if fault.on.contains(&Aim::Quorum) => {
+            now.findings.iter().any(|finding| finding.code == FindingCode::NoQuorum)
+        }
         action if action.takes_host() => !now.members.iter().filter(is_hit).any(MemberView::is_well),
         Action::FillDisk => now.findings.iter().any(|finding| finding.code == FindingCode::PoolFull),
         _ => true,

@@ -93,7 +93,12 @@ async fn cluster_in_path(parts: &mut Parts) -> Option<String> {
     params.iter().find(|(name, _)| *name == "cluster").map(|(_, value)| value.to_string())
 }
 
-fn admit(record: &Record, parts: &mut Parts, route: &'static Route, cluster: Option<String>) -> Result<(Presented, AccessToken), Box<Denied>> {
+fn admit(
+    record: &Record,
+    parts: &mut Parts,
+    route: &'static Route,
+    cluster: Option<String>,
+) -> Result<(Presented, AccessToken), Box<Denied>> {
     if record.deployment.is_none() {
         // A node without the record cannot check the token. This code makes clients ask another node.
         let why = "this node has just joined and has not received the record yet; nothing was done. Ask another node, or \

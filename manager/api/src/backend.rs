@@ -9,7 +9,7 @@ pub use crate::runtime_consent::RuntimeConsent;
 use async_trait::async_trait;
 use bytes::Bytes;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{ActionCheck, MemberAction, ClusterChange, Command, Record};
+use pgstead_types::record::{ActionCheck, ClusterChange, Command, MemberAction, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -73,7 +73,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Records a command that needs no work besides. Its transition checks it.
     async fn record_command(&self, command: Command) -> Result<(), Rejected>;
     /// Like `record_command`, for a change of one cluster. With `revision`, the cluster must still be at that revision.
-    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected>;
+    async fn change_cluster(
+        &self,
+        cluster: ClusterId,
+        revision: Option<u64>,
+        change: NewChange,
+    ) -> Result<Accepted, Rejected>;
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected>;
     /// Makes a cluster that begins with the data of another one.
     async fn fork_cluster(&self, source: ClusterId, asked: ForkAsked) -> Result<Accepted, Rejected>;
@@ -133,7 +138,12 @@ pub trait Backend: Send + Sync + 'static {
     /// Makes a switchover or a restart that has just begun go on without waiting for open transactions.
     async fn skip_patience(&self, accepted: &Accepted) -> Result<(), Rejected>;
     /// What the reports say about an action on one member. Only the controller knows.
-    async fn check_by_hand(&self, cluster: ClusterId, member: MemberId, action: MemberAction) -> Result<ActionCheck, Rejected>;
+    async fn check_by_hand(
+        &self,
+        cluster: ClusterId,
+        member: MemberId,
+        action: MemberAction,
+    ) -> Result<ActionCheck, Rejected>;
     /// What clients and the quorum would notice while this host is down.
     fn check_maintenance(&self, node: NodeId) -> Result<Vec<String>, Rejected>;
     /// Why a restart that began now would make commits wait. Only the controller knows.

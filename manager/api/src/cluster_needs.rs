@@ -42,7 +42,9 @@ fn to_wake(record: &Record, target: &Target) -> Result<Option<ClusterId>, Proble
             "this needs a leader, and {name} is a standby cluster; do it on the source, or after `pgstead cluster promote {name}`"
         )
     } else {
-        format!("this needs a leader, and {name} has stopped writing; `pgstead cluster show {name}` names its successor")
+        format!(
+            "this needs a leader, and {name} has stopped writing; `pgstead cluster show {name}` names its successor"
+        )
     };
     Err(Problem::new(Code::Conflict, why))
 }

@@ -1,12 +1,12 @@
 //! The fields of a spec that cannot change, such as `name` and `owner`. A change may repeat their present values, so that the spec of
 //! a `GET` can be edited and sent back.
 
-use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use crate::apply::wanted::how_to_change;
 use crate::problem::{Code, Problem};
 use crate::spec_change::SpecChange;
 use pgstead_types::json;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use serde_json::{Map, Value};
 
 /// Reads the body of a request that changes the spec `held`.

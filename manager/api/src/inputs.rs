@@ -49,8 +49,7 @@ struct Parameter {
 
 impl Inputs {
     fn read() -> Self {
-        let Description { paths } =
-            serde_json::from_slice(TEXT.as_bytes()).expect("the unit tests read the same text");
+        let Description { paths } = serde_json::from_slice(TEXT.as_bytes()).expect("the unit tests read the same text");
         let mut routes = BTreeMap::new();
         for (path, operations) in paths {
             for (method, operation) in operations {

@@ -67,12 +67,12 @@ pub mod webhooks;
 mod whole_body;
 
 pub use apply::secrets::{HIDDEN, is_secret};
-pub use masking::masked;
 pub use apply::wanted::how_to_change;
 pub use backend::{
     Accepted, Backend, JoinAnswer, JoinRequest, MemberSeen, NewJoinToken, NodeSeen, Observations, RaftSeen, Rejected,
 };
 pub use extract::{parse_duration, parse_since};
+pub use masking::masked;
 pub use page::Page;
 pub use problem::{Code, Problem};
 pub use router::router;
@@ -87,8 +87,8 @@ pub use routes::objects::{CreateDatabase, CreateExtension, CreateRole, PasswordB
 pub use routes::placement::PlacementParams;
 pub use routes::queries::CancelParams;
 pub use routes::rollback::RollBackBody;
-pub use routes::spec_checks::{DifferenceView, UpdateCheckView};
 pub use routes::snapshots::TakeSnapshot;
+pub use routes::spec_checks::{DifferenceView, UpdateCheckView};
 pub use routes::tokens::NewToken;
 pub use routes::top::TopParams;
 pub use routes::undo::UndoCheckView;

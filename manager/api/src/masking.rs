@@ -11,7 +11,7 @@ fn ends_word(letter: char) -> bool {
 }
 
 /// Replaces each word that may be a token.
-pub(crate) fn masked(text: &str) -> String {
+pub fn masked(text: &str) -> String {
     let mut out = String::new();
     for piece in text.split_inclusive(ends_word) {
         let (word, end) = piece.split_at(piece.find(ends_word).unwrap_or(piece.len()));

@@ -107,7 +107,14 @@ pub struct Route {
 }
 
 impl Handler {
-    pub(crate) const fn with(self, role: Role, reach: Reach, answerer: Answerer, needs: Needs, effect: Effect) -> Route {
+    pub(crate) const fn with(
+        self,
+        role: Role,
+        reach: Reach,
+        answerer: Answerer,
+        needs: Needs,
+        effect: Effect,
+    ) -> Route {
         Route { method: self.method, path: self.path, role, reach, answerer, needs, effect, handler: self }
     }
 }

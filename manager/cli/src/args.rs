@@ -5,6 +5,7 @@ mod address;
 mod apply;
 mod autoscale;
 mod backups;
+mod balancer;
 mod by_hand;
 mod certificates;
 mod clients;
@@ -35,7 +36,6 @@ mod replay;
 mod resources;
 mod runtime;
 mod sessions;
-mod balancer;
 mod shared_port;
 mod since;
 mod spec_keys;
@@ -49,10 +49,9 @@ pub use access::AccessCommands;
 pub use address::{AddAddressArgs, AddressCommands, BirdArgs};
 pub use apply::{ApplyArgs, ExportArgs};
 pub use autoscale::AutoscaleCommands;
-pub use backups::{
-    ArchiveArgs, BackupCommands, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs,
-    TargetArgs,
-};
+pub use backups::{ArchiveArgs, BackupCommands, LocationArgs, RemoveArgs, RepositoryCommands, RestoreArgs, TargetArgs};
+pub use balancer::BalancerCommands;
+pub use by_hand::{MaintainArgs, MemberActionArgs};
 pub use certificates::{CaArgs, CaCommands, CertificateCommands};
 pub use clients::ClientsArgs;
 pub use cluster::{ClusterCommands, CreateArgs, FailoverArgs, RestartAsked, RollbackArgs, SwitchoverArgs, UpdateArgs};
@@ -78,8 +77,6 @@ pub use replay::ReplayCommands;
 pub use resources::TopArgs;
 pub use runtime::parse_runtime;
 pub use sessions::SessionsArgs;
-pub use balancer::BalancerCommands;
-pub use by_hand::{MaintainArgs, MemberActionArgs};
 pub use shared_port::SharedPortCommands;
 pub use spec_keys::SpecKeyArgs;
 pub use upgrade::UpgradeArgs;
@@ -248,7 +245,9 @@ pub enum NodeCommands {
     },
     /// Prepare a host for a reboot or other work. Its leaders hand over, and the command returns when the host may go down. Only one host
     /// is in maintenance at a time
-    #[command(after_help = "Example:\n  pgstead node maintain db2\n  ssh db2 reboot\n  pgstead node maintain db2 --done")]
+    #[command(
+        after_help = "Example:\n  pgstead node maintain db2\n  ssh db2 reboot\n  pgstead node maintain db2 --done"
+    )]
     Maintain(MaintainArgs),
     /// Move all members off a node. Leaders hand over first, and each member leaves only after its replacement on
     /// another node is ready. The node accepts no new members until `pgstead node uncordon`. The snapshots of the

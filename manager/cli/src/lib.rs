@@ -86,7 +86,13 @@ type Running<'a> = Pin<Box<dyn Future<Output = Result<(), Failure>> + 'a>>;
 
 impl<'a> Asked<'a> {
     /// A dry run runs the command as usual, up to its first request for a change.
-    async fn run(self, global: &GlobalArgs, client: &Client, profile: &Path, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    async fn run(
+        self,
+        global: &GlobalArgs,
+        client: &Client,
+        profile: &Path,
+        screen: &mut Screen<'_>,
+    ) -> Result<(), Failure> {
         // The own dry runs of these commands cover only some of their forms.
         let is_partly_dry = match self {
             Self::Top(Commands::Cluster(args::ClusterCommands::Rollback(args))) => args.dry_run && args.to.is_some(),
@@ -134,7 +140,8 @@ fn enter(asked: Asked<'_>, avoided: Option<&str>, global: &GlobalArgs) -> ExitCo
                 "no event loop could be created ({error}); check the system's limits and try again"
             ))
         })?;
-        let result = Screen::with_real(global.output, |screen| runtime.block_on(asked.run(global, &client, &path, screen)));
+        let result =
+            Screen::with_real(global.output, |screen| runtime.block_on(asked.run(global, &client, &path, screen)));
         // Dropping it would wait for the lookup of a name that was given up long ago.
         runtime.shutdown_background();
         // The command has finished. If the profile cannot be updated, it still works as before.

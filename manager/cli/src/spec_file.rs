@@ -1,9 +1,9 @@
 //! A cluster's spec in TOML or JSON, from a file or standard input, as editors and shells of any system write it.
 
-use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use crate::exit::Failure;
 use pgstead_api::SpecChange;
 use pgstead_types::json;
+use pgstead_types::spec::keys::{MayChange, names_of_keys};
 use pgstead_types::spec::{ClusterSpec, members_of};
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};

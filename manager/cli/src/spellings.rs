@@ -81,7 +81,8 @@ fn complete(mut command: Command, path: &str) -> Command {
     command.mut_subcommands(|one| {
         let name = one.get_name().to_string();
         let verbs = VERBS.into_iter().find(|verbs| verbs.contains(&name.as_str())).unwrap_or_default();
-        let is_free = |verb: &&str| !taken.iter().any(|name| name == *verb) && !one.get_all_aliases().any(|alias| alias == *verb);
+        let is_free =
+            |verb: &&str| !taken.iter().any(|name| name == *verb) && !one.get_all_aliases().any(|alias| alias == *verb);
         let aliases = Vec::from_iter(verbs.iter().copied().filter(is_free));
         complete(one.aliases(aliases), format!("{path} {name}").trim_start())
     })
@@ -95,7 +96,8 @@ pub fn with_first_screen(root: Command) -> Command {
         short += &format!("\n  {group:<15}{}", Vec::from_iter(commands.iter().map(|one| one.get_name())).join(", "));
         long += &format!("\n\n{group}:");
         for one in commands {
-            long += &format!("\n  {:<13}{}", one.get_name(), one.get_about().map(ToString::to_string).unwrap_or_default());
+            long +=
+                &format!("\n  {:<13}{}", one.get_name(), one.get_about().map(ToString::to_string).unwrap_or_default());
         }
     }
     root.help_template("{about-with-newline}\n{usage-heading} {usage}{after-help}\n\nOptions:\n{options}")

@@ -1,10 +1,10 @@
 //! Commands as typed, against a fake deployment over real TLS.
 
+use crate::EXIT_CODES;
 use crate::args::{Commands, GlobalArgs, NodeCommands};
 use crate::exit::{Exit, Failure};
 use crate::output::Output;
 use crate::screen::Screen;
-use crate::EXIT_CODES;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use pgstead_api::Backend;
 use pgstead_api::client::{Client, Profile};
@@ -20,6 +20,7 @@ mod addresses;
 mod advice;
 mod apply;
 mod autoscale;
+mod balancer;
 mod by_hand;
 mod dry_runs;
 mod edges;
@@ -35,7 +36,6 @@ mod projects;
 mod queries;
 mod runtimes;
 mod sessions;
-mod balancer;
 mod shared_port;
 mod top;
 mod undo;
@@ -119,7 +119,8 @@ impl Deployment {
             err: &mut err,
             input: &mut input,
             asks: answer.is_some(),
-            rehearses: false, draws: false,
+            rehearses: false,
+            draws: false,
             width: 100,
         };
         let asked = match &parsed.command {
@@ -290,7 +291,8 @@ async fn a_volume_that_no_member_has_is_removed_by_typing_its_nodes_name() {
 #[tokio::test]
 async fn a_copy_that_takes_longer_than_an_answer_is_waited_for_and_shown() {
     let all = deployment().await;
-    let copying = Finding::info(FindingCode::Copying, "its data is being copied: 42 %").on_cluster(APP).on_member(member(1));
+    let copying =
+        Finding::info(FindingCode::Copying, "its data is being copied: 42 %").on_cluster(APP).on_member(member(1));
     all.fake.state().observed.as_mut().unwrap().findings.push(copying);
     for line in ["snapshot create app", "cluster fork app twin --no-wait"] {
         all.fake.state().late = vec![Duration::ZERO, Duration::from_millis(1500)];
@@ -373,7 +375,12 @@ async fn a_forced_failover_shows_the_gap_first_and_needs_the_name() {
     all.fake.apply(&pgstead_types::record::Command::BeginRights { at: pgstead_types::WallTime(0) }).unwrap();
     all.run("cluster failover app --cancel").await.result.unwrap();
     let listed = all.run("operation list").await.out;
-    assert!(all.fake.record().clusters[&APP].forced.is_empty() && listed.contains(" cancelled") && !listed.contains("failed"), "{listed}");
+    assert!(
+        all.fake.record().clusters[&APP].forced.is_empty()
+            && listed.contains(" cancelled")
+            && !listed.contains("failed"),
+        "{listed}"
+    );
 }
 
 #[tokio::test]

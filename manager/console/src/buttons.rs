@@ -25,7 +25,9 @@ impl Button {
     /// The last segment of the form's path, the label, the API's resource below the cluster, and the columns of the table of activities.
     fn facts(self) -> (&'static str, &'static str, &'static str, &'static [Request]) {
         match self {
-            Self::Switchover => ("switchover", "Switch over…", "switchover", &[Request::ChangeLeader, Request::UseLeader]),
+            Self::Switchover => {
+                ("switchover", "Switch over…", "switchover", &[Request::ChangeLeader, Request::UseLeader])
+            }
             Self::Restart => ("restart", "Restart…", "restart", &[Request::Restart, Request::UseLeader]),
             // The form also starts a stopped member and cancels, which nothing blocks.
             Self::Member => ("member", "One member…", "members/{member}/restart", &[]),
@@ -49,7 +51,9 @@ impl Button {
             // A controller that has lost the quorum still answers.
             _ if lacks_quorum(cluster) => Some("the voters have no quorum, so nothing can be changed"),
             _ if !cluster.observed => Some("the controller does not answer, so nothing can be changed"),
-            Self::Restart if busy == Some(Activity::Following) => Some("Restart a standby cluster with pgstead cluster restart"),
+            Self::Restart if busy == Some(Activity::Following) => {
+                Some("Restart a standby cluster with pgstead cluster restart")
+            }
             // These forms are tied to no revision, so they may wake the cluster.
             Self::NewDatabase | Self::NewRole if busy == Some(Activity::Sleep) => None,
             _ if busy.is_some() => busy.map(Activity::in_words),

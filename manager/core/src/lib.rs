@@ -19,17 +19,15 @@ mod timeouts;
 
 pub use agenda::{Agenda, ProposalEnd, Turn};
 pub use assessments::addresses::address_findings;
-pub use assessments::evacuation::{
-    Evacuation, evacuation_reason, may_leave, obstacle_to_leaving, request_to_leave,
-};
+pub use assessments::evacuation::{Evacuation, evacuation_reason, may_leave, obstacle_to_leaving, request_to_leave};
 pub use assessments::evidence::evidence_for;
 pub use assessments::extras::{is_early_copy_due, is_extra_due, successors};
 pub use assessments::following::following_end;
 pub use assessments::following::replayed_by;
 pub use assessments::formats::{self, sessions_not_kept};
 pub use assessments::link_status::LinkStatus;
-pub use assessments::planned_stop::obstacle_to_restart;
 pub use assessments::pause::{expired_pauses, kept_leader};
+pub use assessments::planned_stop::obstacle_to_restart;
 pub use assessments::replays::replay_findings;
 pub use assessments::room::calc_room;
 pub use assessments::slots::slots_just_made;

@@ -168,8 +168,9 @@ impl<'a> Selection<'a> {
                 .map_or(all, |(cluster, member)| all.without(cluster, member));
             let load = Load { members: others.members, leaders: others.leaders };
             let seen = facts.of(node.id);
-            let shortage =
-                seen.capacity.and_then(|offered| need.on(node, spec).shortage_in(offered.reservable().minus(others.reserved)));
+            let shortage = seen
+                .capacity
+                .and_then(|offered| need.on(node, spec).shortage_in(offered.reservable().minus(others.reserved)));
             short.extend(shortage.map(|_| node.id));
             let terms = score::terms(seen, spec.storage_class.as_deref(), load);
             let judged = Judged {

@@ -1,9 +1,9 @@
 //! Implements the API's `Backend` trait. Reads are answered from the record or the controller's view. Most changes go to `operator`.
 
-use crate::admin_requests::spec_checks::UpdateAsked;
 use crate::admin_requests::forking::Becomes;
 use crate::admin_requests::leader_changes::AskedBy;
 use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, node_of};
+use crate::admin_requests::spec_checks::UpdateAsked;
 use crate::backups::status;
 use crate::controller::raft_membership;
 use crate::network::calls::FOR_OPERATOR;
@@ -15,9 +15,9 @@ use pgstead_api::access::AccessService;
 use pgstead_api::audit::AuditService;
 use pgstead_api::backend::SharedReport;
 use pgstead_api::backend::{
-    Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewChange, NewJoinToken, NodeSeen,
-    Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
-    SnapshotOf, SwitchoverAsked, SwitchoverChecked,
+    Accepted, Backend, FailoverChecked, ForkAsked, JoinAnswer, JoinRequest, MemberSeen, NewChange, NewJoinToken,
+    NodeSeen, Observations, PasswordAsked, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked,
+    RuntimeConsent, SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
 use pgstead_api::backups::BackupService;
 use pgstead_api::certificates::CertificateService;
@@ -25,11 +25,13 @@ use pgstead_api::minor_upgrade::MinorUpgradeBody;
 use pgstead_core::Connection;
 use pgstead_types::access::expiry;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
-use pgstead_types::record::{ActionCheck, MemberAction, ClusterChange, Command, Deleted, NodeRecord, Record};
+use pgstead_types::record::{ActionCheck, ClusterChange, Command, Deleted, MemberAction, NodeRecord, Record};
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
-use pgstead_types::{AccessTokenId, ClusterId, Finding, FindingCode, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime};
+use pgstead_types::{
+    AccessTokenId, ClusterId, Finding, FindingCode, MemberId, NodeId, OperationId, SnapshotId, Tick, VolumeId, WallTime,
+};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -154,7 +156,12 @@ impl Backend for NodeBackend {
         self.propose(command).await.map(drop)
     }
 
-    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected> {
+    async fn change_cluster(
+        &self,
+        cluster: ClusterId,
+        revision: Option<u64>,
+        change: NewChange,
+    ) -> Result<Accepted, Rejected> {
         let operation = OperationId::from_uuid(Uuid::now_v7());
         self.change(cluster, revision, change(operation)).await?;
         Ok(Accepted { operation, cluster })
@@ -252,7 +259,8 @@ impl Backend for NodeBackend {
         spec: &ClusterSpec,
         consent: RuntimeConsent,
     ) -> Result<BTreeSet<String>, Rejected> {
-        let (change, at_start) = self.checked_update(cluster, UpdateAsked::dry(spec, consent), Self::check_quotas).await?;
+        let (change, at_start) =
+            self.checked_update(cluster, UpdateAsked::dry(spec, consent), Self::check_quotas).await?;
         self.consensus.record().try_change(&self.cluster(cluster)?, &change)?;
         Ok(at_start)
     }
@@ -275,7 +283,12 @@ impl Backend for NodeBackend {
         self.change(cluster, None, ClusterChange::SkipPatience { operation }).await
     }
 
-    async fn check_by_hand(&self, cluster: ClusterId, member: MemberId, action: MemberAction) -> Result<ActionCheck, Rejected> {
+    async fn check_by_hand(
+        &self,
+        cluster: ClusterId,
+        member: MemberId,
+        action: MemberAction,
+    ) -> Result<ActionCheck, Rejected> {
         self.checked_by_hand(cluster, member, action).await
     }
 

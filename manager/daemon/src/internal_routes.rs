@@ -5,8 +5,8 @@ use crate::admin_requests::links::on_member;
 use crate::admin_requests::node_backend::{NodeBackend, REMOVE_ORPHAN, REMOVE_SNAPSHOT, SNAPSHOT};
 use crate::admin_requests::sources::promote;
 use crate::admin_requests::{
-    access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, prewarm, queries, runtime_change,
-    sleep,
+    access_tokens, gateway_sessions, leader_changes, lock_out, maintenance, minor_upgrade, objects, prewarm, queries,
+    runtime_change, sleep,
 };
 use crate::backups::{self, peer_requests, resumed_copy};
 use crate::controller::ReportRefused;
@@ -97,12 +97,18 @@ fn among_nodes(handlers: Handlers<Internal>) -> Handlers<Internal> {
             Ok(())
         })
         .on(access_tokens::APPLIED, |node, _, revision| async move {
-            node.backend.has_applied(revision).await.then_some(()).ok_or_else(|| Declined::unavailable("not applied yet"))
+            node.backend
+                .has_applied(revision)
+                .await
+                .then_some(())
+                .ok_or_else(|| Declined::unavailable("not applied yet"))
         })
         // The holder of a node's key is root on that host.
         .on(access_tokens::RECOVER, |node, call, token| async move {
             node.backend.recover_access(call.caller, token).await.map_err(|why| match why {
-                Rejected::Refused(_) | Rejected::Invalid { .. } | Rejected::Conflict { .. } => Declined::from(why.to_string()),
+                Rejected::Refused(_) | Rejected::Invalid { .. } | Rejected::Conflict { .. } => {
+                    Declined::from(why.to_string())
+                }
                 _ => Declined::unavailable(why),
             })
         })
@@ -196,7 +202,8 @@ fn for_operators(handlers: Handlers<Internal>) -> Handlers<Internal> {
             Ok(node.backend.storage.snapshot(asked).await.map_err(|why| chain(&why))?)
         })
         .on(REMOVE_SNAPSHOT, |node, call, ()| async move {
-            let removed = node.backend.storage.remove_snapshot(call.id("snapshot")?).await.map_err(|why| chain(&why))?;
+            let removed =
+                node.backend.storage.remove_snapshot(call.id("snapshot")?).await.map_err(|why| chain(&why))?;
             removed.then_some(()).ok_or_else(|| Declined::not_found("this node has no such snapshot"))
         })
         .on(REMOVE_ORPHAN, |node, call, ()| async move {
@@ -306,7 +313,11 @@ async fn update(
 
 /// Sends a WAL segment to the member that the record has ordered to fetch it in the current election. The segment cannot change during the
 /// read, because the local member has promised and receives no WAL.
-async fn wal_segment(node: Arc<Internal>, call: Incoming, asked: fetch_wal::WalSegmentRequest) -> Result<Raw, Declined> {
+async fn wal_segment(
+    node: Arc<Internal>,
+    call: Incoming,
+    asked: fetch_wal::WalSegmentRequest,
+) -> Result<Raw, Declined> {
     let record = node.backend.consensus.record();
     let fetch = record.clusters.get(&asked.cluster).and_then(|cluster| cluster.fetch());
     let fetch = fetch.filter(|fetch| fetch.epoch == asked.epoch);

@@ -338,7 +338,10 @@ fn init(args: &ConfigArgs) -> anyhow::Result<()> {
     println!("Next: systemctl enable --now pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());
     println!("Then: pgstead status");
-    println!("      (with another configuration than /etc/pgstead/node.toml, first: export PGSTEAD_PROFILE={})", profile.display());
+    println!(
+        "      (with another configuration than /etc/pgstead/node.toml, first: export PGSTEAD_PROFILE={})",
+        profile.display()
+    );
     Ok(())
 }
 

@@ -50,7 +50,8 @@ pub struct Checks {
 
 /// Answers one request, within the deadline of a client's start-up.
 pub async fn serve(checks: Checks, mut stream: TcpStream, from: SocketAddr) {
-    let (is_proxy, deadline) = (checks.shared.routes.borrow().is_proxy(from.ip()), checks.shared.options.startup_deadline);
+    let (is_proxy, deadline) =
+        (checks.shared.routes.borrow().is_proxy(from.ip()), checks.shared.options.startup_deadline);
     let checks = Arc::new(checks);
     let service = service_fn(move |request: Request<Incoming>| {
         let checks = checks.clone();
@@ -98,9 +99,14 @@ impl Checks {
         let table = self.shared.routes.borrow().clone();
         let directory = &table.network.directory;
         let Some(name) = name.or(directory.settings.balancer.as_ref().and_then(|set| set.cluster.as_deref())) else {
-            return (StatusCode::NOT_FOUND, "the path names no cluster; use /CLUSTER/writes, or `pgstead balancer enable --cluster`");
+            return (
+                StatusCode::NOT_FOUND,
+                "the path names no cluster; use /CLUSTER/writes, or `pgstead balancer enable --cluster`",
+            );
         };
-        let Some((id, listed)) = directory.cluster_named(name).filter(|(_, listed)| listed.on_edges || !table.is_edge()) else {
+        let Some((id, listed)) =
+            directory.cluster_named(name).filter(|(_, listed)| listed.on_edges || !table.is_edge())
+        else {
             return (StatusCode::NOT_FOUND, "this gateway serves no cluster of that name");
         };
         let verdict = match asked {
@@ -110,7 +116,13 @@ impl Checks {
         verdict.map_or_else(|why| (StatusCode::SERVICE_UNAVAILABLE, why), |text| (StatusCode::OK, text))
     }
 
-    async fn judge_gateway(&self, table: &RouteTable, id: ClusterId, listed: &DirectoryCluster, access: Access) -> Verdict {
+    async fn judge_gateway(
+        &self,
+        table: &RouteTable,
+        id: ClusterId,
+        listed: &DirectoryCluster,
+        access: Access,
+    ) -> Verdict {
         let (network, cluster) = (&table.network, table.clusters.get(&id));
         if listed.closed.is_some() || cluster.is_some_and(|cluster| cluster.closed(access).is_some()) {
             return Err("the cluster refuses the clients of this port");
@@ -129,7 +141,11 @@ impl Checks {
         }
         if listed.sleeps {
             let may_wake = has_daemon && !network.lines.misses_most_voters;
-            return if may_wake { Ok("the cluster sleeps, and a login wakes it") } else { Err("this host cannot wake the cluster now") };
+            return if may_wake {
+                Ok("the cluster sleeps, and a login wakes it")
+            } else {
+                Err("this host cannot wake the cluster now")
+            };
         }
         if let Some(cluster) = cluster.filter(|cluster| !cluster.needs_detour(access)) {
             let standbys = cluster.staying_standbys().filter(|_| access == Access::ReadOnly);
@@ -147,7 +163,13 @@ impl Checks {
         }
     }
 
-    async fn judge_host(&self, table: &RouteTable, id: ClusterId, listed: &DirectoryCluster, wanted: (bool, bool)) -> Verdict {
+    async fn judge_host(
+        &self,
+        table: &RouteTable,
+        id: ClusterId,
+        listed: &DirectoryCluster,
+        wanted: (bool, bool),
+    ) -> Verdict {
         let runs = |_: &&Arc<Cluster>| listed.closed.is_none() && !listed.sleeps;
         let cluster = table.clusters.get(&id).filter(runs).ok_or("no member of the cluster serves on this host")?;
         let is_cut_off = self.shared.addresses.trouble(&table.network) == Some(Unfit::CutOff);

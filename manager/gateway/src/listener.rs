@@ -211,7 +211,8 @@ async fn listen(
                     Service::Health => {
                         let (roles, listening) = (roles.get_or_insert_default().clone(), status.subscribe());
                         tokio::spawn(async move {
-                            crate::health::serve(crate::health::Checks { shared, roles, listening }, stream, from).await;
+                            crate::health::serve(crate::health::Checks { shared, roles, listening }, stream, from)
+                                .await;
                             drop((open, permit));
                         });
                     }

@@ -98,5 +98,10 @@ fn of_deployment(network: &RouteNetwork) -> Claims {
     let replays = replays.map(|(name, replay)| (replay.port, Service::Replay(name.clone())));
     let shared = network.directory.settings.shared_port.map(|port| (port, Service::SharedPort));
     let health = network.directory.settings.health_port().map(|port| (port, Service::Health));
-    shared.into_iter().chain(health).chain(replays).map(|(port, service)| (network.listen_address(port), service)).collect()
+    shared
+        .into_iter()
+        .chain(health)
+        .chain(replays)
+        .map(|(port, service)| (network.listen_address(port), service))
+        .collect()
 }

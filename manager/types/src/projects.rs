@@ -59,7 +59,8 @@ impl Usage {
         let members = spec.members.saturating_add(spec.warm).saturating_add(spec.autoscale.readers_max());
         let all_members = |each: u64| Bytes(each.saturating_mul(members.into()));
         let [data, wal] = [spec.volume_limit, spec.wal_volume_size].map(|size| size.map_or(0, |size| size.0.0));
-        let memory = spec.autoscale.memory.map(|bounds| bounds.max).or(spec.memory_max()).map_or(0, |memory| memory.0.0);
+        let memory =
+            spec.autoscale.memory.map(|bounds| bounds.max).or(spec.memory_max()).map_or(0, |memory| memory.0.0);
         Self { clusters: 1, memory: all_members(memory), storage: all_members(data.saturating_add(wal)) }
     }
 

@@ -57,7 +57,9 @@ async fn sequences_are_read_in_pages_with_their_columns_and_an_index_under_const
 
     assert_eq!(retry_if_slow(async || leader.instance.user_databases().await).await, ["app", "postgres"]);
     let page = async |after: u32| retry_if_slow(async || leader.instance.catalog_page("app", after).await).await;
-    let shares = |page: &CatalogPage| Vec::from_iter(page.sequences.iter().map(|one| format!("{} {}", one.sequence, one.percent)));
+    let shares = |page: &CatalogPage| {
+        Vec::from_iter(page.sequences.iter().map(|one| format!("{} {}", one.sequence, one.percent)))
+    };
     let first = page(0).await;
     assert_eq!(shares(&first), ["public.down 88", "public.keys_id_seq 79"]);
     assert_eq!(first.sequences[1].column, Some(("public.\"Größe\"".to_string(), "of".to_string())));

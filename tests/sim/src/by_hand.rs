@@ -11,7 +11,12 @@ use pgstead_types::spec::set_host_rule;
 use pgstead_types::{MemberId, NodeId};
 
 impl Requests<'_> {
-    pub fn by_hand(&mut self, cluster: &ClusterRecord, member: MemberId, action: MemberAction) -> Result<Command, String> {
+    pub fn by_hand(
+        &mut self,
+        cluster: &ClusterRecord,
+        member: MemberId,
+        action: MemberAction,
+    ) -> Result<Command, String> {
         match check_by_hand(cluster, self.observed, &self.world.policy, member, action).refused {
             Some(why) => Err(why),
             None => {

@@ -171,7 +171,9 @@ impl World {
     fn take_turn(&mut self, n: usize) {
         let (record, term) = (self.raft.record(n), self.raft.leads(n));
         let (now, wall, policy) = (self.own(n), self.wall(n), self.policy);
-        let Some(controller) = self.controller_mut(n).filter(|controller| Some(controller.term) == term) else { return };
+        let Some(controller) = self.controller_mut(n).filter(|controller| Some(controller.term) == term) else {
+            return;
+        };
         let is_same_record = Arc::ptr_eq(&std::mem::replace(&mut controller.record, record.clone()), &record);
         let is_review = is_same_record && controller.agenda.next_turn().is_none_or(|at| at > now);
         let turn = controller.agenda.turn(&record, policy, now, wall);

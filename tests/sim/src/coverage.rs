@@ -89,8 +89,15 @@ pub(crate) fn count_activities(world: &mut World) {
 }
 
 /// The events that show an operation's success. An activity also ends if its operation fails.
-const SUCCESSES: &[&str] =
-    &["upgrade_done", "place_taken", "cluster_promoted", "cluster_woken", "cluster_undeleted", "ca_retired", "drill_ended"];
+const SUCCESSES: &[&str] = &[
+    "upgrade_done",
+    "place_taken",
+    "cluster_promoted",
+    "cluster_woken",
+    "cluster_undeleted",
+    "ca_retired",
+    "drill_ended",
+];
 
 /// The counters that must be above zero after a long series of `--combined`.
 pub fn required_of_combined() -> Vec<String> {
@@ -98,7 +105,12 @@ pub fn required_of_combined() -> Vec<String> {
     let chores = Chore::ALL.iter().map(|chore| of_chore(*chore));
     let steps = Step::ALL.iter().filter(|step| step.is_of_upgrade()).map(|step| of_step(*step));
     let by_hand = ["volumes deleted for a rebuild", "reboots"].map(String::from);
-    activities.chain(chores).chain(steps).chain(by_hand).chain(SUCCESSES.iter().map(|kind| format!("event: {kind}"))).collect()
+    activities
+        .chain(chores)
+        .chain(steps)
+        .chain(by_hand)
+        .chain(SUCCESSES.iter().map(|kind| format!("event: {kind}")))
+        .collect()
 }
 
 /// The totals of a series of simulation runs.

@@ -227,8 +227,10 @@ impl World {
     fn begin(&mut self, n: usize, revision: u64, action: Option<Action>) {
         self.serial += 1;
         let (serial, now) = (self.serial, self.now);
-        let stays = |cluster: &ClusterRecord| cluster.members.contains_key(&member_id(n)) && !cluster.lifecycle.is_deleting();
-        let rebuilds = action == Some(Action::RemoveVolume) && self.record_of(n).clusters.get(&CLUSTER).is_some_and(stays);
+        let stays =
+            |cluster: &ClusterRecord| cluster.members.contains_key(&member_id(n)) && !cluster.lifecycle.is_deleting();
+        let rebuilds =
+            action == Some(Action::RemoveVolume) && self.record_of(n).clusters.get(&CLUSTER).is_some_and(stays);
         let Some(daemon) = self.machines[n].daemon.as_mut() else { return };
         if let Some(work) = &daemon.work {
             if !work.action.is_interruptible() || action.as_ref() == Some(&work.action) {

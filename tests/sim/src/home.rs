@@ -63,7 +63,8 @@ impl World {
         let placed = place(&self.record, &facts, &spec, PlacementRequest::More { cluster, count }).nodes();
         let (mut nodes, _) = placed.map_err(|error| error.to_string())?;
         nodes.sort();
-        let (operation, added) = (self.next_operation(), nodes.into_iter().map(machine_of).map(member_record).collect());
+        let (operation, added) =
+            (self.next_operation(), nodes.into_iter().map(machine_of).map(member_record).collect());
         self.ask(ClusterChange::ChangeMembers { operation, spec, added, consumer_password: None })
     }
 

@@ -124,7 +124,8 @@ impl World {
     /// The member to which the operator switches over if a finding asks for that. `None` without such a finding, or if no member could
     /// lead.
     pub fn manual_switchover_target(&self) -> Option<MemberId> {
-        let says = |finding: &Finding| finding.message.contains("have another member lead with `pgstead cluster switchover");
+        let says =
+            |finding: &Finding| finding.message.contains("have another member lead with `pgstead cluster switchover");
         self.findings.0.iter().find(|finding| says(finding))?;
         let (n, cluster) = (self.controller()?, self.cluster()?);
         let leader = cluster.leadership.leader()?;

@@ -31,7 +31,8 @@ impl World {
         }
         self.say("> what takes the cluster's place is deleted");
         // Without a controller, the operator asks again later.
-        let _ = self.ask_controller(|requests, _| Ok(requests.delete(replacement(requests.record).ok_or("it is gone")?)));
+        let _ =
+            self.ask_controller(|requests, _| Ok(requests.delete(replacement(requests.record).ok_or("it is gone")?)));
         true
     }
 }

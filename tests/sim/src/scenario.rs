@@ -6,7 +6,9 @@ use crate::faults::{Fault, Phase};
 use crate::invariants::{lost_rows, unsettled};
 use crate::world::{World, member_id, node_id};
 use pgstead_types::WallTime;
-use pgstead_types::record::{ClusterChange, Command, Deleted, EpochReason, MaintenanceStep, MemberAction, NodeService, PauseChange};
+use pgstead_types::record::{
+    ClusterChange, Command, Deleted, EpochReason, MaintenanceStep, MemberAction, NodeService, PauseChange,
+};
 use pgstead_types::spec::{Cascade, ClusterSpec, Durability};
 use pgstead_types::survival::Survive;
 use std::time::Duration;
@@ -99,9 +101,10 @@ pub fn play(script: &Script) -> Played {
             members.zip(needed).zip(nodes).map(|((members, k), nodes)| World::new(1, members, Some(k), nodes))
         }
         // It has the newest format and every chore, and takes the commands `order`.
-        ["cluster", "app", "members", members, "combined"] => {
-            members.parse().ok().map(|members| crate::combined::world(ClusterSpec { members, ..ClusterSpec::named("app") }))
-        }
+        ["cluster", "app", "members", members, "combined"] => members
+            .parse()
+            .ok()
+            .map(|members| crate::combined::world(ClusterSpec { members, ..ClusterSpec::named("app") })),
         ["cluster", "app", "with", keys @ ..] => crate::extras::world_with(keys),
         _ => None,
     };
@@ -428,7 +431,9 @@ fn run(world: &mut World, command: &str) -> Result<(), String> {
         // This script command waits until a member is held down for its rebuild, and then runs the rest of its line.
         ["while", "a", "member", "is", "held", rest @ ..] => {
             let end = world.now + Duration::from_secs(120);
-            let held = |world: &World| world.cluster().is_some_and(|c| c.members.keys().any(|id| c.stays_down(*id) && !c.is_stopped(*id)));
+            let held = |world: &World| {
+                world.cluster().is_some_and(|c| c.members.keys().any(|id| c.stays_down(*id) && !c.is_stopped(*id)))
+            };
             if !world.run_until(end, held)? {
                 return Err("nobody was held in 120 s".into());
             }

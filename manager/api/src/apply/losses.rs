@@ -1,12 +1,12 @@
 //! Names the parts of a change that give up data, protection or isolation, or that widen access. A key that is merely missing from a file
 //! can cause each of them, so they need the caller's consent.
 
-use pgstead_types::spec::log::LogSpec;
 use pgstead_types::backups::BackupRule;
 use pgstead_types::objects::{DatabaseSeen, HOST_ACCESS_ROLES, RoleSeen, RoleSpec};
 use pgstead_types::slots::WalBudget;
 use pgstead_types::snapshot_schedule::SnapshotSchedule;
 use pgstead_types::spec::clients::{Allow, ClientRules, Method, TlsNeed};
+use pgstead_types::spec::log::LogSpec;
 use pgstead_types::spec::{ClusterSpec, Destination, DestinationHost};
 use std::collections::BTreeSet;
 
@@ -194,7 +194,10 @@ fn of_log(before: &LogSpec, after: &LogSpec) -> Vec<String> {
     those_true([
         (was_on && !is_on, "log: the log for auditors ends".into()),
         (was_on && is_on && keeps_less, "log: older files of the log are deleted".into()),
-        (is_on && before.syslog.is_some() && after.syslog.is_none(), "log.syslog: the server gets no more lines".into()),
+        (
+            is_on && before.syslog.is_some() && after.syslog.is_none(),
+            "log.syslog: the server gets no more lines".into(),
+        ),
     ])
 }
 

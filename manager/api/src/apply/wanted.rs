@@ -1,11 +1,11 @@
 //! Works out the spec that a request to replace a spec means, and names the spec that a plan was made for.
 
-use pgstead_types::spec::keys::MayChange;
 use super::secrets::{HIDDEN, hidden};
 use crate::problem::{Code, Problem};
 use pgstead_types::access::retries::request_sha256;
 use pgstead_types::access::tokens::Role;
 use pgstead_types::record::ClusterRecord;
+use pgstead_types::spec::keys::MayChange;
 use pgstead_types::spec::{ClusterSpec, Runtime};
 use serde_json::json;
 

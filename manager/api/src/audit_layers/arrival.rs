@@ -1,6 +1,5 @@
 //! Finds the client's address before a request runs, and reports a refused token afterwards.
 
-use pgstead_types::record::ACCESS;
 use super::subject::{cluster_in, printable, with_names};
 use crate::app::App;
 use crate::audit::sender::Arrival;
@@ -12,8 +11,9 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
-use pgstead_types::{EventKind, WallTime};
 use pgstead_types::access::audit::DeferredEvent;
+use pgstead_types::record::ACCESS;
+use pgstead_types::{EventKind, WallTime};
 
 pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: Next) -> Response {
     let origin = request.extensions().get::<Origin>();

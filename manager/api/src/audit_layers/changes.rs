@@ -3,7 +3,6 @@
 //! A change of the record carries its sender and key in its own Raft entry. An action outside the record gets one entry before it and one
 //! after it.
 
-use pgstead_types::record::ACCESS;
 use super::repeats::{self, Turns};
 use super::subject;
 use crate::app::App;
@@ -26,6 +25,7 @@ use http::StatusCode;
 use http::request::Parts;
 use pgstead_types::access::audit::{AuditChange, DeferredEvent};
 use pgstead_types::access::retries::{Progress, RetryKey};
+use pgstead_types::record::ACCESS;
 use pgstead_types::{ClusterId, EventKind, WallTime};
 use serde_json::Value;
 use std::sync::Arc;
@@ -168,9 +168,15 @@ impl Run {
                 };
                 (kind, result.to_string(), progress)
             }
-            StatusCode::GATEWAY_TIMEOUT => (EventKind::ActionFailed, "the outcome is unknown".to_string(), Progress::Begun),
+            StatusCode::GATEWAY_TIMEOUT => {
+                (EventKind::ActionFailed, "the outcome is unknown".to_string(), Progress::Begun)
+            }
             // Only the code is recorded, because the text of an error may quote a statement or a value from the request.
-            _ => (EventKind::ActionFailed, format!("failed ({})", fields["code"].as_str().unwrap_or("other")), Progress::Failed),
+            _ => (
+                EventKind::ActionFailed,
+                format!("failed ({})", fields["code"].as_str().unwrap_or("other")),
+                Progress::Failed,
+            ),
         };
         self.context.state().progress = progress;
         self.note_result(kind, format!("{text}: {result}"), cluster).await;
@@ -212,10 +218,7 @@ impl Run {
         let note = AuditChange::Note { kind: kind.clone(), message: message.clone(), cluster };
         if self.record(note).await.is_err() {
             let (at, by) = (WallTime::now(), self.context.by.clone());
-            self.app
-                .audit()
-                .defer_event(DeferredEvent { at, kind, message, cluster, by, exposes: None })
-                .await;
+            self.app.audit().defer_event(DeferredEvent { at, kind, message, cluster, by, exposes: None }).await;
         }
     }
 

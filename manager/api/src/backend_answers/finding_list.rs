@@ -81,8 +81,8 @@ impl PartialEq for FindingList {
 
 #[cfg(test)]
 mod tests {
-    use pgstead_types::FindingCode;
     use super::*;
+    use pgstead_types::FindingCode;
 
     #[test]
     fn a_finding_is_found_under_each_subject_also_after_a_change() {

@@ -13,8 +13,8 @@ use crate::routes::nodes::ServiceBody;
 use crate::routes::objects::{CreateDatabase, CreateExtension, CreateRole, PasswordBody};
 use crate::routes::placement::PlacementParams;
 use crate::routes::rollback::RollBackBody;
-use crate::routes::spec_checks::UpdateCheckView;
 use crate::routes::snapshots::TakeSnapshot;
+use crate::routes::spec_checks::UpdateCheckView;
 use crate::routes::tokens::NewToken;
 use crate::spec_change::SpecChange;
 use crate::view::{

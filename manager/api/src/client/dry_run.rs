@@ -53,10 +53,13 @@ impl Client {
         let own = Vec::from_iter(route.path.split('/'));
         let given = Vec::from_iter(path.split('?').next().unwrap_or(path).split('/'));
         // The list of extensions depends on a database.
-        let Some(last) = own.iter().rposition(|part| part.starts_with('{') && *part != "{extension}") else { return Ok(()) };
+        let Some(last) = own.iter().rposition(|part| part.starts_with('{') && *part != "{extension}") else {
+            return Ok(());
+        };
         let can_read = |count: usize| {
             let path = own[..count].join("/");
-            route_for("GET", &path).is_some_and(|read| read.path == path && matches!(read.needs, Needs::Free | Needs::Awake))
+            route_for("GET", &path)
+                .is_some_and(|read| read.path == path && matches!(read.needs, Needs::Free | Needs::Awake))
         };
         if can_read(last + 1) {
             return self.read_value(&given[..=last].join("/")).await.map(drop);

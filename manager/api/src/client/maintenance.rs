@@ -12,12 +12,22 @@ fn of_member(cluster: &str, member: &str, rest: &str) -> String {
 }
 
 impl Client {
-    pub async fn act_on_member(&self, cluster: &str, member: &str, action: MemberAction) -> Result<AcceptedView, ClientError> {
+    pub async fn act_on_member(
+        &self,
+        cluster: &str,
+        member: &str,
+        action: MemberAction,
+    ) -> Result<AcceptedView, ClientError> {
         let path = of_member(cluster, member, action.as_str());
         parse(self.answer(Ask { method: Method::POST, ..Ask::get(&path) }).await?)
     }
 
-    pub async fn check_member_action(&self, cluster: &str, member: &str, action: MemberAction) -> Result<ActionCheckView, ClientError> {
+    pub async fn check_member_action(
+        &self,
+        cluster: &str,
+        member: &str,
+        action: MemberAction,
+    ) -> Result<ActionCheckView, ClientError> {
         self.get(&of_member(cluster, member, &format!("check?action={}", action.as_str()))).await
     }
 

@@ -17,6 +17,11 @@ pub struct FindingQuery<'a> {
 }
 
 impl Client {
+    /// The answer to any read, with all its fields.
+    pub async fn document(&self, path: &str) -> Result<serde_json::Value, ClientError> {
+        self.get(path).await
+    }
+
     /// The status with the worst 50 clusters.
     pub async fn status(&self) -> Result<StatusView, ClientError> {
         self.get("/v1/status").await

@@ -72,8 +72,9 @@ pub(crate) async fn let_failover_pass(backend: &dyn Backend, slot: &Slot, next: 
 
 fn is_leader_changing(record: &Record, next: u64) -> bool {
     let unread = record.events.iter().rev().take_while(|event| event.sequence >= next);
-    let mut steps =
-        unread.filter(|event| matches!(event.kind, EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted));
+    let mut steps = unread.filter(|event| {
+        matches!(event.kind, EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted)
+    });
     steps.any(|event| {
         event
             .cluster

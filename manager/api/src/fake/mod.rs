@@ -2,9 +2,9 @@
 //! same process.
 
 use crate::backend::{
-    Accepted, Backend, FailoverChecked, ForkAsked, ForkOf, JoinAnswer, JoinRequest, NewChange, NewJoinToken, Observations,
-    PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked, RuntimeConsent,
-    SnapshotOf, SwitchoverAsked, SwitchoverChecked,
+    Accepted, Backend, FailoverChecked, ForkAsked, ForkOf, JoinAnswer, JoinRequest, NewChange, NewJoinToken,
+    Observations, PasswordAsked, Peer, PlacementAsked, PlacementExplained, RaftSeen, Rejected, RollBackAsked,
+    RuntimeConsent, SnapshotOf, SwitchoverAsked, SwitchoverChecked,
 };
 use crate::minor_upgrade::MinorUpgradeBody;
 use async_trait::async_trait;
@@ -14,13 +14,16 @@ use pgstead_types::objects::{
     DatabaseSeen, ExtensionSeen, Kind, ObjectsAnswer, ObjectsAsked, RoleSeen, check_form, check_object, check_objects,
 };
 use pgstead_types::record::{
-    ActionCheck, MemberAction, ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberRecord, Record, ScheduledSwitchover,
-    TakesPlace,
+    ActionCheck, ClusterChange, Command, Deleted, ForcedLoss, Forked, MemberAction, MemberRecord, Record,
+    ScheduledSwitchover, TakesPlace,
 };
 use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::{SnapshotSeen, SnapshotWhy};
-use pgstead_types::{AccessTokenId, ClusterId, DeploymentId, FindingCode, Lsn, MemberId, NodeId, OperationId, Position, Secret, SnapshotId, Timeline, TokenId, VolumeId, WallTime};
+use pgstead_types::{
+    AccessTokenId, ClusterId, DeploymentId, FindingCode, Lsn, MemberId, NodeId, OperationId, Position, Secret,
+    SnapshotId, Timeline, TokenId, VolumeId, WallTime,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -46,8 +49,8 @@ mod queries;
 mod sample;
 mod sessions;
 mod state;
-mod usage;
 mod updates;
+mod usage;
 mod webhooks;
 
 pub use fleet::{Fleet, FleetState};
@@ -124,7 +127,12 @@ impl Backend for Fake {
     async fn record_command(&self, command: Command) -> Result<(), Rejected> {
         Ok(self.apply(&command)?)
     }
-    async fn change_cluster(&self, cluster: ClusterId, revision: Option<u64>, change: NewChange) -> Result<Accepted, Rejected> {
+    async fn change_cluster(
+        &self,
+        cluster: ClusterId,
+        revision: Option<u64>,
+        change: NewChange,
+    ) -> Result<Accepted, Rejected> {
         self.operation(cluster, revision, change)
     }
     async fn create_cluster(&self, spec: ClusterSpec) -> Result<Accepted, Rejected> {
@@ -214,8 +222,10 @@ impl Backend for Fake {
         Ok(Accepted { operation, cluster })
     }
     async fn cancel_upgrade(&self, operation: OperationId) -> Result<(), Rejected> {
-        let change =
-            pgstead_types::upgrades::UpgradeChange::Abandon { why: pgstead_types::record::CANCELLED.into(), obstacles: Vec::new() };
+        let change = pgstead_types::upgrades::UpgradeChange::Abandon {
+            why: pgstead_types::record::CANCELLED.into(),
+            obstacles: Vec::new(),
+        };
         self.apply(&Command::Upgrade { at: WallTime(0), operation, change })?;
         Ok(())
     }
@@ -404,13 +414,20 @@ impl Backend for Fake {
         Ok(())
     }
     async fn check_by_hand(&self, _: ClusterId, _: MemberId, _: MemberAction) -> Result<ActionCheck, Rejected> {
-        Ok(ActionCheck { refused: self.state().in_the_way.first().map(|found| found.message.clone()), warnings: Vec::new() })
+        Ok(ActionCheck {
+            refused: self.state().in_the_way.first().map(|found| found.message.clone()),
+            warnings: Vec::new(),
+        })
     }
     fn check_maintenance(&self, _: NodeId) -> Result<Vec<String>, Rejected> {
         Ok(self.state().in_the_way.iter().map(|found| found.message.clone()).collect())
     }
     fn obstacle_to_restart(&self, _: ClusterId) -> Option<String> {
-        self.state().in_the_way.iter().find(|found| found.code == FindingCode::RestartWaits).map(|found| found.message.clone())
+        self.state()
+            .in_the_way
+            .iter()
+            .find(|found| found.code == FindingCode::RestartWaits)
+            .map(|found| found.message.clone())
     }
     async fn switchover(
         &self,

@@ -66,7 +66,8 @@ mod tests {
 
     #[test]
     fn an_entry_is_found_whole_by_any_of_its_lines_also_across_pages() {
-        let log = ["LOG: orders", "ERROR: no column", "STATEMENT: select x", "  from Orders", "WARNING: late", "FATAL: bye"];
+        let log =
+            ["LOG: orders", "ERROR: no column", "STATEMENT: select x", "  from Orders", "WARNING: late", "FATAL: bye"];
         let found = |text, severity| {
             let mut filter = LogFilter::new(text, severity).unwrap();
             for (text, end) in log.into_iter().zip(0..) {

@@ -3,8 +3,8 @@
 
 pub mod figures;
 pub mod grid;
-pub(crate) mod merge;
 pub(crate) mod log_filter;
+pub(crate) mod merge;
 pub mod messages;
 
 use async_trait::async_trait;

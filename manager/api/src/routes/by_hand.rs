@@ -92,7 +92,8 @@ async fn check(
     asked: AskedBoth,
     Params(params): Params<CheckParams>,
 ) -> Result<Json<ActionCheckView>, Problem> {
-    let ActionCheck { refused, warnings } = forecast(&app, &asked, params.action.unwrap_or(MemberAction::Restart)).await?.1;
+    let ActionCheck { refused, warnings } =
+        forecast(&app, &asked, params.action.unwrap_or(MemberAction::Restart)).await?.1;
     Ok(Json(ActionCheckView { refused, warnings }))
 }
 
@@ -103,8 +104,12 @@ async fn forecast(app: &App, asked: &AskedBoth, action: MemberAction) -> Result<
     let member = find_member(cluster, &asked.1)?.id;
     let change = cluster.by_hand(OperationId::from_uuid(uuid::Uuid::now_v7()), member, action);
     let check = match record.try_change(cluster, &change) {
-        Err(refusal) => ActionCheck { refused: Some(Problem::from(Rejected::from(refusal)).detail), warnings: Vec::new() },
-        Ok(()) if cluster.sleeps() => ActionCheck { refused: None, warnings: vec!["the cluster sleeps, and is woken first".into()] },
+        Err(refusal) => {
+            ActionCheck { refused: Some(Problem::from(Rejected::from(refusal)).detail), warnings: Vec::new() }
+        }
+        Ok(()) if cluster.sleeps() => {
+            ActionCheck { refused: None, warnings: vec!["the cluster sleeps, and is woken first".into()] }
+        }
         Ok(()) => app.check_by_hand(cluster.id, member, action).await?,
     };
     Ok((member, check))
@@ -118,6 +123,8 @@ async fn begin(app: &App, asked: &AskedBoth, action: MemberAction, revision: Opt
         return Err(Rejected::Conflict { why }.into());
     }
     let cluster = find_cluster(&app.record(), &asked.0)?.clone();
-    let begun = app.change_cluster(cluster.id, revision, Box::new(move |operation| cluster.by_hand(operation, member, action))).await?;
+    let begun = app
+        .change_cluster(cluster.id, revision, Box::new(move |operation| cluster.by_hand(operation, member, action)))
+        .await?;
     Ok(accepted_with(begun, warnings))
 }

@@ -16,9 +16,9 @@ use axum::Json;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
-use pgstead_types::{ClusterId, OperationId};
 use pgstead_types::record::{ClusterChange, Refusal};
 use pgstead_types::spec::{ClusterSpec, MEMBERS_MAX, SpecError};
+use pgstead_types::{ClusterId, OperationId};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
@@ -210,7 +210,8 @@ async fn update(
 
 /// Lets the leader return to `leader_regions` again. `update` is the operation in which the same request has changed the spec.
 async fn resume_home(app: &App, cluster: ClusterId, update: Option<OperationId>) -> Result<Accepted, Rejected> {
-    let change = move |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update: update.is_some() };
+    let change =
+        move |new| ClusterChange::ResumeHome { operation: update.unwrap_or(new), with_update: update.is_some() };
     app.change_cluster(cluster, None, Box::new(change)).await
 }
 
@@ -345,7 +346,9 @@ async fn restart(
     if let Some(why) = app.obstacle_to_restart(cluster) {
         return Err(Problem::new(Code::Conflict, why));
     }
-    let begun = app.change_cluster(cluster, revision, Box::new(|operation| ClusterChange::RequestRestart { operation })).await?;
+    let begun = app
+        .change_cluster(cluster, revision, Box::new(|operation| ClusterChange::RequestRestart { operation }))
+        .await?;
     if params.now {
         app.skip_patience(&begun).await?;
     }

@@ -1,6 +1,5 @@
 //! `/v1/clusters/{cluster}/connection`: how applications connect, password included.
 
-use pgstead_types::record::ACCESS;
 use super::listed_roles::listed_roles;
 use crate::app::App;
 use crate::audit::sender::requester;
@@ -14,6 +13,7 @@ use axum::extract::State;
 use http::request::Parts;
 use pgstead_types::WallTime;
 use pgstead_types::access::audit::DeferredEvent;
+use pgstead_types::record::ACCESS;
 use pgstead_types::spec::CONSUMER_ROLE;
 use serde::Deserialize;
 

@@ -16,8 +16,8 @@ pub(super) fn check_not_dns(record: &Record, observed: Option<&Observations>, po
 /// One warning for each gateway that cannot listen on the port.
 pub(super) fn taken(record: &Record, observed: Option<&Observations>, port: u16) -> Vec<String> {
     let findings = observed.into_iter().flat_map(|observed| &observed.findings);
-    let about =
-        findings.filter(|finding| finding.code == FindingCode::PortTaken && finding.message.contains(&format!(":{port}: ")));
+    let about = findings
+        .filter(|finding| finding.code == FindingCode::PortTaken && finding.message.contains(&format!(":{port}: ")));
     about
         .filter_map(|finding| Some(format!("{}: {}", record.nodes.get(&finding.node?)?.name, finding.message)))
         .collect()

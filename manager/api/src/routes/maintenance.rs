@@ -10,7 +10,7 @@ use crate::view::{ActionCheckView, DrainCheckView, DrainedMemberView, NodeRef, R
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
-use pgstead_types::record::{ClusterChange, Command, MaintenanceStep, OPERATOR, NodeService, Record};
+use pgstead_types::record::{ClusterChange, Command, MaintenanceStep, NodeService, OPERATOR, Record};
 use pgstead_types::{OperationId, WallTime};
 
 /// Each member costs one placement on the controller.
@@ -121,7 +121,8 @@ async fn take_step(app: &App, asked: &str, step: MaintenanceStep) -> Result<Stat
 async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<ActionCheckView>, Problem> {
     let record = app.record();
     let node = find_node(&record, &asked)?.id;
-    let refused = refusal_of(&record, &Command::Maintenance { at: WallTime::now(), node, step: MaintenanceStep::Begin });
+    let refused =
+        refusal_of(&record, &Command::Maintenance { at: WallTime::now(), node, step: MaintenanceStep::Begin });
     let mut warnings = app.check_maintenance(node)?;
     let leaders = record.clusters_on(node).filter(|(cluster, member)| {
         cluster.check_active().is_ok() && cluster.members.len() > 1 && cluster.leadership.leader() == Some(member.id)

@@ -1,11 +1,11 @@
 //! Records the rights that a command has granted in Postgres, as they were and as they are. The record notes those of a spec itself.
 
-use pgstead_types::record::RIGHTS;
 use crate::app::App;
 use pgstead_types::ClusterId;
 use pgstead_types::access::audit::AuditChange;
 use pgstead_types::access::changed_value::ChangedValue;
 use pgstead_types::objects::{ObjectsAnswer, ObjectsAsked};
+use pgstead_types::record::RIGHTS;
 use std::collections::BTreeMap;
 
 /// The rights of one role, or the owner of one database, before a command.

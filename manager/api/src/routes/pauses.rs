@@ -69,10 +69,13 @@ async fn begin(app: &App, cluster: Option<ClusterId>, body: PauseBody) -> Result
         (true, Some(_)) => return Err(invalid("a pause has a length or is indefinite; give only one of the two")),
         (false, None) => Some(at.plus(Duration::from_secs(SECONDS_DEFAULT))),
         (false, Some(seconds @ 1..=SECONDS_MAX)) => Some(at.plus(Duration::from_secs(seconds))),
-        (false, Some(_)) => return Err(invalid("a pause lasts from 1 s to 30 days; for a longer one, pause indefinitely")),
+        (false, Some(_)) => {
+            return Err(invalid("a pause lasts from 1 s to 30 days; for a longer one, pause indefinitely"));
+        }
     };
     let reason = body.reason.map(|reason| reason.trim().to_string()).filter(|reason| !reason.is_empty());
-    let is_bad = |reason: &String| reason.chars().count() > Pause::REASON_CHARS_MAX || reason.contains(char::is_control);
+    let is_bad =
+        |reason: &String| reason.chars().count() > Pause::REASON_CHARS_MAX || reason.contains(char::is_control);
     if reason.as_ref().is_some_and(is_bad) {
         return Err(invalid(&format!("the reason must be one line of at most {} characters", Pause::REASON_CHARS_MAX)));
     }

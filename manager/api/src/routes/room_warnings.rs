@@ -18,7 +18,8 @@ pub(super) fn accepted(backend: &dyn Backend, accepted: Accepted, mut warnings: 
 fn of_member(backend: &dyn Backend, record: &Record, cluster: &ClusterRecord, member: &MemberRecord) -> Option<String> {
     let others = record.reserved_on(member.node).minus(cluster.reservation_of(member.id));
     let room = backend.usage_of_node(member.node)?.capacity.reservable().minus(others);
-    let (shortage, node) = (cluster.reservation_of(member.id).shortage_in(room)?, &record.nodes.get(&member.node)?.name);
+    let (shortage, node) =
+        (cluster.reservation_of(member.id).shortage_in(room)?, &record.nodes.get(&member.node)?.name);
     let advice = if cluster.spec.must_fit() {
         ""
     } else {

@@ -1,7 +1,7 @@
 //! What a change of a cluster's spec would do, and restarts that wait for the maintenance window.
 
-use super::spec_checks::{self, UpdateCheckView};
 use super::accepted;
+use super::spec_checks::{self, UpdateCheckView};
 use crate::app::App;
 use crate::caller::Caller;
 use crate::extract::{Asked, Body, find_cluster};
@@ -45,7 +45,9 @@ async fn check_update(
 async fn plan_restart(State(app): State<App>, Asked(asked): Asked) -> Result<Response, Problem> {
     let cluster = find_cluster(&app.record(), &asked)?.id;
     app.require_format(SETTINGS_CHANGE, "a restart in the maintenance window").await?;
-    Ok(accepted(app.change_cluster(cluster, None, Box::new(|operation| ClusterChange::PlanRestart { operation })).await?))
+    Ok(accepted(
+        app.change_cluster(cluster, None, Box::new(|operation| ClusterChange::PlanRestart { operation })).await?,
+    ))
 }
 
 /// Cancels the running restart, or else the one that is waiting for the maintenance window.

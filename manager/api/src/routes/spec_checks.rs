@@ -57,7 +57,8 @@ pub(super) fn check(caller: &Caller, held: Option<&ClusterRecord>, spec: &Cluste
     // Every viewer sees the rules for hosts.
     let mut of_hosts = spec.hosts.values().flat_map(|rule| &rule.settings);
     if let Some((name, _)) = of_hosts.find(|(name, value)| is_secret(name, value)) {
-        let why = format!("hosts: the setting {name} looks like a secret; set it for the whole cluster, where it is hidden");
+        let why =
+            format!("hosts: the setting {name} looks like a secret; set it for the whole cluster, where it is hidden");
         return Err(Problem::new(Code::Invalid, why));
     }
     // A stored schedule is always accepted again.
@@ -91,7 +92,11 @@ pub(super) async fn effects(
 }
 
 /// Secrets are hidden, because pipelines log the differences. `at_start` is the backend's answer to a check of the change.
-pub(super) fn differences(before: &ClusterSpec, after: &ClusterSpec, at_start: &BTreeSet<String>) -> Vec<DifferenceView> {
+pub(super) fn differences(
+    before: &ClusterSpec,
+    after: &ClusterSpec,
+    at_start: &BTreeSet<String>,
+) -> Vec<DifferenceView> {
     let needs_restart = |name: &str| match name {
         "runtime" | "image" => at_start.contains(ENVIRONMENT),
         own if own.starts_with("hosts.") => match own.split_once(".settings.") {

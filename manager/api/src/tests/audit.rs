@@ -1,6 +1,5 @@
 //! Every change, password read and refusal leaves an event that names its sender.
 
-use pgstead_types::record::ACCESS;
 use super::agreement::{filled, right_body};
 use super::{Answer, get, router, send};
 use crate::fake::{APP, Fake, PASSWORD, node};
@@ -12,6 +11,7 @@ use axum::{Extension, Router};
 use http::{Request, StatusCode, header};
 use pgstead_types::NodeId;
 use pgstead_types::access::tokens::{Role, Scope};
+use pgstead_types::record::ACCESS;
 use serde_json::{Value, json};
 use std::sync::Arc;
 

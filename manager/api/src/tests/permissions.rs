@@ -152,7 +152,11 @@ async fn another_cluster_is_missing_from_every_read() {
         let mut state = fake.state();
         let observed = state.observed.as_mut().unwrap();
         let on_node = Finding::warning(FindingCode::PoolFull, "app-1 fills the pool").on_node(crate::fake::node(1));
-        observed.findings.extend([on_node.clone(), on_node.on_cluster(APP), Finding::info(FindingCode::TokenExpiring, "app-1")]);
+        observed.findings.extend([
+            on_node.clone(),
+            on_node.on_cluster(APP),
+            Finding::info(FindingCode::TokenExpiring, "app-1"),
+        ]);
         observed.storage.values_mut().for_each(|storage| storage.orphans.push(orphan()));
     }
     let token = fake.add_token("tenant", Role::Owner, other, None);

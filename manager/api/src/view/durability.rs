@@ -68,7 +68,8 @@ mod tests {
 
     #[test]
     fn the_summary_names_the_errors_of_a_healthy_cluster() {
-        let (_, summary) = views(|observed| observed.findings.push(Finding::error(FindingCode::WalLate, "late").on_cluster(APP)));
+        let (_, summary) =
+            views(|observed| observed.findings.push(Finding::error(FindingCode::WalLate, "late").on_cluster(APP)));
         assert_eq!((summary.health, summary.errors), (Health::Healthy, vec!["wal_late".to_string()]));
     }
 }

@@ -134,7 +134,8 @@ pub(super) fn first_with<'a>(world: &World<'a>, cluster: &ClusterRecord, codes: 
 /// Adds the reason for a bad health as a finding, unless a warning or an error is there already.
 pub(super) fn ensure_explained(world: &World<'_>, cluster: &ClusterRecord, why: &str, findings: &mut Vec<FindingView>) {
     if findings.iter().all(|finding| finding.severity == Severity::Info) {
-        findings.insert(0, FindingView::new(world, &Finding::warning(FindingCode::NotHealthy, why).on_cluster(cluster.id)));
+        findings
+            .insert(0, FindingView::new(world, &Finding::warning(FindingCode::NotHealthy, why).on_cluster(cluster.id)));
     }
 }
 

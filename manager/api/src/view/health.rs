@@ -211,8 +211,11 @@ fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberVi
     if set.needed > 0 && durability::is_unconfirmed(world, cluster) {
         return (Health::Degraded, format!("{leader} has not loaded the recorded sync set"));
     }
-    if let Some(found) = finding::first_with(world, cluster, &[FindingCode::ReplayStalled, FindingCode::ReplayDelayed, FindingCode::SettingsRefused])
-    {
+    if let Some(found) = finding::first_with(
+        world,
+        cluster,
+        &[FindingCode::ReplayStalled, FindingCode::ReplayDelayed, FindingCode::SettingsRefused],
+    ) {
         return (Health::Degraded, found.message.clone());
     }
     let (survive, place) = (cluster.spec.survive, |member: &MemberView| world.record.place_of(member.node.id));

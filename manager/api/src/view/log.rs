@@ -5,7 +5,8 @@ use super::{ClusterRef, World};
 use crate::schema::ToSchema;
 use pgstead_types::OperationId;
 use pgstead_types::record::{
-    ClusterRecord, Leadership, MemberAction, MemberRecord, MemberStage, OperationKind, OperationRecord, OperationState, Record, Standing,
+    ClusterRecord, Leadership, MemberAction, MemberRecord, MemberStage, OperationKind, OperationRecord, OperationState,
+    Record, Standing,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,8 +118,11 @@ fn describe_rollback(record: &Record, operation: OperationId) -> String {
 }
 
 fn describe_by_hand(cluster: &ClusterRecord, operation: OperationId) -> String {
-    let mut running = cluster.planned.by_hand.running.keys().filter_map(|id| Some((*id, cluster.member_operation(*id)?)));
-    let Some((member, task)) = running.find(|(_, task)| task.operation == operation) else { return "it is over".to_string() };
+    let mut running =
+        cluster.planned.by_hand.running.keys().filter_map(|id| Some((*id, cluster.member_operation(*id)?)));
+    let Some((member, task)) = running.find(|(_, task)| task.operation == operation) else {
+        return "it is over".to_string();
+    };
     let name = member_name(cluster, member);
     match (task.stage, task.action) {
         (MemberStage::Waiting, _) if cluster.switchover.is_some() || !cluster.is_confirmed() => {
@@ -128,7 +132,9 @@ fn describe_by_hand(cluster: &ClusterRecord, operation: OperationId) -> String {
         (MemberStage::Held { .. }, _) => format!("{name} stops, and its volume is deleted"),
         (MemberStage::Begun, MemberAction::Stop) => format!("{name} is stopping"),
         (MemberStage::Begun, MemberAction::Rebuild) => format!("{name} is being copied"),
-        (MemberStage::Begun, MemberAction::Restart | MemberAction::Start) => format!("waiting for {name} to start and catch up"),
+        (MemberStage::Begun, MemberAction::Restart | MemberAction::Start) => {
+            format!("waiting for {name} to start and catch up")
+        }
     }
 }
 

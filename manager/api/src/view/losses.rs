@@ -137,7 +137,8 @@ impl<'a> Forecaster<'a> {
         let promises = hosts.iter().filter(|host| host.part == Part::Counts && host.serves && !is_lost(host)).count();
         let needs_election =
             !self.spread.asynchronous && hosts.iter().any(|host| host.part == Part::Leader && is_lost(host));
-        if self.waits_for_pause(area) || (needs_election && self.promises_needed.is_none_or(|needed| promises < needed)) {
+        if self.waits_for_pause(area) || (needs_election && self.promises_needed.is_none_or(|needed| promises < needed))
+        {
             effect.max(LossEffect::NoElection)
         } else {
             effect
@@ -177,7 +178,9 @@ pub(super) fn losses(world: &World<'_>, cluster: &ClusterRecord, members: &[Memb
     let view = |area: Area| {
         let effect = forecaster.effect(&area);
         let text = match effect {
-            LossEffect::NoElection if forecaster.waits_for_pause(&area) => "no failover: the cluster is paused".to_string(),
+            LossEffect::NoElection if forecaster.waits_for_pause(&area) => {
+                "no failover: the cluster is paused".to_string()
+            }
             _ => effect.to_string(),
         };
         LossView { region: area.region, zone: area.zone, node: area.node, effect, text }

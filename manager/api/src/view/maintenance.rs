@@ -32,7 +32,8 @@ impl RestartCheckView {
         let mut members = Vec::from_iter(cluster.members.values().map(|held| MemberView::new(world, cluster, held)));
         let wakes_as_leader = cluster.configs.last().filter(|_| cluster.sleeps()).map(|config| config.leader.member);
         members.sort_by_key(|member| member.role == Role::Leader || Some(member.id) == wakes_as_leader);
-        let mut warnings = Vec::from_iter(cluster.sleeps().then(|| "the cluster sleeps, so the restart wakes it first".into()));
+        let mut warnings =
+            Vec::from_iter(cluster.sleeps().then(|| "the cluster sleeps, so the restart wakes it first".into()));
         if world.observed.is_none() {
             warnings.push("the controller could not be asked, so the health of the members is unknown".to_string());
         } else {

@@ -102,8 +102,8 @@ pub use member::{Access, DataState, MemberObserved, MemberState, MemberView, Rol
 pub use mesh::{EnableMesh, MeshNodeView, MeshStage, MeshView, TunnelView};
 pub use node::{MaintenanceView, NodeObserved, NodeServiceView, NodeView, PoolStateView, PoolView};
 pub use objects::{ChangedView, DatabaseView, ExtensionView, PasswordState, PasswordView, RoleView};
-pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use pause::{PauseBody, PauseView};
+pub use placement::{AgainstView, PlacementNodeView, PlacementView, PresentView, WeightsView};
 pub use port_ranges::{PortRangeView, PortRangesView};
 pub use project::{NewProject, ProjectClusterView, ProjectView, QuotasView, UsageView};
 pub(crate) use queries::explain_obstacle;

@@ -3,9 +3,9 @@
 use super::world::{cluster_ref, member_ref};
 use super::{ClusterRef, FindingView, MemberRef, World, finding};
 use crate::schema::ToSchema;
-use pgstead_types::{FindingCode, NodeId};
 use pgstead_types::record::{NodeRecord, NodeService};
 use pgstead_types::storage::{PoolSeen, PoolState, StorageSeen};
+use pgstead_types::{FindingCode, NodeId};
 use serde::{Deserialize, Serialize};
 
 /// A host of the deployment.

@@ -125,7 +125,8 @@ fn what_a_node_says_of_a_member_that_has_left_is_shown() {
     let mut observed = observations(&record);
     let mut report = observed.members[&member(2)].clone();
     report.report.member = member(3);
-    report.report.findings = vec![Finding::info(FindingCode::DataKept, "in /data").on_cluster(APP).on_member(member(3))];
+    report.report.findings =
+        vec![Finding::info(FindingCode::DataKept, "in /data").on_cluster(APP).on_member(member(3))];
     observed.members.insert(member(3), report);
     let view = cluster(&record, Some(&observed));
     assert!(view.findings.iter().any(|f| f.code == "data_kept" && f.member.as_deref() == Some("app-3")));
@@ -143,8 +144,8 @@ fn an_open_election_shows_why_it_is_open_and_whose_promises_count() {
     record.apply(&Command::ChangeCluster { at: WallTime(0), cluster: APP, revision: 3, change }).unwrap();
     let mut observed = observations(&record);
     observed.members.get_mut(&member(1)).unwrap().report.postgres = down();
-    let missing =
-        Finding::warning(FindingCode::PromiseMissing, "1 of 2 promises is here; app-3 has not answered").on_cluster(APP);
+    let missing = Finding::warning(FindingCode::PromiseMissing, "1 of 2 promises is here; app-3 has not answered")
+        .on_cluster(APP);
     *observed.findings = vec![Finding::info("electing".into(), "epoch 2").on_cluster(APP), missing];
     let view = cluster(&record, Some(&observed));
     assert_eq!((view.health, view.phase), (Health::NoLeader, Phase::Electing));

@@ -4,7 +4,7 @@ use super::World;
 use crate::backend_answers::finding_list::Subject;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::PrimarySeen;
-use pgstead_types::{settings, FindingCode, MemberId, Trouble};
+use pgstead_types::{FindingCode, MemberId, Trouble, settings};
 
 /// Findings of a node whose gateway takes no clients.
 const GATEWAY_DOWN: &[FindingCode] = &[FindingCode::GatewayDown, FindingCode::PortTaken];
@@ -32,7 +32,9 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         ));
     }
     let observed = world.observed?;
-    if let Some(finding) = super::finding::first_with(world, cluster, &[FindingCode::CommitsWait, FindingCode::LoginFails]) {
+    if let Some(finding) =
+        super::finding::first_with(world, cluster, &[FindingCode::CommitsWait, FindingCode::LoginFails])
+    {
         return Some(finding.message.clone());
     }
     if cluster.spec.setting("default_transaction_read_only").is_some_and(settings::is_on) {
@@ -41,9 +43,8 @@ pub(super) fn refused(world: &World<'_>, cluster: &ClusterRecord, primary: &Prim
         );
     }
     // Any of them would do.
-    let is_down = |node| {
-        observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code))
-    };
+    let is_down =
+        |node| observed.findings.about(Subject::Node(node)).any(|finding| GATEWAY_DOWN.contains(&finding.code));
     let mut reachable = observed.nodes.iter().filter(|(_, seen)| seen.reachable).map(|(node, _)| *node);
     let none_is_left = is_down(leader.node) && reachable.all(is_down);
     none_is_left.then(|| "no node's gateway takes clients".to_string())
@@ -134,7 +135,9 @@ mod tests {
             }),
             ("gateway", |_, observed| {
                 for n in 1..=3 {
-                    observed.findings.push(Finding::error(FindingCode::GatewayDown, "its program is gone").on_node(node(n)));
+                    observed
+                        .findings
+                        .push(Finding::error(FindingCode::GatewayDown, "its program is gone").on_node(node(n)));
                 }
             }),
         ];

@@ -54,7 +54,10 @@ async fn earlier_warnings(cluster: &ClusterView, client: &Client) -> Result<Vec<
     }
     let events = client.events(None, Some(&cluster.id.to_string()), Duration::ZERO).await?.events;
     let since_deletion = events.into_iter().rev().take_while(|event| event.kind != EventKind::ClusterKept);
-    Ok(since_deletion.filter(|event| event.kind == EventKind::DeletedWithIncompleteBackup).map(|event| event.message).collect())
+    Ok(since_deletion
+        .filter(|event| event.kind == EventKind::DeletedWithIncompleteBackup)
+        .map(|event| event.message)
+        .collect())
 }
 
 pub async fn undelete(name: &str, wait: WaitArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {

@@ -26,7 +26,10 @@ pub(super) async fn finish(
 /// Shows a dry run. `what` names the action. A refusal is the command's failure.
 pub(super) fn show_check(check: ActionCheckView, what: &str, screen: &mut Screen<'_>) -> Result<(), Failure> {
     screen.show(&check, |check, _| {
-        let verdict = format!("nothing was changed; {what} would {}", if check.refused.is_some() { "be refused" } else { "begin" });
+        let verdict = format!(
+            "nothing was changed; {what} would {}",
+            if check.refused.is_some() { "be refused" } else { "begin" }
+        );
         check.warnings.iter().fold(verdict, |text, warning| format!("{text}\n  {warning}"))
     })?;
     check.refused.map_or(Ok(()), |why| Err(Failure::new(Exit::Refused, why)))

@@ -27,7 +27,8 @@ pub async fn create(
     let (spec, name) = (crate::spec::read(args, screen.input)?, &args.name);
     let mut change = args.keys.runtime.over(changes_of(&spec)?);
     change.durability = args.keys.durability.or(change.durability);
-    let members = args.keys.members.or(change.members_asked()).unwrap_or(if delay.is_some() { 1 } else { spec.members });
+    let members =
+        args.keys.members.or(change.members_asked()).unwrap_or(if delay.is_some() { 1 } else { spec.members });
     let body = RestoreBody {
         purpose: RestorePurpose::Standby,
         name: Some(name.clone()),

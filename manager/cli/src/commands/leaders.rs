@@ -61,9 +61,7 @@ pub async fn check_awake(name: &str, to: Option<&str>, client: &Client) -> Resul
 /// Warns of data that a restart of all members would empty, such as unlogged tables. If the check fails, the command continues.
 pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let Ok(check) = check_awake(name, None, client).await else { return Ok(()) };
-    for finding in
-        check.findings.iter().filter(|finding| finding.code.is_about_unlogged_rows())
-    {
+    for finding in check.findings.iter().filter(|finding| finding.code.is_about_unlogged_rows()) {
         writeln!(screen.err, "{}", finding.message)?;
     }
     Ok(())
@@ -72,7 +70,9 @@ pub async fn say_what_is_emptied(name: &str, client: &Client, screen: &mut Scree
 pub async fn failover(args: &FailoverArgs, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
     let Some(to) = args.to.as_deref().filter(|_| !args.cancel) else {
         let cancelled = client.cancel_failover(&args.name).await?;
-        return screen.show(&cancelled, |_, _| format!("the forced failover of {} is cancelled; no commit is given up", args.name));
+        return screen.show(&cancelled, |_, _| {
+            format!("the forced failover of {} is cancelled; no commit is given up", args.name)
+        });
     };
     let cluster = client.cluster(&args.name).await?;
     let check = client.check_failover(&cluster.id.to_string(), to).await?;

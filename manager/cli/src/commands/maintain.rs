@@ -30,14 +30,20 @@ pub(super) async fn run(args: &MaintainArgs, client: &Client, screen: &mut Scree
         check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     }
     if args.wait.no_wait {
-        return screen.show(&client.node(name).await?, |node, _| format!("started; follow it with `pgstead node show {}`", node.name));
+        return screen.show(&client.node(name).await?, |node, _| {
+            format!("started; follow it with `pgstead node show {}`", node.name)
+        });
     }
     let look = async || Ok::<_, ClientError>(judge(client.node(name).await?, args.done));
-    let afterwards = format!("`pgstead node show {name}` says what it waits for, and `pgstead node maintain {name} --cancel` gives it up");
+    let afterwards = format!(
+        "`pgstead node show {name}` says what it waits for, and `pgstead node maintain {name} --cancel` gives it up"
+    );
     let node = wait::until(look, args.wait.timeout, &afterwards, screen).await?;
     let has_lock = node.maintenance.as_ref().is_some_and(|held| !held.returning);
     if has_lock == args.done {
-        return Err(Failure::failed(format!("another command has changed the maintenance of {name}; see `pgstead events`")));
+        return Err(Failure::failed(format!(
+            "another command has changed the maintenance of {name}; see `pgstead events`"
+        )));
     }
     screen.show(&node, |node, _| match args.done {
         true => format!("{} is in service, and the next host can begin its maintenance", node.name),
@@ -53,5 +59,9 @@ fn judge(node: NodeView, is_done: bool) -> ControlFlow<NodeView, String> {
     }
     let waits = node.findings.iter().filter(|finding| finding.code == FindingCode::MaintenanceWaits);
     let reasons = Vec::from_iter(waits.take(REASONS_SHOWN).map(|finding| finding.message.as_str()));
-    ControlFlow::Continue(if reasons.is_empty() { "waiting for the controller".to_string() } else { reasons.join("; ") })
+    ControlFlow::Continue(if reasons.is_empty() {
+        "waiting for the controller".to_string()
+    } else {
+        reasons.join("; ")
+    })
 }

@@ -33,16 +33,28 @@ pub async fn run(command: &MemberCommands, client: &Client, screen: &mut Screen<
 async fn find(name: &str, client: &Client) -> Result<MemberView, Failure> {
     let all = client.members().await?;
     all.into_iter().find(|member| member.name == name || member.id.to_string() == name).ok_or_else(|| {
-        Failure::new(Exit::NotFound, format!("no member {name:?} in this deployment; `pgstead member list` shows all members"))
+        Failure::new(
+            Exit::NotFound,
+            format!("no member {name:?} in this deployment; `pgstead member list` shows all members"),
+        )
     })
 }
 
-async fn act(action: MemberAction, args: &MemberActionArgs, yes: bool, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+async fn act(
+    action: MemberAction,
+    args: &MemberActionArgs,
+    yes: bool,
+    client: &Client,
+    screen: &mut Screen<'_>,
+) -> Result<(), Failure> {
     let member = find(&args.name, client).await?;
-    let (cluster, id, name, verb) = (member.cluster.id.to_string(), member.id.to_string(), &member.name, action.as_str());
+    let (cluster, id, name, verb) =
+        (member.cluster.id.to_string(), member.id.to_string(), &member.name, action.as_str());
     if args.cancel {
         if let Some(other) = member.action.filter(|running| *running != action).map(MemberAction::as_str) {
-            let text = format!("no {verb} of {name} is under way, but a {other}; `pgstead member {other} {name} --cancel` cancels that");
+            let text = format!(
+                "no {verb} of {name} is under way, but a {other}; `pgstead member {other} {name} --cancel` cancels that"
+            );
             return Err(Failure::new(Exit::Refused, text));
         }
         let ended = client.cancel_member_operation(&cluster, &id).await?;
@@ -52,7 +64,11 @@ async fn act(action: MemberAction, args: &MemberActionArgs, yes: bool, client: &
         Leaving { members: vec![member.id], name, is_confirmed: yes || args.dry_run }.confirm(client, screen).await?;
     }
     if args.dry_run {
-        return show_check(client.check_member_action(&cluster, &id, action).await?, &format!("the {verb} of {name}"), screen);
+        return show_check(
+            client.check_member_action(&cluster, &id, action).await?,
+            &format!("the {verb} of {name}"),
+            screen,
+        );
     }
     let accepted = client.act_on_member(&cluster, &id, action).await?;
     accepted.warnings.iter().try_for_each(|warning| screen.warn(warning))?;

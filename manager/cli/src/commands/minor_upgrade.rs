@@ -34,7 +34,9 @@ fn describe(name: &str, asked: &MinorUpgradeBody, ended: &MinorVersionView) -> S
         };
     };
     let result = match (asked.rehearse, asked.undo) {
-        (true, _) => format!("kept       {fork}, for your own tests; `pgstead cluster delete {fork} --purge` removes it"),
+        (true, _) => {
+            format!("kept       {fork}, for your own tests; `pgstead cluster delete {fork} --purge` removes it")
+        }
         (false, true) => format!("undo       {name} runs {to} again, until `pgstead cluster upgrade {name} --minor`"),
         (false, false) if asked.image.is_some() => {
             format!("upgrade    {name} runs {to}; the same command with the earlier image returns to {from}")

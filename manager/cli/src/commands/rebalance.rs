@@ -46,7 +46,8 @@ pub async fn run(timeout: Duration, client: &Client, screen: &mut Screen<'_>) ->
 async fn find_loss(step: &RebalanceStepView, client: &Client) -> Result<Option<&'static str>, Failure> {
     Ok(match step.action {
         RebalanceAction::Switchover => {
-            let check = super::leaders::check_awake(&step.cluster.id.to_string(), Some(&step.member.name), client).await?;
+            let check =
+                super::leaders::check_awake(&step.cluster.id.to_string(), Some(&step.member.name), client).await?;
             check.findings.iter().any(|finding| finding.code.is_about_unlogged_rows()).then_some("unlogged rows")
         }
         RebalanceAction::Move => {

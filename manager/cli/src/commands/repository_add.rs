@@ -139,8 +139,16 @@ mod tests {
     fn dialog(exists: bool, typed: Option<&str>) -> (Result<RecoveryKey, String>, String) {
         let (mut out, mut err, mut input) = (Vec::new(), Vec::new(), typed.unwrap_or_default().as_bytes());
         let (output, asks) = (Output::Table, typed.is_some());
-        let mut screen =
-            Screen { output, out: &mut out, err: &mut err, input: &mut input, asks, rehearses: false, draws: false, width: 80 };
+        let mut screen = Screen {
+            output,
+            out: &mut out,
+            err: &mut err,
+            input: &mut input,
+            asks,
+            rehearses: false,
+            draws: false,
+            width: 80,
+        };
         let key = ask_for_key(&PreviewView { exists, encrypted: exists, ..PreviewView::default() }, &mut screen);
         (key.map_err(|failure| failure.message), String::from_utf8(err).unwrap())
     }

@@ -43,7 +43,8 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         Leaving::standbys_of(&cluster, args.yes).confirm(client, screen).await?;
     }
     // These changes resend values as they were read, so they apply only if the spec is still unchanged.
-    let resends_table = change.log.is_some() || change.io_limits.is_some() || change.gateway.is_some() || change.autoscale.is_some();
+    let resends_table =
+        change.log.is_some() || change.io_limits.is_some() || change.gateway.is_some() || change.autoscale.is_some();
     let updated = match resends_table || args.file.is_some() {
         true => update_unchanged(client, &cluster, &change).await?,
         false => client.ensure_spec(&id, &change, None).await?,

@@ -249,7 +249,10 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
 fn memory(spec: &ClusterSpec) -> Option<String> {
     let size = spec.memory.or(spec.memory_default)?;
     let origin = if spec.memory.is_some() { "for each member" } else { "chosen by pgstead, and not a limit" };
-    let derived = spec.effective_settings().into_iter().filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log"));
+    let derived = spec
+        .effective_settings()
+        .into_iter()
+        .filter(|(name, _)| spec.setting(name).is_none() && !name.starts_with("log"));
     let derived: Vec<String> = derived.map(|(name, value)| format!("{name} = {value}")).collect();
     let derived = if derived.is_empty() { String::new() } else { format!("; derived: {}", derived.join(", ")) };
     Some(format!("{size}, {origin}{derived}"))

@@ -60,7 +60,8 @@ fn head(status: &Status) -> String {
     let seen = status.nodes.iter().filter_map(|node| node.observed.as_ref()).count();
     let reachable =
         status.nodes.iter().filter(|node| node.observed.as_ref().is_some_and(|seen| seen.reachable)).count();
-    let no_quorum = status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == FindingCode::NoQuorum);
+    let no_quorum =
+        status.nodes.iter().flat_map(|node| &node.findings).any(|finding| finding.code == FindingCode::NoQuorum);
     match status.nodes.iter().find(|node| node.controller) {
         _ if no_quorum && seen > 0 => {
             format!("{reachable} of {count} nodes reachable; NO QUORUM, so nothing is decided now")
@@ -148,7 +149,12 @@ pub fn node(view: &NodeView, width: u16) -> String {
         ("state", state(view)),
         ("version", version.to_string()),
         ("address", authority(&view.host, view.port)),
-        ("place", view.labels.iter().fold(format!("region {}, zone {}", view.region, view.zone), |all, label| all + ", label " + label)),
+        (
+            "place",
+            view.labels
+                .iter()
+                .fold(format!("region {}, zone {}", view.region, view.zone), |all, label| all + ", label " + label),
+        ),
         ("postgres", majors.join(", ")),
     ];
     facts.extend(pools(view).into_iter().map(|pool| ("pool", pool)));

@@ -16,7 +16,16 @@ async fn access(profile: &Path, line: &str, answer: Option<&str>) -> Said {
     let client = Client::new(&Profile::load(profile).unwrap()).unwrap();
     let (mut out, mut err, mut input) = (Vec::new(), Vec::new(), answer.unwrap_or("").as_bytes());
     let (output, asks) = (Output::Table, answer.is_some());
-    let mut screen = Screen { output, out: &mut out, err: &mut err, input: &mut input, asks, rehearses: false, draws: false, width: 100 };
+    let mut screen = Screen {
+        output,
+        out: &mut out,
+        err: &mut err,
+        input: &mut input,
+        asks,
+        rehearses: false,
+        draws: false,
+        width: 100,
+    };
     let result = crate::commands::access::run(&parsed.command, &client, profile, &mut screen).await;
     Said { result, out: String::from_utf8(out).unwrap(), err: String::from_utf8(err).unwrap() }
 }

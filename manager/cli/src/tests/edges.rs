@@ -1,8 +1,8 @@
 //! Edges in the commands for tokens and nodes.
 
 use super::deployment;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::network::edges::{EdgeSeen, EdgeStatus};
+use pgstead_types::{Finding, FindingCode};
 
 #[tokio::test]
 async fn a_token_for_an_edge_says_so() {

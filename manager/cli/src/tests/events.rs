@@ -51,7 +51,8 @@ async fn a_follower_leaves_a_node_without_a_quorum() {
         err: &mut err,
         input: &mut io::empty(),
         asks: false,
-        rehearses: false, draws: false,
+        rehearses: false,
+        draws: false,
         width: 100,
     };
     let following = commands::run(command, &client, &mut screen);

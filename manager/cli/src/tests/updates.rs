@@ -97,7 +97,10 @@ async fn rules_for_hosts_are_set_by_options_and_by_a_file_and_are_exported() {
     assert!(secret.result.is_err() && rules().len() == 2);
     let file = "[hosts.\"label:far\"]\nacknowledges = false\nsettings = { max_parallel_workers = 2 }";
     all.type_in("cluster update app --file - --no-wait", Some(file)).await.result.unwrap();
-    assert_eq!(Vec::from_iter(rules().into_keys()), ["label:far.acknowledges", "label:far.settings.max_parallel_workers"]);
+    assert_eq!(
+        Vec::from_iter(rules().into_keys()),
+        ["label:far.acknowledges", "label:far.settings.max_parallel_workers"]
+    );
 }
 
 #[tokio::test]

@@ -53,9 +53,13 @@ fn the_console_format_migrates_a_released_snapshot_to_version_13() {
 #[test]
 fn the_later_formats_migrate_version_13_to_each_later_one_and_change_no_cluster() {
     let (before, mut record) = (migrated(), migrated());
-    for (kind, version, form) in
-        [("begin_moving", 14, 9), ("begin_fleet", 15, 10), ("begin_runtimes", 16, 11), ("begin_rights", 17, 12), ("begin_operator", 18, 13)]
-    {
+    for (kind, version, form) in [
+        ("begin_moving", 14, 9),
+        ("begin_fleet", 15, 10),
+        ("begin_runtimes", 16, 11),
+        ("begin_rights", 17, 12),
+        ("begin_operator", 18, 13),
+    ] {
         record.apply(&serde_json::from_value(json!({ "kind": kind, "body": { "at": 5 } })).unwrap()).unwrap();
         assert_eq!(record.clusters, before.clusters);
         let snapshot = SnapshotEnvelope::Known(Arc::new(record.clone()));

@@ -685,7 +685,8 @@ fn the_network_entries_keep_their_stored_form_and_migrate_a_snapshot_to_version_
 fn the_entry_for_balancers_keeps_its_stored_form() {
     use serde_json::json;
     let balancer = json!({ "health_port": 8008, "cluster": "app", "proxy_from": ["10.0.0.0/28"] });
-    let stored = json!({ "kind": "network", "body": { "at": 5, "change": { "set_balancer": { "balancer": balancer } } } });
+    let stored =
+        json!({ "kind": "network", "body": { "at": 5, "change": { "set_balancer": { "balancer": balancer } } } });
     let command: Command = serde_json::from_value(stored.clone()).unwrap();
     assert_eq!(serde_json::to_value(&command).unwrap(), stored);
 }

@@ -76,7 +76,9 @@ fn report(fake: &Fake, cluster: &ClusterRecord, members: &[&MemberRecord], phase
         observed.nodes.entry(old.node).and_modify(|seen| (seen.reachable, seen.silent_ms) = (false, Some(1900)));
         observed.members.entry(old.id).and_modify(|seen| (seen.reachable, seen.age_ms) = (false, 1900));
         let message = format!("{} is not streaming: its node does not report", old.name);
-        observed.findings.push(Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(old.id));
+        observed
+            .findings
+            .push(Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(old.id));
     }
     let mut promoted = observed.members[&old.id].report.postgres.clone();
     if let PostgresSeen::Primary(primary) = &mut promoted {

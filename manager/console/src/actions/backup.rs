@@ -119,7 +119,9 @@ async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Par
     };
     let is_own = last.by.as_ref().is_some_and(|by| by.token == Some(visit.who.id));
     let cluster = match last.cluster {
-        _ if last.kind == EventKind::ActionDone => return Ok(Stage::Succeeded(format!("Backup {id} is in the repository"))),
+        _ if last.kind == EventKind::ActionDone => {
+            return Ok(Stage::Succeeded(format!("Backup {id} is in the repository")));
+        }
         _ if last.kind == EventKind::ActionFailed => return Ok(Stage::Failed(last.message.clone())),
         Some(cluster) if is_own => cluster,
         _ => {

@@ -45,7 +45,10 @@ impl Action for Member {
         let cluster: ClusterView = visit.check(Method::GET, &format!("/v1/clusters/{}", encode(name)), None).await?;
         let member = match fields.given("member") {
             Some(asked) => cluster.members.iter().find(|member| member.name == asked),
-            None => cluster.members.iter().min_by_key(|member| (member.action.is_none(), !member.stopped, member.role == Role::Leader)),
+            None => cluster
+                .members
+                .iter()
+                .min_by_key(|member| (member.action.is_none(), !member.stopped, member.role == Role::Leader)),
         };
         let member = member.ok_or_else(|| refusal(Code::NotFound, "the cluster has no such member"))?;
         let usual = if member.stopped { MemberAction::Start } else { MemberAction::Restart };
@@ -77,7 +80,12 @@ impl Action for Member {
             return Ok(proposal);
         }
         proposal.obstacle = visit.lacking_role("POST", &format!("/v1/clusters/{{cluster}}/members/{{member}}/{verb}"));
-        add_check(visit, &format!("/v1/clusters/{}/members/{}/check?action={verb}", cluster.id, member.id), &mut proposal).await;
+        add_check(
+            visit,
+            &format!("/v1/clusters/{}/members/{}/check?action={verb}", cluster.id, member.id),
+            &mut proposal,
+        )
+        .await;
         if action == MemberAction::Rebuild {
             proposal.loss = Some(format!("The volume of {} is deleted, with its snapshots.", member.name));
         }
@@ -86,7 +94,11 @@ impl Action for Member {
     }
 
     async fn act(visit: &Visit, name: &str, fields: &Fields) -> Part<String> {
-        let member = format!("/v1/clusters/{}/members/{}", fields.pinned::<ClusterId>("cluster")?, fields.pinned::<MemberId>("id")?);
+        let member = format!(
+            "/v1/clusters/{}/members/{}",
+            fields.pinned::<ClusterId>("cluster")?,
+            fields.pinned::<MemberId>("id")?
+        );
         let action = action_in(fields).ok_or_else(|| refusal(Code::Invalid, "the form names no action"))?;
         let (method, last, guard) = match fields.is_ticked("cancel") {
             true => (Method::DELETE, "operation", fields.once()?),
@@ -106,7 +118,8 @@ pub(super) struct Maintain;
 impl Action for Maintain {
     const FORM: &'static str = "maintain";
     const TITLE: &'static str = "Maintenance";
-    const ABOUT: &'static str = "The host's leaders hand over, and its members are not replaced. One host is in maintenance at a time.";
+    const ABOUT: &'static str =
+        "The host's leaders hand over, and its members are not replaced. One host is in maintenance at a time.";
     const OPTIONS: &'static [&'static str] = &[];
     const SECTION: Section = Section::Hosts;
 
@@ -116,7 +129,8 @@ impl Action for Maintain {
 
     async fn propose(visit: &Visit, name: &str, _: &mut Fields) -> Part<Proposal> {
         let node: NodeView = visit.check(Method::GET, &format!("/v1/nodes/{}", encode(name)), None).await?;
-        let mut proposal = Proposal { subject: Subject::host(&node.name), obstacle: drain_obstacle(visit), ..Proposal::default() };
+        let mut proposal =
+            Proposal { subject: Subject::host(&node.name), obstacle: drain_obstacle(visit), ..Proposal::default() };
         proposal.add_words(&["node", "maintain", &node.name]);
         let (next, button) = match &node.maintenance {
             None => ("begin", "Begin the maintenance"),
@@ -129,7 +143,8 @@ impl Action for Maintain {
             Some(held) => {
                 proposal.add_words(&[&format!("--{next}")]);
                 match (held.returning, held.may_go) {
-                    (true, _) => proposal.say(Tone::Warn, "The host is not healthy yet. The maintenance ends by itself when it is"),
+                    (true, _) => proposal
+                        .say(Tone::Warn, "The host is not healthy yet. The maintenance ends by itself when it is"),
                     (false, true) => proposal.say(Tone::Good, "The host may go down now"),
                     (false, false) => proposal.say(Tone::Warn, "The host may not go down yet. Its findings say why"),
                 }
@@ -147,7 +162,9 @@ impl Action for Maintain {
             "cancel" => (Method::DELETE, ""),
             _ => return Err(refusal(Code::Invalid, "the form names no step")),
         };
-        visit.send::<()>(method, &format!("/v1/nodes/{}/maintenance{rest}", encode(name)), None, fields.once()?).await?;
+        visit
+            .send::<()>(method, &format!("/v1/nodes/{}/maintenance{rest}", encode(name)), None, fields.once()?)
+            .await?;
         Ok(paths::host(name))
     }
 }

@@ -31,7 +31,8 @@ impl Action for NewCluster {
 
     async fn propose(visit: &Visit, _: &str, fields: &mut Fields) -> Part<Proposal> {
         let button = "Create the cluster".to_string();
-        let mut proposal = Proposal { subject: Self::subject(""), obstacle: creation_obstacle(visit), button, ..Proposal::default() };
+        let mut proposal =
+            Proposal { subject: Self::subject(""), obstacle: creation_obstacle(visit), button, ..Proposal::default() };
         if fields.given("members").is_none() {
             fields.set("members", ClusterSpec::named("app").members.to_string());
         }
@@ -62,12 +63,16 @@ impl Action for NewCluster {
         });
         proposal.add_words(&["cluster", "create", fields.given("name").unwrap_or("NAME")]);
         proposal.add_options(fields, &[("--members", "members"), ("--postgres", "postgres"), ("--memory", "memory")]);
-        proposal.add_options(fields, &[("--volume-size", "volume_size"), ("--project", "project"), ("--repository", "repository")]);
+        proposal.add_options(
+            fields,
+            &[("--volume-size", "volume_size"), ("--project", "project"), ("--repository", "repository")],
+        );
         Ok(proposal)
     }
 
     async fn act(visit: &Visit, _: &str, fields: &Fields) -> Part<String> {
-        let accepted: AcceptedView = visit.send(Method::POST, "/v1/clusters", Some(&spec(fields)?), fields.once()?).await?;
+        let accepted: AcceptedView =
+            visit.send(Method::POST, "/v1/clusters", Some(&spec(fields)?), fields.once()?).await?;
         Ok(operation::path(accepted.operation))
     }
 }
@@ -78,7 +83,8 @@ fn spec(fields: &Fields) -> Part<Value> {
         match (key, fields.given(key)) {
             (_, None) => {}
             ("members" | "postgres", Some(text)) => {
-                let not_number = |_| refusal(Code::Invalid, format!("the field {key} has {text:?}; expected a whole number"));
+                let not_number =
+                    |_| refusal(Code::Invalid, format!("the field {key} has {text:?}; expected a whole number"));
                 spec[key] = text.parse::<u16>().map_err(not_number)?.into();
             }
             ("repository", Some(name)) => spec["repositories"] = json!([name]),

@@ -67,7 +67,10 @@ impl Action for NewToken {
             }
         });
         proposal.add_words(&["access", "create", fields.given("name").unwrap_or("NAME")]);
-        proposal.add_options(fields, &[("--role", "role"), ("--project", "project"), ("--cluster", "cluster"), ("--ttl", "ttl")]);
+        proposal.add_options(
+            fields,
+            &[("--role", "role"), ("--project", "project"), ("--cluster", "cluster"), ("--ttl", "ttl")],
+        );
         Ok(proposal)
     }
 

@@ -24,7 +24,8 @@ impl Action for NewDatabase {
     const OPTIONS: &'static [&'static str] = &["name", "owner", "extensions"];
 
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
-        let (mut proposal, cluster) = propose(visit, name, (Kind::Database, Button::NewDatabase), fields, "owner").await?;
+        let (mut proposal, cluster) =
+            propose(visit, name, (Kind::Database, Button::NewDatabase), fields, "owner").await?;
         proposal.options = Some(html! {
             div.pad.fields {
                 (text_input("Name", "name", fields, ""))
@@ -79,7 +80,8 @@ impl Action for NewRole {
     }
 
     async fn act(visit: &Visit, name: &str, fields: &Fields) -> Part<String> {
-        let (createdb, login) = (fields.is_ticked("createdb").then_some(true), fields.is_ticked("no_login").then_some(false));
+        let (createdb, login) =
+            (fields.is_ticked("createdb").then_some(true), fields.is_ticked("no_login").then_some(false));
         let body = json!({ "name": fields.text("name"), "member_of": listed(fields, "member_of"), "createdb": createdb, "login": login });
         create(visit, name, "roles", &body, fields).await
     }
@@ -106,7 +108,10 @@ async fn propose(
         proposal.refuse(&why.to_string());
     } else if cluster.mode == Some(Mode::Asleep) {
         // Both lists would wake the cluster.
-        proposal.say(Tone::Warn, &format!("The cluster sleeps, and this wakes it. If it has the {noun} {new}, that gets these options"));
+        proposal.say(
+            Tone::Warn,
+            &format!("The cluster sleeps, and this wakes it. If it has the {noun} {new}, that gets these options"),
+        );
     } else {
         let (taken, roles) = tokio::join!(names(visit, &cluster, noun), names(visit, &cluster, Kind::Role.as_str()));
         // The list leaves out the roles of Postgres itself.

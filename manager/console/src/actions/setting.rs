@@ -27,10 +27,13 @@ impl Action for Setting {
     async fn propose(visit: &Visit, name: &str, fields: &mut Fields) -> Part<Proposal> {
         let cluster: ClusterView = visit.check(Method::GET, &format!("/v1/clusters/{}", encode(name)), None).await?;
         let mut proposal = Proposal::for_cluster(&cluster);
-        (proposal.obstacle, proposal.button) = (Button::Setting.obstacle(visit, &cluster), "Change the setting".to_string());
+        (proposal.obstacle, proposal.button) =
+            (Button::Setting.obstacle(visit, &cluster), "Change the setting".to_string());
         if is_secret(fields.text("name"), fields.text("value")) && fields.given("value").is_some() {
             fields.set("value", "");
-            proposal.refuse("This looks like a secret, and a form's values stay in the browser's history. Use the command line");
+            proposal.refuse(
+                "This looks like a secret, and a form's values stay in the browser's history. Use the command line",
+            );
         }
         if proposal.name_in(fields).is_some() {
             let path = format!("/v1/clusters/{}/check-update", cluster.id);
@@ -89,14 +92,17 @@ fn judge(proposal: &mut Proposal, check: &UpdateCheckView, fields: &Fields) {
     }
     for difference in &check.differences {
         let name = difference.name.trim_start_matches("settings.");
-        let [before, after] = [&difference.before, &difference.after].map(|value| value.as_deref().unwrap_or("its default"));
+        let [before, after] =
+            [&difference.before, &difference.after].map(|value| value.as_deref().unwrap_or("its default"));
         proposal.say(Tone::Good, &format!("{name} changes from {before} to {after}"));
     }
     match (check.differences.iter().any(|difference| difference.needs_restart), fields.text("restart")) {
         (false, _) if check.differences.is_empty() => {}
         (false, _) => proposal.say(Tone::Info, "It needs no restart"),
         (true, "") => proposal.say(Tone::Warn, "It needs a restart, and takes effect only at the next one"),
-        (true, _) => proposal.say(Tone::Warn, "It needs a restart. The members restart one at a time, and the leader hands over"),
+        (true, _) => {
+            proposal.say(Tone::Warn, "It needs a restart. The members restart one at a time, and the leader hands over")
+        }
     }
     check.warnings.iter().for_each(|warning| proposal.say(Tone::Warn, warning));
 }

@@ -23,7 +23,15 @@ const TOPICS: [(&str, &str, &[EventKind]); 6] = [
     (
         "leaders",
         "Changes of leader",
-        &[EventKind::EpochBegan, EventKind::LeaderChosen, EventKind::LeaderPromoted, EventKind::LeaderConfirmed, EventKind::MayHaveLost, EventKind::FailoverForced, EventKind::SwitchoverRequested],
+        &[
+            EventKind::EpochBegan,
+            EventKind::LeaderChosen,
+            EventKind::LeaderPromoted,
+            EventKind::LeaderConfirmed,
+            EventKind::MayHaveLost,
+            EventKind::FailoverForced,
+            EventKind::SwitchoverRequested,
+        ],
     ),
     ("findings", "Findings", &[EventKind::FindingRaised, EventKind::FindingCleared]),
     ("hosts", "Hosts lost and back", &[EventKind::NodeUnreachable, EventKind::NodeReachable]),

@@ -1,7 +1,7 @@
 //! Short forms of the audit's messages, for a glance. The page Events has the whole messages, with their ids and parameters.
 
-use pgstead_types::EventKind;
 use pgstead_api::view::EventView;
+use pgstead_types::EventKind;
 
 /// The first word of an action in the audit, and its past tense.
 const VERBS: [(&str, &str); 9] = [

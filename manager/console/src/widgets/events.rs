@@ -62,10 +62,15 @@ pub(crate) fn event_sign(event: &EventView) -> (Tone, Icon) {
     match event.kind {
         _ if outcome == Some("failed") || data.is_some_and(|data| data.may_have_lost == Some(true)) => toned(Tone::Bad),
         EventKind::FindingRaised => toned(data.and_then(|data| data.severity).map_or(Tone::Warn, Tone::from)),
-        EventKind::NodeUnreachable | EventKind::MayHaveLost | EventKind::FailoverForced | EventKind::QuorumRecovered => toned(Tone::Bad),
+        EventKind::NodeUnreachable
+        | EventKind::MayHaveLost
+        | EventKind::FailoverForced
+        | EventKind::QuorumRecovered => toned(Tone::Bad),
         EventKind::DurabilityDegraded | EventKind::SettingsReverted => toned(Tone::Warn),
         EventKind::NodeReachable | EventKind::FindingCleared | EventKind::DurabilityRestored => toned(Tone::Good),
-        EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted | EventKind::LeaderConfirmed => (Tone::Info, Icon::Swap),
+        EventKind::EpochBegan | EventKind::LeaderChosen | EventKind::LeaderPromoted | EventKind::LeaderConfirmed => {
+            (Tone::Info, Icon::Swap)
+        }
         _ if event.by.is_some() => (Tone::Plain, Icon::Person),
         EventKind::BackupEnded => (Tone::Plain, Icon::Archive),
         _ if outcome == Some("succeeded") => toned(Tone::Good),

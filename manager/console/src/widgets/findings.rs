@@ -84,7 +84,9 @@ fn form_for(finding: &FindingView, command: &str) -> Option<(String, &'static st
     let of_cluster = |form: &str, label| Some((paths::cluster_page(finding.cluster.as_deref()?, form), label));
     match command.split(' ').take(3).collect::<Vec<_>>()[..] {
         ["pgstead", "node", "drain"] => Some((format!("{}/drain", paths::host(finding.node.as_deref()?)), "Drain…")),
-        ["pgstead", "node", "maintain"] => Some((format!("{}/maintain", paths::host(finding.node.as_deref()?)), "Maintenance…")),
+        ["pgstead", "node", "maintain"] => {
+            Some((format!("{}/maintain", paths::host(finding.node.as_deref()?)), "Maintenance…"))
+        }
         ["pgstead", "member", action @ ("start" | "rebuild")] => {
             let (form, label) = of_cluster("member", "One member…")?;
             Some((paths::with_query(&form, &[("member", finding.member.as_deref()?), ("action", action)]), label))

@@ -150,7 +150,8 @@ async fn changed_options_get_their_own_dry_run_and_a_form_without_its_guards_doe
 async fn an_error_blocks_a_switchover_and_a_warning_needs_consent() {
     let fake = three_nodes();
     let browser = Browser::admin(&fake).await;
-    fake.state().in_the_way = vec![Finding::warning("long_transaction".into(), "a transaction has been open for 9 min")];
+    fake.state().in_the_way =
+        vec![Finding::warning("long_transaction".into(), "a transaction has been open for 9 min")];
     let form = Form::open(&browser, "/ui/clusters/app/switchover").await;
     assert_says(&form.page, &["open for 9 min", "Switch over despite the warnings", "--accept-loss"]);
     assert!(form.can_be_confirmed() && form.fields.iter().all(|(name, _)| name != "overrule"));

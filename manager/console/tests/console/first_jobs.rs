@@ -102,7 +102,13 @@ async fn a_setting_is_checked_by_postgres_and_a_secret_is_turned_away() {
 async fn an_operator_is_told_which_role_each_form_needs() {
     let fake = three_nodes();
     let operator = Browser::logged_in(&fake, &fake.add_token("ops", Role::Operator, Scope::Deployment, None)).await;
-    for form in ["clusters/_new", "access/new-token", "clusters/app/setting", "clusters/app/new-role", "clusters/app/new-database"] {
+    for form in [
+        "clusters/_new",
+        "access/new-token",
+        "clusters/app/setting",
+        "clusters/app/new-role",
+        "clusters/app/new-database",
+    ] {
         assert_refuses(&operator, &format!("/ui/{form}?name=new"), "This needs the role owner").await;
     }
     let of_cluster = fake.add_token("one", Role::Owner, Scope::Cluster { ids: [APP].into() }, None);
@@ -115,11 +121,17 @@ async fn the_log_is_searched_by_text_and_by_severity() {
     let found = async |query: &str| browser.get(&format!("/ui/clusters/orders/logs?{query}")).await.text;
     let errors = found("severity=error").await;
     let lines = words(between(&errors, "id=\"lines\"", "<footer"));
-    assert!(lines.contains("duplicate key") && lines.contains("INSERT INTO") && !lines.contains("checkpoint"), "{lines}");
+    assert!(
+        lines.contains("duplicate key") && lines.contains("INSERT INTO") && !lines.contains("checkpoint"),
+        "{lines}"
+    );
     let later = between(&errors, "<footer>", "Later lines");
     assert!(later.contains("severity=error") && !errors.contains("data-live"), "{later}");
     let marked = found("contains=%3CB%3E").await;
-    assert!(marked.contains("LIKE '%&lt;b&gt;%'") && !marked.contains("<B>") && !marked.contains("checkpoint"), "{marked}");
+    assert!(
+        marked.contains("LIKE '%&lt;b&gt;%'") && !marked.contains("<B>") && !marked.contains("checkpoint"),
+        "{marked}"
+    );
     assert_says(&found("contains=checkpoint&severity=error").await, &["No entry matches from this time on."]);
     assert_says(&found("severity=loud").await, &["expected error, warning or info"]);
 }

@@ -293,7 +293,9 @@ impl Agenda {
         let plain =
             self.try_propose(id, |at| Command::ChangeCluster { at, cluster: id, revision, change: change.clone() })?;
         Some(
-            match evidence_for(&change, cluster, &self.observed, &self.policy).filter(|_| self.record.has_format(CONSOLE)) {
+            match evidence_for(&change, cluster, &self.observed, &self.policy)
+                .filter(|_| self.record.has_format(CONSOLE))
+            {
                 Some(evidence) => {
                     Command::ChangeLeader { at: self.observed.wall, cluster: id, revision, change, evidence }
                 }

@@ -2,9 +2,9 @@
 
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::network::addresses::{AddressKind, AddressSeen, AddressState, SharedAddress};
 use pgstead_types::record::{NodeRecord, Record};
+use pgstead_types::{Finding, FindingCode};
 
 pub fn address_findings(record: &Record, observed: &Observed, policy: &Policy) -> Vec<Finding> {
     let mut findings = Vec::new();
@@ -37,9 +37,10 @@ fn of_node(what: &str, node: &NodeRecord, seen: &AddressSeen) -> Vec<Finding> {
         AddressState::Failed => {
             Some(Finding::warning(FindingCode::AddressFailed, format!("{name} cannot hold {what}: {reason}")))
         }
-        AddressState::Withdrawn => {
-            Some(Finding::info(FindingCode::AddressWithdrawn, format!("{name} does not offer {what}, because {reason}")))
-        }
+        AddressState::Withdrawn => Some(Finding::info(
+            FindingCode::AddressWithdrawn,
+            format!("{name} does not offer {what}, because {reason}"),
+        )),
         AddressState::Contested => {
             let text = format!("{name} holds {what}, but {reason} too; remove the address from that machine");
             Some(Finding::error(FindingCode::AddressHeldTwice, text))

@@ -42,11 +42,15 @@ impl Spared<'_> {
             (MemberAction::Start, _) => Ok(None),
             // No commit gains from a standby that does not work, so its restart can only help.
             (MemberAction::Restart, _) if !self.acknowledges() => Ok(None),
-            (MemberAction::Restart, None) => Ok(Some(format!("no standby is spare, so commits wait while {name} restarts"))),
+            (MemberAction::Restart, None) => {
+                Ok(Some(format!("no standby is spare, so commits wait while {name} restarts")))
+            }
             (MemberAction::Stop | MemberAction::Rebuild, _) if cluster.spec.durability == Durability::Available => {
                 Ok(Some(format!("commits go on with fewer standbys than the spec asks for, until {name} is back")))
             }
-            (_, Some(down)) => Err(format!("{down} is down or is to go down, so commits would wait without {name}; bring {down} back first")),
+            (_, Some(down)) => Err(format!(
+                "{down} is down or is to go down, so commits would wait without {name}; bring {down} back first"
+            )),
             (_, None) => Err(format!(
                 "commits would wait without {name}, because no standby is spare; add a member, or let commits go on with `pgstead \
                  cluster update {} --durability available`",
@@ -58,7 +62,8 @@ impl Spared<'_> {
     /// Whether the member leads now, or streams from the leader.
     pub fn acknowledges(&self) -> bool {
         let Self { cluster, observed, policy, member, .. } = *self;
-        let primary = cluster.leadership.leader().and_then(|leader| observed.fresh(cluster, leader, policy)?.as_primary());
+        let primary =
+            cluster.leadership.leader().and_then(|leader| observed.fresh(cluster, leader, policy)?.as_primary());
         cluster.leadership.leader() == Some(member.id) || primary.is_some_and(|primary| streams(primary, member))
     }
 
@@ -78,14 +83,22 @@ impl Spared<'_> {
         let Self { cluster, observed, policy, member, leader } = *self;
         let leads = cluster.members.get(&leader).map_or("the leader", |held| held.name.as_str());
         if !self.is_sound(leader) {
-            return Err(format!("{leads} is damaged or unhealthy, so {} may have the last good data; switch over first", member.name));
+            return Err(format!(
+                "{leads} is damaged or unhealthy, so {} may have the last good data; switch over first",
+                member.name
+            ));
         }
         if self.other_standbys().next().is_none() {
             return Ok(Some(format!("{leads} has the only copy of the data until the rebuild is done")));
         }
-        match self.other_standbys().any(|other| is_expected(cluster, observed, policy, other) && self.is_sound(other.id)) {
+        match self
+            .other_standbys()
+            .any(|other| is_expected(cluster, observed, policy, other) && self.is_sound(other.id))
+        {
             true => Ok(None),
-            false => Err(format!("no other standby is healthy, so {leads} would have the only good copy; repair one first")),
+            false => {
+                Err(format!("no other standby is healthy, so {leads} would have the only good copy; repair one first"))
+            }
         }
     }
 
@@ -95,16 +108,27 @@ impl Spared<'_> {
         let Some(report) = observed.fresh(cluster, member.id, policy) else { return Ok(()) };
         let name = &member.name;
         if report.incarnation() != Some(member.current()) {
-            return Err(format!("{name} has no complete data that pgstead knows; `pgstead cluster show {}` says why", cluster.spec.name));
+            return Err(format!(
+                "{name} has no complete data that pgstead knows; `pgstead cluster show {}` says why",
+                cluster.spec.name
+            ));
         }
         if cluster.holds_abandoned_data(report) {
-            return Err(format!("the volume of {name} holds data that a forced failover gave up; save and remove that first"));
+            return Err(format!(
+                "the volume of {name} holds data that a forced failover gave up; save and remove that first"
+            ));
         }
-        let Some(storage) = observed.nodes.get(&member.node).and_then(|seen| seen.report.storage.as_ref()) else { return Ok(()) };
+        let Some(storage) = observed.nodes.get(&member.node).and_then(|seen| seen.report.storage.as_ref()) else {
+            return Ok(());
+        };
         match storage.pool_for(cluster.spec.storage_class.as_deref()) {
             Some(pool) if pool.state == PoolState::Fine => Ok(()),
-            Some(pool) => Err(format!("pool {} takes no new volume now; free space in it, or move {name} instead", pool.name)),
-            None => Err(format!("the host of {name} has no pool of the cluster's storage class; move the member instead")),
+            Some(pool) => {
+                Err(format!("pool {} takes no new volume now; free space in it, or move {name} instead", pool.name))
+            }
+            None => {
+                Err(format!("the host of {name} has no pool of the cluster's storage class; move the member instead"))
+            }
         }
     }
 
@@ -112,11 +136,13 @@ impl Spared<'_> {
     pub fn others_have_the_data(&self, memory: &Memory) -> bool {
         let Self { cluster, observed, policy, member, leader } = *self;
         let primary = observed.fresh(cluster, leader, policy).and_then(|report| report.as_primary());
-        let (Some(primary), Some(config)) = (primary.filter(|it| it.epoch == Some(cluster.epoch)), cluster.config()) else {
+        let (Some(primary), Some(config)) = (primary.filter(|it| it.epoch == Some(cluster.epoch)), cluster.config())
+        else {
             return false;
         };
         let is_trusted = |id: MemberId| {
-            self.is_sound(id) && trusted_from(cluster, observed, policy, memory, id).is_some_and(|from| observed.now >= from)
+            self.is_sound(id)
+                && trusted_from(cluster, observed, policy, memory, id).is_some_and(|from| observed.now >= from)
         };
         let works = |other: &MemberRecord| {
             let counts = lease::is_asynchronous(cluster) || config.sync_set.members.contains(&other.current());

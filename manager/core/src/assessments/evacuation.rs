@@ -118,7 +118,8 @@ pub(crate) fn standby_silence(
     if observed.locked_out.contains(&member.node) {
         return (!leads).then_some(Duration::MAX);
     }
-    silence(member.node, observed, policy).filter(|_| !leads && !cluster.is_stopped(member.id) && !is_streaming(cluster, member, observed))
+    silence(member.node, observed, policy)
+        .filter(|_| !leads && !cluster.is_stopped(member.id) && !is_streaming(cluster, member, observed))
 }
 
 /// Whether a move is still copying the new member that will replace `member`.

@@ -27,7 +27,10 @@ pub fn check(form: u32, what: &str, record: &Record, observed: &Observed) -> Res
         return older.map_or(Ok(()), |names| Err(format!("{needs}; upgrade {names} first")));
     }
     let cause = obstacle(form, record, observed);
-    Err(format!("{needs}, but {}", cause.as_deref().unwrap_or("the upgrade is not recorded yet; try again in a few seconds")))
+    Err(format!(
+        "{needs}, but {}",
+        cause.as_deref().unwrap_or("the upgrade is not recorded yet; try again in a few seconds")
+    ))
 }
 
 /// Refuses a feature that a running gateway of an older build would ignore.

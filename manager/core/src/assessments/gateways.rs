@@ -2,9 +2,9 @@
 
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
+use pgstead_types::NodeId;
 use pgstead_types::record::{ClusterRecord, SESSIONS};
 use pgstead_types::routes::sessions::ParkReport;
-use pgstead_types::NodeId;
 use std::collections::BTreeSet;
 
 /// The gateways' answers to one step of a planned change.

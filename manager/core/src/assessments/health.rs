@@ -147,7 +147,9 @@ pub(crate) fn may_rebuild_from(
     let next = cluster.next_incarnation(member);
     let last = memory.rebuilds.get(&member.id).filter(|last| last.incarnation != next)?;
     // An operator's rebuild has deleted the volume, so waiting would gain nothing.
-    let is_asked = cluster.member_operation(member.id).is_some_and(|task| task.action == pgstead_types::record::MemberAction::Rebuild);
+    let is_asked = cluster
+        .member_operation(member.id)
+        .is_some_and(|task| task.action == pgstead_types::record::MemberAction::Rebuild);
     if last.under != cluster.leads_since() || is_asked {
         return None;
     }

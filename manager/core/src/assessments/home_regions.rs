@@ -20,7 +20,11 @@ pub(crate) fn is_outside(cluster: &ClusterRecord, observed: &Observed, member: &
 
 /// A sort key whose minimum is the member that should lead. `leader_regions` does not count while an operator has suspended it.
 /// The priority decides only within a region, or the leader would return home at once.
-pub(crate) fn preference(cluster: &ClusterRecord, observed: &Observed, member: &MemberRecord) -> (bool, usize, Reverse<i8>) {
+pub(crate) fn preference(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    member: &MemberRecord,
+) -> (bool, usize, Reverse<i8>) {
     let rank = cluster.spec.home_rank(region_of(observed, member));
     let rank = if cluster.planned.home.suspended { 0 } else { rank };
     (is_outside(cluster, observed, member), rank, Reverse(cluster.priority_of(member.id)))
@@ -45,7 +49,9 @@ pub(crate) fn among_equals(
     preferred: Option<MemberId>,
     passed_over: &BTreeSet<MemberId>,
 ) -> PromiseAnswer {
-    if (!cluster.spec.names_home() && cluster.differing.members.is_empty()) || preferred == Some(best.incarnation.member) {
+    if (!cluster.spec.names_home() && cluster.differing.members.is_empty())
+        || preferred == Some(best.incarnation.member)
+    {
         return best;
     }
     let last_leader = cluster.configs.last().map(|config| config.leader.member);

@@ -58,8 +58,10 @@ pub(crate) fn leader_seen<'a>(
     match presence {
         Presence::Fresh => {}
         Presence::Doubtful { until } => {
-            let finding =
-                Finding::info(FindingCode::LeaderDoubtful, format!("the node of leader {name} has not been heard for a moment"));
+            let finding = Finding::info(
+                FindingCode::LeaderDoubtful,
+                format!("the node of leader {name} has not been heard for a moment"),
+            );
             return LeaderSeen::Unsure { until: Some(until), finding: about(finding) };
         }
         Presence::Gone | Presence::Silent { .. } => {
@@ -73,7 +75,10 @@ pub(crate) fn leader_seen<'a>(
                     standbys.connected
                 );
                 let until = standbys.next.map(|left| observed.now + left);
-                return LeaderSeen::Unsure { until, finding: about(Finding::warning(FindingCode::DaemonUnreachable, text)) };
+                return LeaderSeen::Unsure {
+                    until,
+                    finding: about(Finding::warning(FindingCode::DaemonUnreachable, text)),
+                };
             }
             if standbys.disconnected == 0 {
                 let consequence = match cluster.members.len() {
@@ -81,7 +86,10 @@ pub(crate) fn leader_seen<'a>(
                     _ => "no standby is here to say whether its Postgres runs",
                 };
                 let text = format!("the node of leader {name} {what}, and {consequence}");
-                return LeaderSeen::Unsure { until: None, finding: about(Finding::error(FindingCode::NoWitness, text)) };
+                return LeaderSeen::Unsure {
+                    until: None,
+                    finding: about(Finding::error(FindingCode::NoWitness, text)),
+                };
             }
             let text = format!(
                 "the node of leader {name} {what}, and {} standbys hear nothing of its Postgres",
@@ -92,7 +100,10 @@ pub(crate) fn leader_seen<'a>(
     }
     let Some(report) = observed.last(cluster, leader) else {
         let text = format!("the node of leader {name} reports no such member");
-        return LeaderSeen::Unsure { until: None, finding: about(Finding::warning(FindingCode::MemberUnreported, text)) };
+        return LeaderSeen::Unsure {
+            until: None,
+            finding: about(Finding::warning(FindingCode::MemberUnreported, text)),
+        };
     };
     match &report.postgres {
         PostgresSeen::Primary(primary) if primary.epoch == Some(cluster.epoch) => {

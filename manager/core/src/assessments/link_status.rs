@@ -72,9 +72,10 @@ impl LinkStatus {
                 clusters.map(|side| format!("; see `pgstead logs {}`", record.name_of_side(link, side))).collect();
             let why = if self.last_error.is_some() { format!("{why}{logs}") } else { why.to_string() };
             all.push(match link.streams || link.state != LinkState::Promoted {
-                true => {
-                    Finding::error(FindingCode::LinkStopped, format!("link {name} is stuck while {}: {why}", link.state.as_str()))
-                }
+                true => Finding::error(
+                    FindingCode::LinkStopped,
+                    format!("link {name} is stuck while {}: {why}", link.state.as_str()),
+                ),
                 false => Finding::warning(
                     FindingCode::LinkFenceUnchecked,
                     format!("link {name} cannot check the fence of {reader}: {why}"),

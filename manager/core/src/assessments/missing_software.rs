@@ -68,7 +68,12 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Po
             member.name,
             named(cluster, observed, member.id)?
         );
-        Some(Finding::error(FindingCode::SoftwareMissing, text).on_cluster(cluster.id).on_member(member.id).on_node(member.node))
+        Some(
+            Finding::error(FindingCode::SoftwareMissing, text)
+                .on_cluster(cluster.id)
+                .on_member(member.id)
+                .on_node(member.node),
+        )
     });
     about.collect()
 }

@@ -28,7 +28,8 @@ pub(crate) fn need_of(cluster: &ClusterRecord, observed: &Observed, policy: &Pol
     if needed == 0 || cluster.spec.durability != Durability::Strict {
         return Need::Spare;
     }
-    let others: Vec<MemberId> = cluster.members.keys().copied().filter(|id| *id != leader && !cluster.is_stopped(*id)).collect();
+    let others: Vec<MemberId> =
+        cluster.members.keys().copied().filter(|id| *id != leader && !cluster.is_stopped(*id)).collect();
     let are_enough = |can_follow: &dyn Fn(MemberId, MemberId) -> bool| {
         others.iter().filter(|id| !cluster.is_barred(**id)).any(|successor| {
             let neighbours = observed.neighbours(cluster, *successor);

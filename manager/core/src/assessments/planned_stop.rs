@@ -5,9 +5,9 @@ use super::{health, promises};
 use crate::observed::Observed;
 use crate::quorum::electable;
 use crate::timeouts::Policy;
-use pgstead_types::{MemberId, Trouble};
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeService, Record, Request};
 use pgstead_types::report::{MemberReport, PrimarySeen};
+use pgstead_types::{MemberId, Trouble};
 
 /// One failed step can have a passing cause, such as a port that is still in use.
 const ATTEMPTS_MAX: u32 = 3;
@@ -41,7 +41,12 @@ pub(crate) fn shortage<'a>(
 }
 
 /// Whether the standby streams, or nothing says that it will not do so soon. One that is to go down by plan does not count.
-pub(crate) fn is_expected(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, member: &MemberRecord) -> bool {
+pub(crate) fn is_expected(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    member: &MemberRecord,
+) -> bool {
     if cluster.withdraws(member.id) {
         return false;
     }
@@ -63,7 +68,9 @@ pub(crate) fn awaited_standby<'a>(
 ) -> Option<&'a MemberRecord> {
     let config = cluster.config()?;
     let set = config.loaded();
-    let works = |member: &MemberRecord| set.members.contains(&member.current()) && streams(primary, member) && !cluster.is_away(member.id);
+    let works = |member: &MemberRecord| {
+        set.members.contains(&member.current()) && streams(primary, member) && !cluster.is_away(member.id)
+    };
     shortage(cluster, observed, (config.leader.member, stops), set.needed.into(), &works)?.down
 }
 
@@ -178,7 +185,8 @@ mod tests {
         let failing = || {
             without_sender(three(), "c").down("c", None).report("c", |report| {
                 let (step, error) = (pgstead_types::Step::StartStandby, Some("no".to_string()));
-                report.working = Some(pgstead_types::report::Working { step, attempt: 3, error, elapsed_ms: 0, percent: None });
+                report.working =
+                    Some(pgstead_types::report::Working { step, attempt: 3, error, elapsed_ms: 0, percent: None });
             })
         };
         let after = |world: &World, needed| {
@@ -194,7 +202,10 @@ mod tests {
         let mut begun = failing().switchover("a", "b", false).report("a", |it| it.checkpointed = Some(OPERATION));
         begun = begun.recorded(|it| (it.spec.sync_replicas, it.configs[0].sync_set.needed) = (Some(2), 2));
         let plan = begun.decide();
-        assert!(plan.change.is_none() && plan.findings.iter().any(|it| it.message.contains("writes would wait")), "{plan:?}");
+        assert!(
+            plan.change.is_none() && plan.findings.iter().any(|it| it.message.contains("writes would wait")),
+            "{plan:?}"
+        );
     }
 
     #[test]

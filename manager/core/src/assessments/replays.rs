@@ -1,8 +1,8 @@
 //! Finds the replays whose cluster is gone. Their port stays open, because a restored cluster may take the name again.
 
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::network::replays::Replay;
 use pgstead_types::record::Record;
+use pgstead_types::{Finding, FindingCode};
 
 pub fn replay_findings(record: &Record) -> Vec<Finding> {
     let finding = |(name, replay): (&String, &Replay)| {
@@ -10,7 +10,10 @@ pub fn replay_findings(record: &Record) -> Vec<Finding> {
             "the replay {name} follows cluster {}, which does not exist; run `pgstead replay remove {name}`, or name another cluster",
             replay.cluster
         );
-        record.cluster_named(&replay.cluster).is_none().then(|| Finding::warning(FindingCode::ReplayWithoutCluster, text))
+        record
+            .cluster_named(&replay.cluster)
+            .is_none()
+            .then(|| Finding::warning(FindingCode::ReplayWithoutCluster, text))
     };
     record.network.replays.iter().filter_map(finding).collect()
 }

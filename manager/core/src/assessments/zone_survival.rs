@@ -2,9 +2,9 @@
 
 use super::streaming::caught_up;
 use crate::observed::Observed;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::{Finding, FindingCode};
 
 /// Whether a standby has fully joined: it is in the sync set, or it is a neighbour of the leader, which never counts, and has caught up.
 pub(crate) fn has_arrived(
@@ -48,7 +48,10 @@ pub(crate) fn finding(cluster: &ClusterRecord, observed: &Observed) -> Option<Fi
         let mut counted = config.sync_set.members.iter().map(|incarnation| incarnation.member);
         cluster.members.get(&counted.find(|member| cluster.never_acknowledges(*member))?)
     }) {
-        let text = format!("{} never acknowledges, but counts in the sync set until enough others have every commit", member.name);
+        let text = format!(
+            "{} never acknowledges, but counts in the sync set until enough others have every commit",
+            member.name
+        );
         Finding::warning(FindingCode::NeighbourCounts, text)
     } else if counts_neighbours(cluster, observed) {
         let text = format!(

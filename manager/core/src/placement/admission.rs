@@ -50,7 +50,9 @@ pub fn calc_claims(before: &Record, after: &Record, is_broken: impl Fn(&MemberRe
         for member in cluster.members.values() {
             let held = former
                 .filter(|former| former.lifecycle == Lifecycle::Active && former.members.contains_key(&member.id));
-            let more = cluster.reservation_of(member.id).minus(held.map_or(Reservation::NONE, |held| held.reservation_of(member.id)));
+            let more = cluster
+                .reservation_of(member.id)
+                .minus(held.map_or(Reservation::NONE, |held| held.reservation_of(member.id)));
             if more != Reservation::NONE && (held.is_some() || !replaces_broken(member)) {
                 claims.push(Claim { member: member.name.clone(), node: member.node, more, is_resize: held.is_some() });
             }

@@ -60,7 +60,10 @@ impl Rebalancer<'_> {
         let (facts, tired) = (Facts::seen(self.observed, self.policy, self.observed.now), self.changed_within(REST));
         let may_change = |cluster: &ClusterRecord| {
             automatic.is_none()
-                || (cluster.spec.rebalance && cluster.may_act_unasked() && self.is_in_window(cluster) && !tired.contains(&cluster.id))
+                || (cluster.spec.rebalance
+                    && cluster.may_act_unasked()
+                    && self.is_in_window(cluster)
+                    && !tired.contains(&cluster.id))
         };
         let busy = rank_busy(&hosts).into_iter().filter(|node| automatic.is_none_or(|busy| busy.is_due(*node)));
         let with_choices = busy.filter_map(|node| {

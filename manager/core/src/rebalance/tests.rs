@@ -88,9 +88,17 @@ fn the_controller_waits_for_the_switch_half_an_hour_the_window_and_the_clusters_
 #[test]
 fn a_cluster_stays_as_it_is_while_a_rollback_is_to_replace_it() {
     let (world, mut record) = busy();
-    let place = pgstead_types::record::TakesPlace { operation: OPERATION, of: world.record.id, kept_as: "app-kept".into() };
+    let place =
+        pgstead_types::record::TakesPlace { operation: OPERATION, of: world.record.id, kept_as: "app-kept".into() };
     let id = ClusterId::from_u128(2);
-    record.clusters.insert(id, ClusterRecord { id, takes_place: Some(place), members: BTreeMap::new(), ..world.record.clone() });
-    let plan = Rebalancer { record: &record, observed: &world.observed, policy: &world.policy }.plan(None, &BTreeMap::new());
-    assert!(plan.steps.is_empty() && plan.notes.iter().any(|note| note.contains("a stays: a rollback")), "{:?}", plan.notes);
+    record
+        .clusters
+        .insert(id, ClusterRecord { id, takes_place: Some(place), members: BTreeMap::new(), ..world.record.clone() });
+    let plan =
+        Rebalancer { record: &record, observed: &world.observed, policy: &world.policy }.plan(None, &BTreeMap::new());
+    assert!(
+        plan.steps.is_empty() && plan.notes.iter().any(|note| note.contains("a stays: a rollback")),
+        "{:?}",
+        plan.notes
+    );
 }

@@ -24,7 +24,13 @@ use std::time::Duration;
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// What the reports say about an action. The record has its own reasons to refuse one.
-pub fn check_by_hand(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, id: MemberId, action: MemberAction) -> ActionCheck {
+pub fn check_by_hand(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    id: MemberId,
+    action: MemberAction,
+) -> ActionCheck {
     let refuse = |why: String| ActionCheck { refused: Some(why), warnings: Vec::new() };
     let warn = |text: String| ActionCheck { refused: None, warnings: vec![text] };
     let (Some(member), Some(mut leader)) = (cluster.members.get(&id), cluster.leadership.leader()) else {
@@ -32,7 +38,9 @@ pub fn check_by_hand(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
     };
     let (name, mut warnings) = (&member.name, Vec::new());
     match (observed.fresh(cluster, id, policy), action) {
-        (None, MemberAction::Start) => return warn(format!("the node of {name} is unreachable, and starts it when it returns")),
+        (None, MemberAction::Start) => {
+            return warn(format!("the node of {name} is unreachable, and starts it when it returns"));
+        }
         (None, _) => return refuse(format!("the node of {name} is unreachable; start its daemon first")),
         (Some(_), MemberAction::Start) => return ActionCheck::default(),
         _ if cluster.members.len() == 1 => return warn(format!("the cluster serves no queries while {name} is down")),
@@ -43,7 +51,9 @@ pub fn check_by_hand(cluster: &ClusterRecord, observed: &Observed, policy: &Poli
             Ok(to) => leader = to,
             Err((why, _)) => return refuse(format!("{name} leads, and cannot hand over: {why}")),
         }
-        warnings.extend(cluster.members.get(&leader).map(|to| format!("{name} leads, and first hands over to {}", to.name)));
+        warnings.extend(
+            cluster.members.get(&leader).map(|to| format!("{name} leads, and first hands over to {}", to.name)),
+        );
     }
     match (Spared { cluster, observed, policy, member, leader }).judge(action) {
         Ok(more) => ActionCheck { refused: None, warnings: [warnings, more].concat() },
@@ -56,16 +66,32 @@ fn hand_over_target(cluster: &ClusterRecord, observed: &Observed, policy: &Polic
     let check = check_switchover(cluster, observed, policy, None);
     check.to.filter(|_| check.is_clear(Overrule::Nothing)).ok_or_else(|| {
         let obstacles = check.findings.iter().filter(|finding| finding.severity >= Severity::Warning);
-        (Vec::from_iter(obstacles.map(|finding| finding.message.as_str())).join("; "), check.may_pass(Overrule::Nothing))
+        (
+            Vec::from_iter(obstacles.map(|finding| finding.message.as_str())).join("; "),
+            check.may_pass(Overrule::Nothing),
+        )
     })
 }
 
 /// The steps of a rebuild that must not wait for a running leader. One notes that the volume is gone. The other takes the hold back, so
 /// that the member keeps its data and can help to replace a lost leader.
-pub(crate) fn before_all_else(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, memory: &Memory) -> Option<ClusterChange> {
+pub(crate) fn before_all_else(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    memory: &Memory,
+) -> Option<ClusterChange> {
     cluster.planned.by_hand.running.keys().find_map(|id| {
-        let task = cluster.member_operation(*id).filter(|it| it.action == MemberAction::Rebuild && it.stage != MemberStage::Begun)?;
-        let spared = Spared { cluster, observed, policy, member: cluster.members.get(id)?, leader: cluster.leadership.leader()? };
+        let task = cluster
+            .member_operation(*id)
+            .filter(|it| it.action == MemberAction::Rebuild && it.stage != MemberStage::Begun)?;
+        let spared = Spared {
+            cluster,
+            observed,
+            policy,
+            member: cluster.members.get(id)?,
+            leader: cluster.leadership.leader()?,
+        };
         let step = match observed.fresh(cluster, *id, policy).map(|report| &report.data) {
             Some(DataSeen::Lost { .. }) => ByHandStep::Begin,
             _ if task.stage != MemberStage::Waiting && !spared.others_have_the_data(memory) => ByHandStep::Retreat,
@@ -154,7 +180,9 @@ fn prepare(spared: &Spared<'_>, memory: &Memory, primary: &PrimarySeen, task: Me
             Next::Wait("it must leave the sync set first".to_string())
         }
         MemberAction::Rebuild if spared.others_have_the_data(memory) => Next::Take(ByHandStep::Hold),
-        MemberAction::Rebuild => Next::Wait("the leader and enough standbys must have been healthy for a while".to_string()),
+        MemberAction::Rebuild => {
+            Next::Wait("the leader and enough standbys must have been healthy for a while".to_string())
+        }
         MemberAction::Restart | MemberAction::Stop | MemberAction::Start => Next::Take(ByHandStep::Begin),
     }
 }
@@ -195,24 +223,39 @@ fn finish(spared: &Spared<'_>, primary: &PrimarySeen, action: MemberAction) -> N
         && report.restarts >= member.restarts
         && report.incarnation() == Some(member.current())
         && why_rebuild(cluster, observed, policy, member).is_none();
-    let is_copied = report.working.as_ref().is_some_and(|it| matches!(it.step, Step::Clone | Step::Rewind) && it.error.is_none());
+    let is_copied =
+        report.working.as_ref().is_some_and(|it| matches!(it.step, Step::Clone | Step::Rewind) && it.error.is_none());
     let catches_up = report.as_standby().is_some_and(|it| it.receiver.is_some_and(|receiver| receiver.streaming));
     match () {
         () if streams || leader == member.id => done,
         () if is_copied => Next::Work("it is being copied".to_string()),
-        () if catches_up || is_starting(cluster, observed, policy, member.id) => Next::Work("it starts, and catches up".to_string()),
-        () => Next::Wait(report.working.as_ref().and_then(|it| it.error.clone()).unwrap_or_else(|| "it does not stream yet".to_string())),
+        () if catches_up || is_starting(cluster, observed, policy, member.id) => {
+            Next::Work("it starts, and catches up".to_string())
+        }
+        () => Next::Wait(
+            report
+                .working
+                .as_ref()
+                .and_then(|it| it.error.clone())
+                .unwrap_or_else(|| "it does not stream yet".to_string()),
+        ),
     }
 }
 
 /// A finding for each stopped member. It is an error if the cluster waits for members. `found` has the decision's other findings.
-pub(crate) fn stopped_members(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, found: &[Finding]) -> Vec<Finding> {
+pub(crate) fn stopped_members(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    found: &[Finding],
+) -> Vec<Finding> {
     if cluster.planned.by_hand.stopped.is_empty() {
         return Vec::new();
     }
     let works = |member: &MemberRecord| is_expected(cluster, observed, policy, member) || cluster.is_away(member.id);
     let lacks_standbys = cluster.config().is_some_and(|config| {
-        shortage(cluster, observed, (config.leader.member, config.leader.member), config.loaded().needed.into(), &works).is_some()
+        shortage(cluster, observed, (config.leader.member, config.leader.member), config.loaded().needed.into(), &works)
+            .is_some()
     });
     let waits = [FindingCode::LeaderNeeded, FindingCode::PromiseMissing, FindingCode::NoWitness];
     let is_needed = lacks_standbys || found.iter().any(|finding| waits.contains(&finding.code));
@@ -222,7 +265,9 @@ pub(crate) fn stopped_members(cluster: &ClusterRecord, observed: &Observed, poli
         let finding = match is_needed {
             true => Finding::error(
                 FindingCode::MemberStopped,
-                format!("the cluster has too few members to take writes, and {name} is stopped; run `pgstead member start {name}`"),
+                format!(
+                    "the cluster has too few members to take writes, and {name} is stopped; run `pgstead member start {name}`"
+                ),
             ),
             false => Finding::warning(
                 FindingCode::MemberStopped,
@@ -251,7 +296,9 @@ mod tests {
         world.recorded(|record| _ = record.planned.by_hand.running.insert(member(name), task))
     }
     fn outside_the_set(world: World) -> World {
-        world.recorded(|record| record.configs[0].sync_set = set(&["b"], 1)).with_primary(|it| it.sync_set = Some(set(&["b"], 1)))
+        world
+            .recorded(|record| record.configs[0].sync_set = set(&["b"], 1))
+            .with_primary(|it| it.sync_set = Some(set(&["b"], 1)))
     }
     fn lost(world: World, name: &str) -> World {
         let other = member(name);
@@ -280,7 +327,10 @@ mod tests {
         for action in [MemberAction::Restart, MemberAction::Stop, MemberAction::Rebuild] {
             assert_eq!([refused(&three(), "b", action), refused(&three(), "a", action)], ["", ""]);
             assert!(refused(&lost(three(), "c"), "b", action).contains("c is down"), "{action:?}");
-            assert_eq!(refused(&pair(), "b", action).contains("--durability available"), action != MemberAction::Restart);
+            assert_eq!(
+                refused(&pair(), "b", action).contains("--durability available"),
+                action != MemberAction::Restart
+            );
             assert_eq!(refused(&pair().recorded(|it| it.spec.durability = Durability::Available), "b", action), "");
         }
         let alone = lost(three(), "c").recorded(|it| it.spec.durability = Durability::Available);
@@ -300,7 +350,10 @@ mod tests {
     fn a_leader_hands_over_and_a_standby_leaves_the_sync_set_before_it_stops() {
         assert!(matches!(step(&mut asked(three(), "a", MemberAction::Stop)), Some(ByHandStep::HandOver { .. })));
         let change = asked(three(), "c", MemberAction::Stop).decide().change;
-        assert!(matches!(&change, Some(ClusterChange::SetSyncSet { set: rest, .. }) if *rest == set(&["b"], 1)), "{change:?}");
+        assert!(
+            matches!(&change, Some(ClusterChange::SetSyncSet { set: rest, .. }) if *rest == set(&["b"], 1)),
+            "{change:?}"
+        );
         let mut world = asked(outside_the_set(three()), "c", MemberAction::Stop);
         assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::Begin), None]);
         let mut world = world.down("c", None);
@@ -310,7 +363,9 @@ mod tests {
 
     #[test]
     fn a_stopped_member_is_not_replaced_and_is_named_when_the_cluster_needs_it() {
-        let stopped = || outside_the_set(three()).down("c", None).recorded(|it| _ = it.planned.by_hand.stopped.insert(member("c")));
+        let stopped = || {
+            outside_the_set(three()).down("c", None).recorded(|it| _ = it.planned.by_hand.stopped.insert(member("c")))
+        };
         let gone = lost(stopped(), "c").later(Duration::from_secs(3600));
         let why = crate::Evacuation::Lost { silent: Duration::from_secs(3600) };
         assert!(!crate::may_leave(&gone.record, &gone.record.members[&member("c")], why, &gone.observed, &gone.policy));
@@ -323,7 +378,8 @@ mod tests {
 
     #[test]
     fn the_permission_to_delete_a_volume_ends_with_any_doubt_about_the_others() {
-        for mut world in [lost(released(), "b"), released().gone("a"), released().down("a", None), released().gone("c")] {
+        for mut world in [lost(released(), "b"), released().gone("a"), released().down("a", None), released().gone("c")]
+        {
             assert_eq!(step(&mut world), Some(ByHandStep::Retreat));
             assert!(!world.record.stays_down(member("c")));
         }

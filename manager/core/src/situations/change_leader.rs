@@ -2,8 +2,8 @@
 //! With `on_leader_crash: restart`, or if no commit is possible without it, the election prefers the crashed leader.
 
 use super::{never_leads, new_epoch};
-use crate::assessments::pause;
 use crate::assessments::needed_leader::{Need, need_of, was_stopped_by_lease};
+use crate::assessments::pause;
 use crate::assessments::{health, lease, promises, zone_survival};
 use crate::memory::Memory;
 use crate::observed::Observed;

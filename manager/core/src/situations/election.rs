@@ -3,9 +3,9 @@
 
 use super::new_epoch::{begin, hold};
 use super::{change_leader, fetch_wal, forced_failover, never_leads};
-use crate::assessments::pause;
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
+use crate::assessments::pause;
 use crate::assessments::promises::{Promises, could_promise, has_lost_data};
 use crate::assessments::{far_standbys, health, home_regions, lease, missing_software, recovered_record};
 use crate::memory::Memory;

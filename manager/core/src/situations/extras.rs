@@ -61,7 +61,8 @@ impl Standbys<'_> {
         }
         let outside = observed.neighbours(cluster, leader);
         let could_count = cluster.full_members().filter(|member| member.id != leader && !outside.contains(&member.id));
-        let is_short = could_count.filter(|member| !self.is_lost(member) && !cluster.is_stopped(member.id)).count() < usize::from(cluster.spec.needed());
+        let is_short = could_count.filter(|member| !self.is_lost(member) && !cluster.is_stopped(member.id)).count()
+            < usize::from(cluster.spec.needed());
         let home = cluster.leader().and_then(|leader| observed.places.get(&leader.node));
         let helps = |extra: &&MemberRecord| {
             let places = home.zip(observed.places.get(&extra.node));
@@ -192,7 +193,8 @@ impl Standbys<'_> {
         } else {
             "the leader and enough of its sync set must have been healthy for a while"
         };
-        let finding = Finding::info(FindingCode::MemberLeaving, format!("{} is leaving the cluster: {why}", member.name));
+        let finding =
+            Finding::info(FindingCode::MemberLeaving, format!("{} is leaving the cluster: {why}", member.name));
         let trusted = cluster
             .full_members()
             .filter_map(|full| healthy_since::trusted_from(cluster, observed, policy, memory, full.id));

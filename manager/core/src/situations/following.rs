@@ -65,8 +65,12 @@ fn findings(cluster: &ClusterRecord, observed: &Observed, policy: &Policy, head:
             _ if member.id != head => {
                 Finding::warning(FindingCode::NotFollowing, format!("{name} does not stream from the head"))
             }
-            None => Finding::warning(FindingCode::NotFollowing, format!("the head {name} does not stream from the source")),
-            Some(problem @ SourceProblem::Unavailable { .. }) => Finding::warning(FindingCode::SourceUnavailable, lost(problem)),
+            None => {
+                Finding::warning(FindingCode::NotFollowing, format!("the head {name} does not stream from the source"))
+            }
+            Some(problem @ SourceProblem::Unavailable { .. }) => {
+                Finding::warning(FindingCode::SourceUnavailable, lost(problem))
+            }
             Some(problem) => Finding::error(FindingCode::SourceMismatch, lost(problem)),
         };
         findings.push(finding.on_cluster(cluster.id).on_member(member.id));

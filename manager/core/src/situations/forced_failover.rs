@@ -116,7 +116,10 @@ fn refusals(
     }
     // A recovered record may have lost the cluster's history, so there an empty history does not prove that the cluster never had a leader.
     if cluster.history.is_empty() && cluster.recovering().is_none() {
-        refuse(FindingCode::NeverLed, "this cluster has never had a leader, so there is no data to save; delete it".into());
+        refuse(
+            FindingCode::NeverLed,
+            "this cluster has never had a leader, so there is no data to save; delete it".into(),
+        );
     }
     match members.iter().find(|seen| seen.member == to) {
         Some(seen) if seen.here => {
@@ -131,7 +134,10 @@ fn refusals(
                 refuse(FindingCode::AnotherHasMore, text);
             }
         }
-        _ => refuse(FindingCode::TargetAway, format!("{} is unreachable or its data is incomplete, so it cannot lead", name(to))),
+        _ => refuse(
+            FindingCode::TargetAway,
+            format!("{} is unreachable or its data is incomplete, so it cannot lead", name(to)),
+        ),
     }
     refused
 }

@@ -33,7 +33,11 @@ pub(crate) fn plan(
     if observed.now < until {
         return Plan::default().until(until);
     }
-    Plan::wait(Finding::error(FindingCode::CommitsWait, describe(cluster, set, primary)).on_cluster(cluster.id).on_member(leader))
+    Plan::wait(
+        Finding::error(FindingCode::CommitsWait, describe(cluster, set, primary))
+            .on_cluster(cluster.id)
+            .on_member(leader),
+    )
 }
 
 /// The highest LSN that `k` standbys of the sync set have flushed.

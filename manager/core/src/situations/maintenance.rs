@@ -29,7 +29,9 @@ pub struct Hosts<'a> {
 impl<'a> Hosts<'a> {
     /// The node's members that run. A sleeping cluster stays asleep.
     fn members(&self, node: NodeId) -> impl Iterator<Item = (&'a ClusterRecord, &'a MemberRecord)> + use<'a> {
-        let runs = |(cluster, _): &(&ClusterRecord, &MemberRecord)| cluster.lifecycle == Lifecycle::Active && !cluster.sleeps();
+        let runs = |(cluster, _): &(&ClusterRecord, &MemberRecord)| {
+            cluster.lifecycle == Lifecycle::Active && !cluster.sleeps()
+        };
         self.record.clusters_on(node).filter(runs)
     }
 
@@ -42,7 +44,9 @@ impl<'a> Hosts<'a> {
     fn shortage(&self, cluster: &'a ClusterRecord, member: &MemberRecord) -> Option<Shortage<'a>> {
         let (config, primary) = (cluster.config()?, self.primary(cluster)?);
         let works = |other: &MemberRecord| {
-            config.sync_set.members.contains(&other.current()) && streams(primary, other) && !cluster.withdraws(other.id)
+            config.sync_set.members.contains(&other.current())
+                && streams(primary, other)
+                && !cluster.withdraws(other.id)
         };
         shortage(cluster, self.observed, (config.leader.member, member.id), config.loaded().needed.into(), &works)
     }
@@ -59,13 +63,16 @@ impl<'a> Hosts<'a> {
                 && cluster.obstacle_to(Request::ChangeLeader).is_none()
                 && (is_asked || cluster.may_act_unasked())
         });
-        led.filter_map(|(cluster, _)| Some((cluster.id, closest_standby(cluster, self.observed, self.policy)?))).collect()
+        led.filter_map(|(cluster, _)| Some((cluster.id, closest_standby(cluster, self.observed, self.policy)?)))
+            .collect()
     }
 
     /// The clusters for which a shutdown should wait a little: their leader is handing over, or their standby is leaving the sync set.
     pub fn handing_over(&self, node: NodeId) -> Vec<ClusterId> {
         let busy = self.members(node).filter(|(cluster, member)| {
-            let can_leave = cluster.is_away(member.id) && self.primary(cluster).is_some() && self.shortage(cluster, member).is_none();
+            let can_leave = cluster.is_away(member.id)
+                && self.primary(cluster).is_some()
+                && self.shortage(cluster, member).is_none();
             cluster.switchover.is_some() || (can_leave && Self::is_in_set(cluster, member))
         });
         busy.map(|(cluster, _)| cluster.id).collect()
@@ -74,7 +81,8 @@ impl<'a> Hosts<'a> {
     /// The clusters that the host leads, each with whether it has another member that is not down by plan.
     pub fn led(&self, node: NodeId) -> Vec<(&'a ClusterRecord, bool)> {
         let led = self.members(node).filter(|(cluster, member)| cluster.leadership.leader() == Some(member.id));
-        let has_other = |cluster: &ClusterRecord| cluster.members.values().any(|it| it.node != node && !cluster.withdraws(it.id));
+        let has_other =
+            |cluster: &ClusterRecord| cluster.members.values().any(|it| it.node != node && !cluster.withdraws(it.id));
         led.map(|(cluster, _)| (cluster, has_other(cluster))).collect()
     }
 
@@ -85,14 +93,18 @@ impl<'a> Hosts<'a> {
             let short = self.shortage(cluster, member);
             let can_leave = short.is_none() || cluster.spec.durability == Durability::Available;
             Some(match () {
-                () if let Some(activity) = cluster.obstacle_to(Request::HostGoes) => format!("{name}: {}", activity.in_words()),
+                () if let Some(activity) = cluster.obstacle_to(Request::HostGoes) => {
+                    format!("{name}: {}", activity.in_words())
+                }
                 () if cluster.is_held_by_upgrade() => format!("{name}: a major upgrade is in its pause"),
                 () if cluster.members.len() == 1 || cluster.head().is_some() => return None,
                 () if self.primary(cluster).is_none() => format!("{name} has no leader that is seen running"),
-                () if cluster.leadership.leader() == Some(member.id) => match closest_standby(cluster, self.observed, self.policy) {
-                    Some(_) => format!("{own} leads, and must hand over"),
-                    None => format!("{own} leads, and no standby can take over"),
-                },
+                () if cluster.leadership.leader() == Some(member.id) => {
+                    match closest_standby(cluster, self.observed, self.policy) {
+                        Some(_) => format!("{own} leads, and must hand over"),
+                        None => format!("{own} leads, and no standby can take over"),
+                    }
+                }
                 () if let Some(down) = short.as_ref().and_then(|short| short.down) => {
                     format!("{} does not count in the sync set, so commits need {own}", down.name)
                 }
@@ -120,14 +132,20 @@ impl<'a> Hosts<'a> {
 
     /// `Err` while an absent voter must return first. A warning if the voters are too few to spare one.
     pub fn judge_quorum(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Result<Option<String>, String> {
-        let is_there = |id: &NodeId| self.observed.presence(*id, self.policy) == Presence::Fresh && !self.record.maintenance.is_away(*id);
+        let is_there = |id: &NodeId| {
+            self.observed.presence(*id, self.policy) == Presence::Fresh && !self.record.maintenance.is_away(*id)
+        };
         let mut others = voters.iter().copied().filter(|id| *id != node);
         if !voters.contains(&node) || others.clone().filter(is_there).count() * 2 > voters.len() {
             return Ok(None);
         }
         match others.find(|id| !is_there(id)).and_then(|id| self.record.nodes.get(&id)) {
-            Some(absent) => Err(format!("the voter {} is unreachable or shuts down, so the quorum needs this host", absent.name)),
-            None => Ok(Some("the other voters are no majority, so nothing fails over or changes while the host is down".to_string())),
+            Some(absent) => {
+                Err(format!("the voter {} is unreachable or shuts down, so the quorum needs this host", absent.name))
+            }
+            None => Ok(Some(
+                "the other voters are no majority, so nothing fails over or changes while the host is down".to_string(),
+            )),
         }
     }
 
@@ -140,10 +158,15 @@ impl<'a> Hosts<'a> {
         };
         let is_well = |cluster: &ClusterRecord, member: &MemberRecord| match self.primary(cluster) {
             _ if cluster.stays_down(member.id) || cluster.is_leaving(member.id) || cluster.is_held_by_upgrade() => true,
-            None => cluster.head().is_some() && observed.fresh(cluster, member.id, policy).is_some_and(|it| it.as_standby().is_some()),
+            None => {
+                cluster.head().is_some()
+                    && observed.fresh(cluster, member.id, policy).is_some_and(|it| it.as_standby().is_some())
+            }
             Some(_) if cluster.leadership.leader() == Some(member.id) => true,
             Some(primary) => {
-                let stays_outside = lease::is_asynchronous(cluster) || cluster.is_extra(member.id) || cluster.relay_of(member.id).is_some();
+                let stays_outside = lease::is_asynchronous(cluster)
+                    || cluster.is_extra(member.id)
+                    || cluster.relay_of(member.id).is_some();
                 is_streaming(cluster, observed, policy, primary, member)
                     && (stays_outside || zone_survival::has_arrived(cluster, observed, primary, member))
             }
@@ -160,7 +183,9 @@ impl<'a> Hosts<'a> {
         let Some(name) = self.record.nodes.get(&lock.node).map(|node| &node.name) else { return Vec::new() };
         let waits = match lock.returning {
             true => self.unhealthy(lock.node),
-            false => Vec::from_iter(self.judge_quorum(lock.node, voters).err().into_iter().chain(self.waits(lock.node))),
+            false => {
+                Vec::from_iter(self.judge_quorum(lock.node, voters).err().into_iter().chain(self.waits(lock.node)))
+            }
         };
         let text = format!(
             "{name} has been in maintenance since {}. Its members are not replaced, and no other host can begin one. End it with \
@@ -198,7 +223,9 @@ mod tests {
 
     #[test]
     fn a_leader_hands_over_to_a_host_that_stays() {
-        let targets = |world: &World| Vec::from_iter(ask(world, |hosts| hosts.hand_overs(node("a"))).into_iter().map(|(_, to)| to));
+        let targets = |world: &World| {
+            Vec::from_iter(ask(world, |hosts| hosts.hand_overs(node("a"))).into_iter().map(|(_, to)| to))
+        };
         assert_eq!(targets(&away(three(), "a")), [member("b")]);
         assert_eq!(targets(&away(away(three(), "a"), "b")), [member("c")]);
         assert_eq!(targets(&away(away(three(), "b"), "c")), []);
@@ -210,7 +237,9 @@ mod tests {
         assert!(waits(&away(three(), "a"), "a").contains("must hand over"));
         let mut counting = away(three(), "c");
         assert!(waits(&counting, "c").contains("must leave the sync set"));
-        assert!(matches!(counting.decide().change, Some(ClusterChange::SetSyncSet { set: rest, .. }) if rest == set(&["b"], 1)));
+        assert!(
+            matches!(counting.decide().change, Some(ClusterChange::SetSyncSet { set: rest, .. }) if rest == set(&["b"], 1))
+        );
         assert_eq!(waits(&with_set(counting, &["b"]), "c"), "");
         assert!(waits(&with_set(away(three(), "c"), &["c"]), "c").contains("commits need c"));
         let pair = away(world().leader("a").standby("b", lag(0)), "b");
@@ -220,6 +249,9 @@ mod tests {
     #[test]
     fn a_host_is_back_when_its_members_count_again() {
         let is_back = |world: &World| ask(world, |hosts| hosts.unhealthy(node("c"))).is_empty();
-        assert_eq!([is_back(&three()), is_back(&three().gone("c")), is_back(&with_set(three(), &["b"]))], [true, false, false]);
+        assert_eq!(
+            [is_back(&three()), is_back(&three().gone("c")), is_back(&with_set(three(), &["b"]))],
+            [true, false, false]
+        );
     }
 }

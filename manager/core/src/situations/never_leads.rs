@@ -54,7 +54,10 @@ pub(super) fn finding(
     let reachable = could_promise(cluster, observed, policy);
     let is_awaited = reachable.iter().any(|one| !cluster.is_barred(one.member) && !promises.contains_key(one));
     let name = cluster.members.get(&holder).filter(|_| !is_awaited)?.name.as_str();
-    Some(no_possible_leader(cluster, format!("{name} never leads, and no member that may lead has its WAL or can fetch it")))
+    Some(no_possible_leader(
+        cluster,
+        format!("{name} never leads, and no member that may lead has its WAL or can fetch it"),
+    ))
 }
 
 /// The finding for a leader that is out of reach, if all other members never lead. An election would only stop them.
@@ -68,7 +71,10 @@ fn no_possible_leader(cluster: &ClusterRecord, why: String) -> Finding {
     let mut restricting = cluster.spec.hosts.iter().filter(|(_, rule)| !rule.may_lead());
     let lift = restricting.next().map_or_else(String::new, |(host, rule)| {
         let key = if rule.may_acknowledge() { "leads" } else { "acknowledges" };
-        format!(", or lift a rule, as with `pgstead cluster update {} --host-rule {host}.{key}=default`", cluster.spec.name)
+        format!(
+            ", or lift a rule, as with `pgstead cluster update {} --host-rule {host}.{key}=default`",
+            cluster.spec.name
+        )
     });
     let text = format!("{why}. Bring back a member that may lead{lift}");
     Finding::error(FindingCode::NoPossibleLeader, text).on_cluster(cluster.id)
@@ -78,7 +84,8 @@ fn no_possible_leader(cluster: &ClusterRecord, why: String) -> Finding {
 pub(super) fn suspended(cluster: &ClusterRecord) -> Option<Finding> {
     let is_ignored = |id: &&MemberId| {
         let rule = cluster.rule_of(**id);
-        (!rule.may_lead() && !cluster.never_leads(**id)) || (!rule.may_acknowledge() && !cluster.never_acknowledges(**id))
+        (!rule.may_lead() && !cluster.never_leads(**id))
+            || (!rule.may_acknowledge() && !cluster.never_acknowledges(**id))
     };
     let member = cluster.members.get(cluster.differing.members.keys().find(is_ignored)?)?;
     let text = format!(

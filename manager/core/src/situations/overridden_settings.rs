@@ -4,9 +4,9 @@
 use crate::observed::{Connection, Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Leadership, MemberRecord, SAFEGUARDS};
 use pgstead_types::settings::OverridesSeen;
+use pgstead_types::{Finding, FindingCode};
 
 /// The overridden settings that the record does not have yet. Old reports count too: the leader's host may have died just after sending
 /// one.
@@ -65,7 +65,8 @@ pub(crate) fn findings(cluster: &ClusterRecord, observed: &Observed) -> Vec<Find
             seen.found.listed(),
             member.name
         );
-        findings.push(Finding::error(FindingCode::OverrideUnrecorded, text).on_cluster(cluster.id).on_member(member.id));
+        findings
+            .push(Finding::error(FindingCode::OverrideUnrecorded, text).on_cluster(cluster.id).on_member(member.id));
     }
     findings
 }

@@ -37,7 +37,10 @@ pub(crate) fn wait(
         return None;
     }
     let text = format!("the planned stop of {} waits for the hook pre-stop on its node", held.name);
-    Some(Plan::wait(Finding::info(FindingCode::AwaitingHook, text).on_cluster(cluster.id).on_member(member)).until(until))
+    Some(
+        Plan::wait(Finding::info(FindingCode::AwaitingHook, text).on_cluster(cluster.id).on_member(member))
+            .until(until),
+    )
 }
 
 /// Puts off a plan that restarts, stops or removes a standby, until the standby's hook has ended.

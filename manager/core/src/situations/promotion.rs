@@ -279,7 +279,10 @@ fn replace_sync_set(
         let member = cluster.members.get(&incarnation.member).filter(|member| member.current() == *incarnation)?;
         match why_rebuild(cluster, observed, policy, member) {
             Some(why) => broken.push((member, why)),
-            None => away += usize::from(observed.fresh(cluster, member.id, policy).is_none() || cluster.is_stopped(member.id)),
+            None => {
+                away +=
+                    usize::from(observed.fresh(cluster, member.id, policy).is_none() || cluster.is_stopped(member.id))
+            }
         }
     }
     if config.sync_set.members.len() - broken.len() - away >= needed {

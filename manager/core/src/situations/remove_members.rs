@@ -130,7 +130,8 @@ pub(crate) fn plan(
             }
             Some(why) => {
                 let text = format!("{} is leaving the cluster: {why}", member.name);
-                plan = plan.with(Finding::info(FindingCode::MemberLeaving, text).on_cluster(cluster.id).on_member(member.id));
+                plan = plan
+                    .with(Finding::info(FindingCode::MemberLeaving, text).on_cluster(cluster.id).on_member(member.id));
             }
         }
     }
@@ -267,8 +268,15 @@ impl<'a> Members<'a> {
         let counts = |member: &MemberRecord| {
             lease::is_asynchronous(self.cluster) || config.sync_set.members.contains(&member.current())
         };
-        let works = |other: &MemberRecord| other.standing != Standing::Leaving && self.is_full_copy(other) && counts(other);
-        let shortage = planned_stop::shortage(self.cluster, self.observed, (self.leader, goes), wanted_copies(self.cluster), &works);
+        let works =
+            |other: &MemberRecord| other.standing != Standing::Leaving && self.is_full_copy(other) && counts(other);
+        let shortage = planned_stop::shortage(
+            self.cluster,
+            self.observed,
+            (self.leader, goes),
+            wanted_copies(self.cluster),
+            &works,
+        );
         shortage.map_or(0, |shortage| shortage.missing)
     }
 

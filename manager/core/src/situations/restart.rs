@@ -113,19 +113,18 @@ pub(crate) fn plan(
     let lacking = missing_software::lacking(cluster, observed);
     // A standby in the leader's zone or region is preferred, because the applications are there.
     let neighbours = observed.neighbours(cluster, leader);
-    let best =
-        successors.filter(|member| streams(primary, member)).max_by_key(|member| {
-            // A leaving member is the last choice, because it can leave only under another leader.
-            (
-                member.standing != Standing::Leaving,
-                !lacking.contains(&member.id),
-                cluster.priority_of(member.id),
-                neighbours.contains(&member.id),
-                // A standby that is being vacated stays the target, although the lags keep changing.
-                cluster.sessions.as_ref().is_some_and(|sessions| sessions.vacating.contains(&member.id)),
-                lag(member),
-            )
-        });
+    let best = successors.filter(|member| streams(primary, member)).max_by_key(|member| {
+        // A leaving member is the last choice, because it can leave only under another leader.
+        (
+            member.standing != Standing::Leaving,
+            !lacking.contains(&member.id),
+            cluster.priority_of(member.id),
+            neighbours.contains(&member.id),
+            // A standby that is being vacated stays the target, although the lags keep changing.
+            cluster.sessions.as_ref().is_some_and(|sessions| sessions.vacating.contains(&member.id)),
+            lag(member),
+        )
+    });
     // The switchover waits until the target counts in a settled sync set. Before that, only the stopping leader's promise could elect it.
     let counts = |target: &MemberRecord| {
         cluster.config().is_some_and(|config| {

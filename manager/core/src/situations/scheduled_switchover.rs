@@ -5,8 +5,8 @@ use super::switchover_check::{Overrule, check_switchover};
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode, MemberId};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Request, ScheduledSwitchover};
+use pgstead_types::{Finding, FindingCode, MemberId};
 use std::time::Duration;
 
 /// The schedule is checked at least this often, because the system clock may be adjusted.
@@ -31,7 +31,8 @@ pub(crate) fn plan(
     match target(cluster, observed, policy, scheduled) {
         Ok(to) => Plan::change(ClusterChange::BeginScheduledSwitchover { operation: scheduled.operation, to }),
         Err(why) => {
-            let text = format!("the scheduled switchover waits until {} for what blocks it: {why}", scheduled.not_after);
+            let text =
+                format!("the scheduled switchover waits until {} for what blocks it: {why}", scheduled.not_after);
             let finding = Finding::warning(FindingCode::ScheduledSwitchoverBlocked, text).on_cluster(cluster.id);
             Plan::wait(finding).until(observed.now + RECHECK_INTERVAL)
         }

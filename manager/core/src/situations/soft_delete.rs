@@ -5,9 +5,9 @@ use crate::memory::Memory;
 use crate::observed::Observed;
 use crate::plan::Plan;
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterChange, ClusterRecord, Deleted, MemberRecord};
 use pgstead_types::report::PostgresSeen;
+use pgstead_types::{Finding, FindingCode};
 
 pub(crate) fn plan(
     cluster: &ClusterRecord,

@@ -8,8 +8,8 @@ use super::{
     cascade, change_leader, deletion, hanging_commits, move_member, move_sessions, new_epoch, pre_stop, remove_members,
     restart, roles_and_databases, scheduled_switchover, settings, switchover, sync_set,
 };
-use crate::assessments::pause;
 use crate::assessments::leader_lost::{LeaderSeen, leader_seen};
+use crate::assessments::pause;
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::{acknowledging, streams};
 use crate::assessments::{
@@ -127,7 +127,11 @@ fn under_running_leader(
         return plan;
     }
     let is_streaming = |member: &MemberRecord| streaming::is_streaming(cluster, observed, policy, primary, member);
-    let everyone_streams = cluster.members.values().filter(|member| member.id != leader && !cluster.is_stopped(member.id)).all(is_streaming);
+    let everyone_streams = cluster
+        .members
+        .values()
+        .filter(|member| member.id != leader && !cluster.is_stopped(member.id))
+        .all(is_streaming);
     let serves = everyone_streams && (primary.access == ClientAccess::Open || cluster.aside.is_some());
     let objects = roles_and_databases::are_created(cluster, observed, policy, leader);
     if let (Some(operation), true, Some(made)) = (cluster.creating, serves, &objects) {
@@ -243,9 +247,12 @@ fn maintain_standbys(
             plan.findings.extend(health::cannot_be_copied(cluster, observed, policy, leader, member));
             let is_new_extra = cluster.is_extra(member.id) && member.standing == Standing::Joining;
             plan.findings.push(match is_new_extra && observed.fresh(cluster, member.id, policy).is_some() {
-                true => Finding::info(FindingCode::CatchingUp, format!("{} is being copied as an extra standby", member.name))
-                    .on_cluster(cluster.id)
-                    .on_member(member.id),
+                true => Finding::info(
+                    FindingCode::CatchingUp,
+                    format!("{} is being copied as an extra standby", member.name),
+                )
+                .on_cluster(cluster.id)
+                .on_member(member.id),
                 false => cascade::not_streaming_finding(cluster, member),
             });
         } else if !in_set
@@ -256,7 +263,8 @@ fn maintain_standbys(
         {
             let text =
                 format!("{} is streaming but does not count in the sync set yet: it is catching up", member.name);
-            plan.findings.push(Finding::info(FindingCode::CatchingUp, text).on_cluster(cluster.id).on_member(member.id));
+            plan.findings
+                .push(Finding::info(FindingCode::CatchingUp, text).on_cluster(cluster.id).on_member(member.id));
         }
     }
     let feeding = cascade::plan(cluster, observed, policy, memory, &cascaded);

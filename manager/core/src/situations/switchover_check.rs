@@ -105,9 +105,12 @@ fn cascaded_lag(
 pub fn closest_standby(cluster: &ClusterRecord, observed: &Observed, policy: &Policy) -> Option<MemberId> {
     let primary = leading(cluster, observed, policy)?;
     let leader = cluster.leadership.leader();
-    let standbys = cluster
-        .full_members()
-        .filter(|member| Some(member.id) != leader && member.standing != Standing::Leaving && !cluster.withdraws(member.id) && streams(primary, member));
+    let standbys = cluster.full_members().filter(|member| {
+        Some(member.id) != leader
+            && member.standing != Standing::Leaving
+            && !cluster.withdraws(member.id)
+            && streams(primary, member)
+    });
     let standbys = standbys.filter(|member| !cluster.never_leads(member.id));
     let unfit = missing_software::passed_over(cluster, observed);
     let replay_lags = |id| unreplayed(cluster, observed, policy, id).is_some_and(|bytes| bytes > LAG_MAX);
@@ -144,9 +147,15 @@ pub fn check_switchover(
     match &cluster.leadership {
         Leadership::Confirmed { .. } => {}
         Leadership::Following { .. } | Leadership::Sealed { .. } => {
-            block(FindingCode::NoLeader, "the cluster serves only reads and has no leader; pgstead chooses its head".into());
+            block(
+                FindingCode::NoLeader,
+                "the cluster serves only reads and has no leader; pgstead chooses its head".into(),
+            );
         }
-        _ => block(FindingCode::NoLeader, "the cluster has no confirmed leader now; it is already changing its leader".into()),
+        _ => block(
+            FindingCode::NoLeader,
+            "the cluster has no confirmed leader now; it is already changing its leader".into(),
+        ),
     }
     let primary = leading(cluster, observed, policy);
     if let (Some(leader), None) = (check.from, primary) {
@@ -178,10 +187,16 @@ pub fn check_switchover(
     }
     if cluster.is_extra(member.id) {
         let duty = cluster.duty(member.id).in_words();
-        block(FindingCode::TargetIsExtra, format!("{} is a {duty}, and does not lead; choose a full member", member.name));
+        block(
+            FindingCode::TargetIsExtra,
+            format!("{} is a {duty}, and does not lead; choose a full member", member.name),
+        );
     }
     if cluster.never_leads(member.id) {
-        block(FindingCode::TargetNeverLeads, format!("{} never leads, by a rule of hosts; choose another member", member.name));
+        block(
+            FindingCode::TargetNeverLeads,
+            format!("{} never leads, by a rule of hosts; choose another member", member.name),
+        );
     }
     if cluster.withdraws(member.id) {
         let text = format!("{} is stopped, is to be, or has a host that may go down; choose another one", member.name);
@@ -319,7 +334,11 @@ fn promises(
         let alone = cluster.full_members().count() <= 2;
         // A cluster of two can never elect a leader if the old one is lost during a switchover. The finding then only informs, or it would
         // block every switchover.
-        let finding = if alone { Finding::info(FindingCode::NoSpare, text) } else { Finding::warning(FindingCode::NoSpare, text) };
+        let finding = if alone {
+            Finding::info(FindingCode::NoSpare, text)
+        } else {
+            Finding::warning(FindingCode::NoSpare, text)
+        };
         check.findings.push(finding.on_cluster(cluster.id));
     } else if let AfterSwitchover::NeedOldLeader(down) = after {
         let text = format!("{} is down, so commits would wait until the old leader has started again", down.name);

@@ -112,7 +112,8 @@ fn settle(
     mut plan: Plan,
 ) -> Plan {
     let wait = |why: &str| {
-        Finding::info(FindingCode::SyncSetChanging, format!("the sync set is being changed: {why}")).on_cluster(cluster.id)
+        Finding::info(FindingCode::SyncSetChanging, format!("the sync set is being changed: {why}"))
+            .on_cluster(cluster.id)
     };
     let target = &change.set;
     // A matching sync set in the leader's report counts only under the revision of this change. An older report may show the same set from
@@ -220,7 +221,9 @@ impl View {
                 (true, true) if can_be_rebuilt() => _ = view.leaving.insert(incarnation),
                 (true, false) if cluster.withdraws(member.id) => _ = view.leaving.insert(incarnation),
                 // A member that is to go down returns to the set only if commits would otherwise wait for ever.
-                (false, _) if cluster.withdraws(member.id) && !(is_short && cluster.spec.durability == Durability::Strict) => {}
+                (false, _)
+                    if cluster.withdraws(member.id) && !(is_short && cluster.spec.durability == Durability::Strict) => {
+                }
                 (false, _) if is_neighbour(member) => {}
                 (false, _)
                     if !is_short && !node_roots::is_trusted_by_set(cluster, observed, policy, &view.now, member) => {}

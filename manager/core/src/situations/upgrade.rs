@@ -239,8 +239,7 @@ impl Run<'_> {
                     && standby.replayed.0.saturating_add(LAG_BYTES_MAX) >= primary.flushed.0
             })
         };
-        let is_time =
-            self.upgrade.is_online() || self.record.is_upgrade_due(self.upgrade, self.observed.wall);
+        let is_time = self.upgrade.is_online() || self.record.is_upgrade_due(self.upgrade, self.observed.wall);
         let Leadership::Following { head } = self.copy.leadership else { return None };
         (is_time && self.copy.members.keys().all(has_caught_up)).then_some(head)
     }

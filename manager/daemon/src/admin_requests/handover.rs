@@ -10,7 +10,9 @@ use pgstead_api::followers::HandoverService;
 use pgstead_core::handover::{Obstacle, check_follow, decide_demotion};
 use pgstead_replication::remote::Remote;
 use pgstead_types::handover::{DataLoss, Published, SHOW_PUBLISHED};
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, HandoverStep, MOVING, Refusal, ServerSource, Source};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, Command, HandoverStep, MOVING, Refusal, ServerSource, Source,
+};
 use pgstead_types::server_address::{HostPort, ServerAddress};
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::{ClusterId, OperationId, Secret, Tick, WallTime};

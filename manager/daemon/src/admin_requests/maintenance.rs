@@ -31,7 +31,12 @@ pub struct Departure {
 }
 
 impl NodeBackend {
-    pub(crate) async fn checked_by_hand(&self, id: ClusterId, member: MemberId, action: MemberAction) -> Result<ActionCheck, Rejected> {
+    pub(crate) async fn checked_by_hand(
+        &self,
+        id: ClusterId,
+        member: MemberId,
+        action: MemberAction,
+    ) -> Result<ActionCheck, Rejected> {
         let until = Tick::now() + REFUSAL_PATIENCE;
         loop {
             let check = check_by_hand(&self.cluster(id)?, &self.observed_now()?, &self.policy, member, action);
@@ -75,7 +80,8 @@ impl NodeBackend {
         let record = self.consensus.record();
         let hosts = Hosts { record: &record, observed: &observed, policy: &self.policy };
         let led = hosts.led(node);
-        let mut room = HAND_OVERS_MAX.saturating_sub(led.iter().filter(|(cluster, _)| cluster.switchover.is_some()).count());
+        let mut room =
+            HAND_OVERS_MAX.saturating_sub(led.iter().filter(|(cluster, _)| cluster.switchover.is_some()).count());
         let mut is_busy = !hosts.handing_over(node).is_empty();
         for (id, to) in hosts.hand_overs(node) {
             let Some(cluster) = record.clusters.get(&id).filter(|_| room > 0) else { continue };

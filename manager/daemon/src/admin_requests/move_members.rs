@@ -4,8 +4,7 @@ use super::node_backend::NodeBackend;
 use pgstead_api::backend::{Accepted, Rejected};
 use pgstead_core::{Facts, PlacementRequest, obstacle_to_leaving, place, request_to_leave};
 use pgstead_types::record::{
-    ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Record, SAFEGUARDS, SEVERAL_MOVES,
-    Standing,
+    ClusterChange, ClusterRecord, Duty, ExtraStep, MemberRecord, Record, SAFEGUARDS, SEVERAL_MOVES, Standing,
 };
 use pgstead_types::{ClusterId, MemberId, NodeId, OperationId, VolumeId};
 use std::collections::BTreeSet;

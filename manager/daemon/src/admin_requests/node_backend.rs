@@ -17,7 +17,9 @@ use pgstead_api::backend::Rejected;
 use pgstead_consensus::{Consensus, ProposeError, TokioRuntime};
 use pgstead_core::{PlacementRequest, Policy, check_regions, formats, place};
 use pgstead_types::memory::MemorySize;
-use pgstead_types::record::{ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, Standing};
+use pgstead_types::record::{
+    ClusterChange, ClusterRecord, Command, MemberRecord, NewCluster, Refusal, SETTINGS_CHANGE, Standing,
+};
 use pgstead_types::software::SoftwareUsed;
 use pgstead_types::spec::ClusterSpec;
 use pgstead_types::storage::SnapshotSeen;
@@ -46,7 +48,9 @@ fn rejected_by_node(node: NodeId, error: CallError) -> Option<Rejected> {
 
 /// The refusal for a call that the other node does not know.
 pub(crate) fn earlier_version() -> Rejected {
-    Rejected::Conflict { why: "a host runs an earlier version of pgstead, which cannot do that; upgrade it first".into() }
+    Rejected::Conflict {
+        why: "a host runs an earlier version of pgstead, which cannot do that; upgrade it first".into(),
+    }
 }
 
 #[derive(Clone)]

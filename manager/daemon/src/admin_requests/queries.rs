@@ -57,7 +57,9 @@ impl NodeBackend {
                 Ok(Some(value)) => Ok(value),
                 Ok(None) => Err(not_asked("its host runs an earlier version of pgstead; upgrade it first")),
                 Err(Rejected::Unreachable { .. }) => Err(not_asked("its node is unreachable; name another member")),
-                Err(Rejected::Unknown { why } | Rejected::Conflict { why } | Rejected::Internal { why }) => Err(failed(why)),
+                Err(Rejected::Unknown { why } | Rejected::Conflict { why } | Rejected::Internal { why }) => {
+                    Err(failed(why))
+                }
                 Err(other) => Err(other),
             }
         };

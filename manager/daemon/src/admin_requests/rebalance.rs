@@ -44,10 +44,8 @@ impl NodeBackend {
     /// Refuses a switchover that an operator would be warned of, or that would empty unlogged tables.
     pub(crate) async fn check_harmless(&self, cluster: &ClusterRecord, to: MemberId) -> Result<(), Rejected> {
         let findings = self.checked_switchover(cluster.id, Some(to)).await?.findings;
-        let is_obstacle = |finding: &&Finding| {
-            finding.severity >= Severity::Warning
-                || finding.code.is_about_unlogged_rows()
-        };
+        let is_obstacle =
+            |finding: &&Finding| finding.severity >= Severity::Warning || finding.code.is_about_unlogged_rows();
         let Some(obstacle) = findings.iter().find(is_obstacle) else { return Ok(()) };
         let (name, target) = (&cluster.spec.name, cluster.members.get(&to).map_or("?", |member| member.name.as_str()));
         let why =

@@ -1,15 +1,15 @@
 //! The checks of a new or changed spec that need the nodes. A request, its dry run and a plan share them.
 
-use super::new_cluster::passwords_for;
-use pgstead_types::settings::RestartWhen;
 use super::client_rules;
+use super::new_cluster::passwords_for;
 use super::node_backend::NodeBackend;
 use super::settings_change::refuse_apply_delay;
 use pgstead_api::backend::{Rejected, RuntimeConsent};
 use pgstead_core::{PlacementRequest, place};
-use pgstead_types::{ClusterId, OperationId};
 use pgstead_types::record::{ClusterChange, ClusterRecord, NewCluster, Record, Refusal, SETTINGS_CHANGE};
+use pgstead_types::settings::RestartWhen;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{ClusterId, OperationId};
 use std::collections::BTreeSet;
 
 /// A request to change a cluster's spec.

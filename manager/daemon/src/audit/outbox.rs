@@ -1,8 +1,8 @@
 //! The events that this node has yet to bring into the record, such as password reads. A file keeps them across restarts.
 
 use crate::host::files::{ensure_dir, read_json, write_json};
-use pgstead_types::{EventKind, Tick};
 use pgstead_types::access::audit::{DeferredEvent, QUIET_MS};
+use pgstead_types::{EventKind, Tick};
 use std::collections::VecDeque;
 use std::path::PathBuf;
 use std::sync::{Mutex, MutexGuard, PoisonError};

@@ -104,7 +104,8 @@ impl Handover {
                     "repository {name} may lack the last WAL before an upgrade or demotion, or the upgrade's delta: {why:#}. \
                      Run `pgstead repository check {name}`, and take a backup"
                 );
-                let finding = Finding::error(FindingCode::HandoverNotStored, text).on_cluster(self.cluster).on_member(member);
+                let finding =
+                    Finding::error(FindingCode::HandoverNotStored, text).on_cluster(self.cluster).on_member(member);
                 backups.handover_findings.send_modify(|all| drop(all.insert(key.clone(), finding)));
             }
             tokio::time::sleep(PAUSE * (1 << (failures - 1))).await;

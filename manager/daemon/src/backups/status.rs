@@ -101,7 +101,10 @@ fn of_keeper(keeper: &Keeper, findings: &mut Vec<Finding>) -> ArchiveSeen {
         ));
     }
     if let Some(why) = &summary.backup_failure {
-        tell(Finding::error(FindingCode::BackupFailed, format!("repository {name}: {why}. It is tried again automatically")));
+        tell(Finding::error(
+            FindingCode::BackupFailed,
+            format!("repository {name}: {why}. It is tried again automatically"),
+        ));
     }
     if let Some(what) = &summary.damage {
         tell(Finding::error(

@@ -2,8 +2,8 @@
 
 use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
-use async_trait::async_trait;
 use crate::tasks;
+use async_trait::async_trait;
 use pgstead_core::{Autoscaler, ScalingRound};
 use pgstead_types::record::{ClusterChange, Command, FLEET, Record};
 use pgstead_types::{Tick, WallTime};

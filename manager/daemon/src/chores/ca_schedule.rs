@@ -1,9 +1,9 @@
 //! Takes the steps of the rotations of CAs that are due without a request.
 
 use super::runner::{Chore, InPause, Next};
+use crate::admin_requests::certificates::{own, schedule};
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
-use crate::admin_requests::certificates::{own, schedule};
 use pgstead_api::certificates::CertificateService;
 use pgstead_core::Observed;
 use pgstead_types::Finding;

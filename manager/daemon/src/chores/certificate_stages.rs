@@ -3,9 +3,9 @@
 
 use super::runner::{Chore, InPause, Next, record_shows};
 use crate::admin_requests::node_backend::NodeBackend;
-use async_trait::async_trait;
 use crate::controller::certificates::{missing, server_hosts};
 use crate::pki::{self, Pair};
+use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_core::{Observed, decide_stages, has_stages_left, stage_findings};
 use pgstead_types::record::Chore::TrustStage;

@@ -1,7 +1,7 @@
 //! Moves members off draining and lost nodes, and begins early copies. `pgstead_core::Drains` decides.
 
-use super::runner::{Chore, InPause, Next};
 use super::extra_standbys::add_extra;
+use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::leader_changes::AskedBy;
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
@@ -68,7 +68,8 @@ async fn begin(node: &NodeBackend, cluster: &ClusterRecord, step: &DrainStep) ->
         DrainAction::CopyEarly => return add_extra(node, cluster, Some(step.member)).await,
         DrainAction::HandOver(targets) => targets,
     };
-    let why = "it leads, and no other member is on a reachable node that accepts members; bring a node back, or uncordon one";
+    let why =
+        "it leads, and no other member is on a reachable node that accepts members; bring a node back, or uncordon one";
     let mut refused = Rejected::Conflict { why: why.into() };
     for to in targets {
         let asked = SwitchoverAsked { to: Some(*to), when: None, overrule: false };

@@ -2,8 +2,8 @@
 
 use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
-use async_trait::async_trait;
 use crate::backups::status::reported;
+use async_trait::async_trait;
 use pgstead_api::backend::Rejected;
 use pgstead_api::backups::{BackupService, RestoreBody, RestorePurpose};
 use pgstead_core::Observed;
@@ -22,10 +22,10 @@ const LOST_AFTER: Duration = Duration::from_mins(10);
 const RETRY: Duration = Duration::from_secs(60);
 
 fn is_due(record: &Record, seen: &ArchiveSeen) -> bool {
-    let cluster =
-        record.clusters.get(&seen.cluster).filter(|cluster| {
-            cluster.aside.is_none() && cluster.takes_place.is_none() && cluster.may_act_unasked()
-        });
+    let cluster = record
+        .clusters
+        .get(&seen.cluster)
+        .filter(|cluster| cluster.aside.is_none() && cluster.takes_place.is_none() && cluster.may_act_unasked());
     let Some(every) = cluster.and_then(|cluster| cluster.spec.drills.0) else { return false };
     let last = record.drilled(seen.cluster, &seen.repository).map(|drilled| Moment::from(drilled.last_at));
     seen.restorable.is_some() && last.is_none_or(|last| last.distance(WallTime::now().into()) >= every)
@@ -135,8 +135,7 @@ impl Drills {
                 && cluster.deleted().is_none()
                 && cluster.members.values().any(|member| facts.is_reachable(member.node))
         };
-        let next =
-            due.into_iter().find(|key| self.refused.get(key).is_none_or(|(at, _)| now.since(*at) >= RETRY));
+        let next = due.into_iter().find(|key| self.refused.get(key).is_none_or(|(at, _)| now.since(*at) >= RETRY));
         let Some(key) = next.filter(|_| !record.clusters_with_chore(record::Chore::Restore).any(runs)) else { return };
         let asked =
             RestoreBody { purpose: RestorePurpose::Drill, repository: Some(key.1.clone()), ..RestoreBody::default() };

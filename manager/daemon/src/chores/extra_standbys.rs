@@ -1,9 +1,9 @@
 //! Places and records new readers, warm standbys and early copies. The controller's decisions then give them their duties.
 
 use super::runner::{Chore, InPause, Next};
+use crate::admin_requests::move_members::new_members;
 use crate::admin_requests::node_backend::NodeBackend;
 use async_trait::async_trait;
-use crate::admin_requests::move_members::new_members;
 use pgstead_api::backend::Rejected;
 use pgstead_core::{PlacementRequest, is_extra_due, place};
 use pgstead_types::record::{ClusterChange, ClusterRecord, ExtraStep, Record, Refusal};
@@ -58,7 +58,11 @@ impl Chore for ExtraStandbys {
     }
 }
 
-pub async fn add_extra(node: &NodeBackend, cluster: &ClusterRecord, early_for: Option<MemberId>) -> Result<(), Rejected> {
+pub async fn add_extra(
+    node: &NodeBackend,
+    cluster: &ClusterRecord,
+    early_for: Option<MemberId>,
+) -> Result<(), Rejected> {
     let request = match early_for {
         Some(member) => PlacementRequest::EarlyCopy { cluster, member },
         None => PlacementRequest::Extra { cluster },

@@ -31,7 +31,11 @@ impl Chore for LinkDriver {
     }
 
     fn findings(node: &NodeBackend, record: &Record, observed: &Observed) -> Vec<Finding> {
-        record.links.values().flat_map(|link| node.links.status_of(link.id).findings(record, link, observed.now)).collect()
+        record
+            .links
+            .values()
+            .flat_map(|link| node.links.status_of(link.id).findings(record, link, observed.now))
+            .collect()
     }
 
     async fn step(&mut self, node: &NodeBackend, id: Uuid) -> Option<Next> {

@@ -4,9 +4,9 @@
 use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::lock_out;
 use crate::admin_requests::node_backend::NodeBackend;
-use async_trait::async_trait;
 use crate::network::address_check;
 use crate::pki::authority::announcement;
+use async_trait::async_trait;
 use futures::future::join_all;
 use pgstead_core::Observed;
 use pgstead_types::record::{ClusterRecord, Command, Record};

@@ -53,7 +53,10 @@ impl Chore for HostsAway {
             Some(lock) if !lock.returning => self.hand_over(node, &hosts, lock.node).await,
             lock => {
                 self.tried.clear();
-                ends.extend(lock.filter(|lock| hosts.unhealthy(lock.node).is_empty()).map(|lock| (lock.node, MaintenanceStep::End)));
+                ends.extend(
+                    lock.filter(|lock| hosts.unhealthy(lock.node).is_empty())
+                        .map(|lock| (lock.node, MaintenanceStep::End)),
+                );
             }
         }
         for (host, step) in ends {
@@ -72,7 +75,8 @@ impl HostsAway {
         let since = |key: (NodeId, u64)| (key, self.shutdowns.get(&key).copied().unwrap_or(observed.now));
         self.shutdowns = record.maintenance.shutdowns.iter().map(|(host, session)| since((*host, *session))).collect();
         let is_over = |host: NodeId, session: u64, since: Tick| {
-            observed.now.since(since) >= SHUTDOWN_TIME_MAX || observed.nodes.get(&host).is_some_and(|seen| seen.report.session != session)
+            observed.now.since(since) >= SHUTDOWN_TIME_MAX
+                || observed.nodes.get(&host).is_some_and(|seen| seen.report.session != session)
         };
         let over = self.shutdowns.iter().filter(|((host, session), since)| is_over(*host, *session, **since));
         over.map(|((host, _), _)| (*host, MaintenanceStep::Started)).collect()
@@ -81,7 +85,8 @@ impl HostsAway {
     async fn hand_over(&mut self, node: &NodeBackend, hosts: &Hosts<'_>, host: NodeId) {
         let led = hosts.led(host);
         self.tried.retain(|(of, id), _| *of == host && led.iter().any(|(cluster, _)| cluster.id == *id));
-        let room = HAND_OVERS_MAX.saturating_sub(led.iter().filter(|(cluster, _)| cluster.switchover.is_some()).count());
+        let room =
+            HAND_OVERS_MAX.saturating_sub(led.iter().filter(|(cluster, _)| cluster.switchover.is_some()).count());
         let mut due: Vec<(ClusterId, MemberId)> = hosts.hand_overs(host);
         let again = |id: ClusterId| self.tried.get(&(host, id)).map(|(again, _)| *again);
         due.retain(|(id, _)| again(*id).is_none_or(|again| again <= hosts.observed.now));
@@ -89,12 +94,18 @@ impl HostsAway {
         due.truncate(room);
         let mut asked = Vec::new();
         for (id, to) in &due {
-            asked.push(node.begin_switchover(*id, SwitchoverAsked { to: Some(*to), when: None, overrule: false }, AskedBy::Drain, None));
+            asked.push(node.begin_switchover(
+                *id,
+                SwitchoverAsked { to: Some(*to), when: None, overrule: false },
+                AskedBy::Drain,
+                None,
+            ));
         }
         let answers = futures::future::join_all(asked).await;
         for ((id, _), answer) in due.into_iter().zip(answers) {
             let name = hosts.record.clusters.get(&id).map_or("", |cluster| cluster.spec.name.as_str());
-            let refused = answer.err().map(|why| format!("{name}: {why}; see `pgstead cluster switchover {name} --dry-run`"));
+            let refused =
+                answer.err().map(|why| format!("{name}: {why}; see `pgstead cluster switchover {name} --dry-run`"));
             let wait = if refused.is_some() { AFTER_REFUSAL } else { AFTER_ATTEMPT };
             self.tried.insert((host, id), (Tick::now() + wait, refused));
         }

@@ -1,8 +1,8 @@
 //! Carries out the steps of minor upgrades, with one task for each cluster. A new controller continues from the record.
 
 use super::runner::{Chore, InPause, Next};
-use crate::admin_requests::minor_upgrade::hosts::Question;
 use crate::admin_requests::forking::Becomes;
+use crate::admin_requests::minor_upgrade::hosts::Question;
 use crate::admin_requests::node_backend::{NodeBackend, node_of};
 use async_trait::async_trait;
 use pgstead_api::backend::{ForkAsked, ForkOf, Rejected};
@@ -69,7 +69,9 @@ async fn take_step(node: &NodeBackend, cluster: &ClusterRecord, step: MinorStep)
     }
 }
 
-async fn fork_for_minor(node: &NodeBackend, cluster: ClusterId,
+async fn fork_for_minor(
+    node: &NodeBackend,
+    cluster: ClusterId,
     upgrade: &MinorUpgrade,
     member: MemberId,
 ) -> Result<(), Rejected> {
@@ -85,7 +87,12 @@ async fn fork_for_minor(node: &NodeBackend, cluster: ClusterId,
     node.make_fork(cluster, fork, Becomes::Itself).await.map(drop)
 }
 
-async fn check_minor(node: &NodeBackend, cluster: ClusterId, upgrade: &MinorUpgrade, member: MemberId) -> Result<(), Rejected> {
+async fn check_minor(
+    node: &NodeBackend,
+    cluster: ClusterId,
+    upgrade: &MinorUpgrade,
+    member: MemberId,
+) -> Result<(), Rejected> {
     let host = node_of(&node.cluster(upgrade.fork)?, member)?;
     let mut warnings: Vec<String> = node.ask_host(host, Question::Check(member)).await?;
     warnings.extend_from_slice(&upgrade.warnings);

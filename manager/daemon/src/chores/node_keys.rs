@@ -4,9 +4,9 @@
 use super::runner::{Chore, InPause, Next};
 use crate::admin_requests::node_backend::NodeBackend;
 use crate::controller::clocks::Clocks;
-use async_trait::async_trait;
 use crate::network::peers::PeerAddress;
 use crate::pki::presented::{NodeRoot, PublicKey};
+use async_trait::async_trait;
 use pgstead_core::Observed;
 use pgstead_types::record::{ACCESS, Command, NodeRecord, Record};
 use pgstead_types::trust::change::TrustChange;

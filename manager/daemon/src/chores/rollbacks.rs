@@ -82,7 +82,8 @@ impl Chore for Rollbacks {
                     // the old cluster serves them again.
                     let Some(place) = taker.takes_place.as_ref().filter(|_| late) else { continue };
                     tracing::warn!(cluster = %taker.id, why, "a rollback was abandoned");
-                    let change = record.rollback_abandonment(taker, place.operation, format!("it took too long: {why}"));
+                    let change =
+                        record.rollback_abandonment(taker, place.operation, format!("it took too long: {why}"));
                     Command::ChangeCluster { at, cluster: taker.id, revision: taker.revision, change }
                 }
                 Some(RollbackStep::Change { cluster, revision, change }) => {

@@ -128,7 +128,8 @@ impl<N: Clone + Send + Sync> Runner<N> {
     /// Stops and starts chores. `term` is the Raft term in which this node leads.
     pub async fn adjust(&mut self, term: Option<u64>, record: &Record) {
         let mut wanted = BTreeSet::new();
-        let runs = |chore: &Listed<N>| term.is_some() && (record.pause.is_none() || (chore.in_pause)() != InPause::Stops);
+        let runs =
+            |chore: &Listed<N>| term.is_some() && (record.pause.is_none() || (chore.in_pause)() != InPause::Stops);
         for (place, chore) in self.list.iter().enumerate().filter(|(_, chore)| runs(chore)) {
             wanted.extend((chore.subjects)(record).into_iter().map(|subject| (place, subject)));
         }

@@ -44,7 +44,8 @@ impl Chore for UpgradeFork {
             // If this fails too, the upgrade still needs its copy, and the attempts begin again.
             self.failures = 0;
             if forking(&node.consensus.record()).any(|it| *it == upgrade) {
-                let _ = node.abandon_upgrade(upgrade.operation, format!("the cluster could not be forked: {why}")).await;
+                let _ =
+                    node.abandon_upgrade(upgrade.operation, format!("the cluster could not be forked: {why}")).await;
             }
         }
         Some(Next::after(wait))

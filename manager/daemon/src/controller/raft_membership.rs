@@ -141,7 +141,8 @@ async fn hand_over(consensus: &Consensus<TokioRuntime>, seat: &mut Seat, lines: 
     let voters = consensus.membership().voters;
     let Some(mut led) = leading_nodes(&consensus.record()) else { return false };
     // A host that is about to go down is a worse place than one that leads a cluster.
-    let away = BTreeSet::from_iter(voters.iter().copied().filter(|voter| consensus.record().maintenance.is_away(*voter)));
+    let away =
+        BTreeSet::from_iter(voters.iter().copied().filter(|voter| consensus.record().maintenance.is_away(*voter)));
     led.extend(&away);
     if voters.is_subset(&led) {
         led = away;

@@ -51,7 +51,9 @@ impl Status {
         if self.count_reachable_nodes() == 0 {
             return Err("this edge reaches no node".into());
         }
-        if let Some(finding) = self.gateway.findings().into_iter().find(|finding| finding.code == FindingCode::PortTaken) {
+        if let Some(finding) =
+            self.gateway.findings().into_iter().find(|finding| finding.code == FindingCode::PortTaken)
+        {
             return Err(finding.message);
         }
         self.gateway.process().map(drop).ok_or_else(|| "this edge's gateway does not run".into())

@@ -16,7 +16,9 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
         );
         findings.insert(Finding::error(FindingCode::PortTaken, text));
     }
-    findings.extend(table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning(FindingCode::DnsNotServed, text)));
+    findings.extend(
+        table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning(FindingCode::DnsNotServed, text)),
+    );
     findings.extend(table.in_stage(Stage::Retired).map(|(process, known)| retiring(process.pid, known)));
     for status in table.0.values().filter_map(|known| known.status.as_ref()) {
         findings.extend(status.hidden_state.iter().map(hidden_state));

@@ -112,7 +112,9 @@ impl Starter<'_> {
                         "the gateway is not replaced yet, because {RETIRED_MAX} earlier gateway processes still have clients. \
                          Make those clients reconnect, or end the oldest process (pid {pid})"
                     );
-                    self.health.start_finding.send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeWaits, text)));
+                    self.health
+                        .start_finding
+                        .send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeWaits, text)));
                 }
                 Upgrade::TakeOver(slot) => {
                     if let Err(why) = self.take_over(slot).await {
@@ -122,7 +124,9 @@ impl Starter<'_> {
                              see {}",
                             self.layout.gateway().join("gateway.log").display()
                         );
-                        self.health.start_finding.send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeFailed, text)));
+                        self.health
+                            .start_finding
+                            .send_replace(Some(Finding::warning(FindingCode::GatewayUpgradeFailed, text)));
                         let _ = timeout(pause, table.wait_for(|table| decide(table) == Upgrade::None)).await;
                         pause = (pause * 2).min(RETRY_MAX);
                     }

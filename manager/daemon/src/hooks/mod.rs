@@ -81,7 +81,8 @@ impl Hooks {
             (is_member && *hook == Hook::RoleChange) || now.since(failed.at) < FAILURE_SHOWN
         });
         // An older controller would ignore the field, and an older voter would stop at the announcement.
-        let has_pre_stop = record.has_format(CONSOLE) && state.files.get(&Hook::PreStop).is_some_and(HookFile::is_usable);
+        let has_pre_stop =
+            record.has_format(CONSOLE) && state.files.get(&Hook::PreStop).is_some_and(HookFile::is_usable);
         HooksSeen { has_pre_stop, ended: state.ended_stops.clone() }
     }
 

@@ -120,7 +120,9 @@ impl Schedule {
         }
         let is_restarting = cluster.restart.as_ref().is_some_and(|restart| restart.current == Some(member.id))
             || cluster.stays_down(member.id)
-            || cluster.member_operation(member.id).is_some_and(|task| task.stage == pgstead_types::record::MemberStage::Begun);
+            || cluster
+                .member_operation(member.id)
+                .is_some_and(|task| task.stage == pgstead_types::record::MemberStage::Begun);
         if !cluster.is_confirmed() || is_restarting || self.stops.contains_key(&member.id) {
             return None;
         }

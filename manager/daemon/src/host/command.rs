@@ -93,6 +93,19 @@ pub fn locales() -> Option<String> {
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
+/// The daemon's last lines in the journal, with systemd's own about it.
+#[expect(clippy::disallowed_methods, reason = "the command module of this crate")]
+pub async fn daemon_journal() -> io::Result<String> {
+    let mut command = tokio::process::Command::new("journalctl");
+    command.args(["--unit=pgstead", "--lines=10000", "--output=short-iso", "--quiet", "--no-pager"]);
+    let running = command.stdin(Stdio::null()).kill_on_drop(true).output();
+    let output = tokio::time::timeout(std::time::Duration::from_secs(30), running).await??;
+    if !output.status.success() {
+        return Err(io::Error::other(String::from_utf8_lossy(&output.stderr).trim().to_string()));
+    }
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
+
 /// A program that changes the network takes milliseconds, unless the kernel hangs.
 const NETWORK_TOOL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 

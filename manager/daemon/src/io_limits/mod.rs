@@ -146,7 +146,10 @@ impl Limiter {
             )
         });
         let of_cpu = self.failed.share.as_ref().zip(spec.cpu_limit).map(|(why, limit)| {
-            Finding::warning(FindingCode::CpuLimitNotApplied, format!("{name} runs without its cpu_limit ({limit}): {why}"))
+            Finding::warning(
+                FindingCode::CpuLimitNotApplied,
+                format!("{name} runs without its cpu_limit ({limit}): {why}"),
+            )
         });
         of_io.into_iter().chain(of_cpu).collect()
     }

@@ -44,7 +44,9 @@ pub fn run(args: &ShutDownArgs, output: Output) -> anyhow::Result<()> {
     }
     match output {
         Output::Json => println!("{}", serde_json::json!({ "node": config.name, "leads": leads })),
-        Output::Table => println!("{} leads no cluster. When its daemon stops, Postgres and the gateway stop too.", config.name),
+        Output::Table => {
+            println!("{} leads no cluster. When its daemon stops, Postgres and the gateway stop too.", config.name)
+        }
     }
     Ok(())
 }
@@ -63,7 +65,9 @@ async fn hand_over(peers: &Peers, daemon: &PeerAddress, timeout: Duration) -> an
         let is_done = answer.as_ref().is_ok_and(|departure| !departure.is_busy && !departure.is_pending);
         if is_done || now.since(busy_at) >= IDLE_TIME_MAX || now.since(begun) >= timeout {
             return match (leads, answer) {
-                (None, Err(error)) => bail!("no leader has handed over, because this host's daemon or the controller did not answer: {error}"),
+                (None, Err(error)) => bail!(
+                    "no leader has handed over, because this host's daemon or the controller did not answer: {error}"
+                ),
                 (leads, _) => Ok(leads.unwrap_or_default()),
             };
         }

@@ -52,7 +52,9 @@ impl Background {
             let pages = self.huge_pages.look(turn, &member.name);
             let own =
                 self.collations.finding(&member.name).into_iter().chain(self.slots.findings(cluster, &member.name));
-            findings.extend(own.chain(pages).map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)));
+            findings.extend(
+                own.chain(pages).map(|own| own.on_cluster(cluster.id).on_member(member.id).on_node(member.node)),
+            );
         }
         // A creation ends with the report of the spec's roles. The first round of slots makes pgstead's own, so it goes first.
         let objects =

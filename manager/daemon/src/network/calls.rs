@@ -221,7 +221,11 @@ impl<S: Send + Sync + 'static> Handlers<S> {
         Self { router: Router::new(), state }
     }
 
-    pub fn on<Q, A, F>(self, call: Call<Q, A>, handler: impl Fn(Arc<S>, Incoming, Q) -> F + Send + Sync + 'static) -> Self
+    pub fn on<Q, A, F>(
+        self,
+        call: Call<Q, A>,
+        handler: impl Fn(Arc<S>, Incoming, Q) -> F + Send + Sync + 'static,
+    ) -> Self
     where
         Q: DeserializeOwned + 'static,
         A: Answer + 'static,

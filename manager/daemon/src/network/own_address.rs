@@ -146,7 +146,8 @@ impl OwnAddress {
         if answer.as_ref().is_err_and(|why| why.status() == Some(http::StatusCode::NOT_FOUND))
             && now.joined_at != WallTime(0)
         {
-            answer = self.peers.ask(peer, RECORD_NODE, now).await.map(|()| Greeted { recorded: true, controller: None });
+            answer =
+                self.peers.ask(peer, RECORD_NODE, now).await.map(|()| Greeted { recorded: true, controller: None });
         }
         answer.map_err(|why| match why.status() {
             Some(status) => anyhow::anyhow!("{}:{} answered {status}: {why}", peer.host, peer.port),

@@ -53,7 +53,8 @@ pub async fn run(config: NodeConfig) -> anyhow::Result<()> {
     let instances = Instances::default();
     let revision = open_raft_store::publish_revision(&consensus);
     let storage = open_pools::assemble(&host, drivers, &consensus, &instances);
-    let services = Services::new(&host, &consensus, peers, reachability, controller, instances.clone(), &storage, mesh.clone());
+    let services =
+        Services::new(&host, &consensus, peers, reachability, controller, instances.clone(), &storage, mesh.clone());
     let backend = services.backend(revision);
     let serving = services.start_server(listener, certificate, &backend, close_listeners, &stop)?;
 

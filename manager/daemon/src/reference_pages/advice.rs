@@ -35,7 +35,9 @@ fn unknown_word<'a>(root: &Command, line: &'a str) -> Option<&'a str> {
     for word in line.split_whitespace().take_while(|word| !is_end(word)) {
         if let Some(option) = word.strip_prefix("--").filter(|option| !option.contains('{')) {
             let option = option.split('=').next();
-            if !command.get_arguments().any(|argument| argument.get_long_and_visible_aliases().into_iter().flatten().any(|long| Some(long) == option)) {
+            if !command.get_arguments().any(|argument| {
+                argument.get_long_and_visible_aliases().into_iter().flatten().any(|long| Some(long) == option)
+            }) {
                 return Some(word);
             }
         } else if let Some(next) = command.find_subcommand(word) {

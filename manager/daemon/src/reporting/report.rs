@@ -113,7 +113,9 @@ impl Reporter {
         for (cluster, member) in record.clusters_on(self.consensus.node()) {
             if self.instances.guard(member.id).await.is_some_and(command::runs_another_build) {
                 let text = format!("the guard of {} {before}, until it is restarted", member.name);
-                findings.push(Finding::info(FindingCode::GuardOfOlderBuild, text).on_cluster(cluster.id).on_member(member.id));
+                findings.push(
+                    Finding::info(FindingCode::GuardOfOlderBuild, text).on_cluster(cluster.id).on_member(member.id),
+                );
             }
         }
         findings

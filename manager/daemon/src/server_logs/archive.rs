@@ -96,7 +96,8 @@ impl Archive {
     }
 
     pub fn why_unsent(&self) -> Option<String> {
-        let failing = self.failing.as_ref().filter(|failing| failing.last.since(failing.since) >= FAILING_SHOWN_AFTER)?;
+        let failing =
+            self.failing.as_ref().filter(|failing| failing.last.since(failing.since) >= FAILING_SHOWN_AFTER)?;
         let (member, server) = (&self.about.member, self.about.log.syslog.as_ref()?);
         Some(format!("the log of {member} does not reach the syslog server {server}: {}", failing.why))
     }
@@ -193,7 +194,8 @@ impl Archive {
     fn send(&mut self) {
         if let Some(Ok((sent, result))) = self.sending.take_if(|thread| thread.is_finished()).map(JoinHandle::join) {
             let (now, since) = (Tick::now(), self.failing.as_ref().map(|failing| failing.since));
-            self.failing = result.err().map(|error| Failing { since: since.unwrap_or(now), last: now, why: error.to_string() });
+            self.failing =
+                result.err().map(|error| Failing { since: since.unwrap_or(now), last: now, why: error.to_string() });
             self.sent = sent;
         }
         let (Some(server), Some(newest)) = (self.about.log.syslog.clone(), self.newest) else { return };

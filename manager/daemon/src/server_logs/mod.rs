@@ -33,7 +33,13 @@ impl ServerLogs {
     }
 
     /// `run` holds the members' run directories, and `kept` their archives. Without a log to keep, it sets no timer.
-    pub async fn run(self, consensus: Consensus<TokioRuntime>, run: PathBuf, kept: PathBuf, mut stop: watch::Receiver<bool>) {
+    pub async fn run(
+        self,
+        consensus: Consensus<TokioRuntime>,
+        run: PathBuf,
+        kept: PathBuf,
+        mut stop: watch::Receiver<bool>,
+    ) {
         let (node, mut changes, mut archives) = (consensus.node(), consensus.watch_record(), None);
         let is_used = move |record: &Record| record.held_on(node).any(|(cluster, _)| cluster.spec.log.format.is_some());
         loop {
@@ -57,7 +63,13 @@ impl ServerLogs {
     }
 }
 
-fn tend_all(all: &mut BTreeMap<MemberId, Archive>, record: &Record, node: NodeId, run: &Path, kept: &Path) -> Vec<Finding> {
+fn tend_all(
+    all: &mut BTreeMap<MemberId, Archive>,
+    record: &Record,
+    node: NodeId,
+    run: &Path,
+    kept: &Path,
+) -> Vec<Finding> {
     let node_name = record.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.clone());
     let mut present = BTreeMap::new();
     for (cluster, member) in record.held_on(node) {

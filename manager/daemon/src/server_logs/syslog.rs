@@ -66,7 +66,8 @@ fn deliver(server: &str, batch: &[u8]) -> io::Result<()> {
     let mut stream = connected?;
     stream.set_write_timeout(Some(TIME_MAX))?;
     stream.set_read_timeout(Some(TIME_MAX))?;
-    let answer = stream.write_all(batch).and_then(|()| stream.shutdown(Shutdown::Write)).and_then(|()| stream.read(&mut [0]));
+    let answer =
+        stream.write_all(batch).and_then(|()| stream.shutdown(Shutdown::Write)).and_then(|()| stream.read(&mut [0]));
     match answer {
         // A server that has closed before the batch arrived answers it with a reset.
         Ok(0) => stream.take_error()?.map_or(Ok(()), Err),
@@ -83,7 +84,13 @@ fn read_batch(directory: &Path, newest: u64, mut at: Cursor, header: &str) -> io
         for format in FORMATS {
             match pgstead_nofollow::open(file_path(directory, at.file, format)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                opened => read_file(opened?, Form { is_csv: format == "csv", is_closed: at.file < newest }, &mut at, header, &mut batch)?,
+                opened => read_file(
+                    opened?,
+                    Form { is_csv: format == "csv", is_closed: at.file < newest },
+                    &mut at,
+                    header,
+                    &mut batch,
+                )?,
             }
         }
         if batch.len() >= BATCH_BYTES || at.file >= newest {
@@ -144,7 +151,8 @@ mod tests {
     #[test]
     fn records_stay_whole_across_files_formats_and_half_written_ends() {
         let directory = tempfile::tempdir().unwrap();
-        let write = |number, format, text: &str| std::fs::write(file_path(directory.path(), number, format), text).unwrap();
+        let write =
+            |number, format, text: &str| std::fs::write(file_path(directory.path(), number, format), text).unwrap();
         let mut at = Cursor::default();
         let mut next = || {
             let (batch, after) = read_batch(directory.path(), 4, at, "").unwrap();
@@ -180,6 +188,9 @@ mod tests {
         send_backlog(directory.path(), 1, &address, "n1 postgres app-1", &mut sent).unwrap();
         assert!(sent.is_at_end(directory.path(), 1));
         let got = server.join().unwrap();
-        assert!(got.len() == 1 && got[0].starts_with("<134>1 ") && got[0].ends_with(" n1 postgres app-1 - - {}"), "{got:?}");
+        assert!(
+            got.len() == 1 && got[0].starts_with("<134>1 ") && got[0].ends_with(" n1 postgres app-1 - - {}"),
+            "{got:?}"
+        );
     }
 }

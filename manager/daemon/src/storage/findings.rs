@@ -1,7 +1,7 @@
 //! The findings about a pool's free space, its health, and its orphaned volumes.
 
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::storage::{OrphanState, PoolSeen, PoolState, StorageSeen};
+use pgstead_types::{Finding, FindingCode};
 
 pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
     let PoolSeen { name, state, ballast, .. } = &seen.pool;
@@ -31,9 +31,10 @@ pub fn findings(seen: &StorageSeen) -> Vec<Finding> {
                  kept, or add a disk{at_once}"
             ),
         )),
-        PoolState::Unwell { why } => {
-            Some(Finding::error(FindingCode::PoolUnwell, format!("the pool {name} is unhealthy: {why}; check its disks")))
-        }
+        PoolState::Unwell { why } => Some(Finding::error(
+            FindingCode::PoolUnwell,
+            format!("the pool {name} is unhealthy: {why}; check its disks"),
+        )),
     };
     let orphans = seen.orphans.iter().filter_map(|orphan| match &orphan.state {
         OrphanState::Whole { cluster, member, .. } => Some(Finding::warning(

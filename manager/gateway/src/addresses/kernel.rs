@@ -46,7 +46,8 @@ impl Kernel {
     }
 
     pub async fn device(&self, index: u32) -> io::Result<Device> {
-        let found: Vec<_> = self.handle.link().get().match_index(index).execute().try_collect().await.map_err(Netlink::io_error)?;
+        let found: Vec<_> =
+            self.handle.link().get().match_index(index).execute().try_collect().await.map_err(Netlink::io_error)?;
         found.first().map(device).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 

@@ -67,7 +67,11 @@ fn parse_text(bytes: &[u8]) -> Result<Parsed, &'static str> {
     let Some(line) = bytes.strip_suffix(b"\r\n") else {
         let lacks = if bytes.ends_with(b"\r") { 1 } else { 2 };
         let may_end = bytes.len() + lacks <= TEXT_BYTES_MAX && !bytes.contains(&b'\n');
-        return if may_end { Ok(Parsed::Lacks(lacks)) } else { Err("its line does not end with CR LF within 107 bytes") };
+        return if may_end {
+            Ok(Parsed::Lacks(lacks))
+        } else {
+            Err("its line does not end with CR LF within 107 bytes")
+        };
     };
     let line = String::from_utf8_lossy(line);
     let words: Vec<&str> = line.split(' ').collect();
@@ -147,7 +151,9 @@ mod tests {
 
     #[test]
     fn a_balancer_may_speak_for_itself_and_anything_else_is_refused() {
-        for own in [b"PROXY UNKNOWN\r\n".to_vec(), binary(0x20, 0, &[]), binary(0x20, 0x11, &[1; 12]), binary(0x21, 0, &[])] {
+        for own in
+            [b"PROXY UNKNOWN\r\n".to_vec(), binary(0x20, 0, &[]), binary(0x20, 0x11, &[1; 12]), binary(0x21, 0, &[])]
+        {
             assert_eq!(take(&own), Ok((Origin::Balancer, own.len())));
         }
         for mut bad in [

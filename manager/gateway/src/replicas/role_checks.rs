@@ -33,7 +33,8 @@ impl RoleChecks {
     /// Whether the member answers in time, as a primary if the target leads, and else as a standby.
     pub async fn confirms(&self, cluster: Arc<Cluster>, target: Target) -> bool {
         let (answer, answered) = oneshot::channel();
-        let is_asked = self.queue_of(target.member.endpoint.member).try_send(Question { cluster, target, answer }).is_ok();
+        let is_asked =
+            self.queue_of(target.member.endpoint.member).try_send(Question { cluster, target, answer }).is_ok();
         is_asked && answered.await.unwrap_or(false)
     }
 
@@ -52,7 +53,9 @@ impl RoleChecks {
 
 async fn answer_all(mut questions: mpsc::Receiver<Question>) {
     let (mut session, mut last) = (None, None::<(Tick, bool, bool)>);
-    while let Ok(Some(Question { cluster, target, answer })) = tokio::time::timeout(SESSION_KEPT, questions.recv()).await {
+    while let Ok(Some(Question { cluster, target, answer })) =
+        tokio::time::timeout(SESSION_KEPT, questions.recv()).await
+    {
         let leads = target.leads.is_some();
         let is_confirmed = match last {
             Some((at, led, was_confirmed)) if led == leads && Tick::now().since(at) < ANSWER_KEPT => was_confirmed,

@@ -97,7 +97,8 @@ impl Entrance<'_> {
     async fn refuse_without_header(&mut self, begun: Begun<TcpStream>) -> Result<Outcome, Refused> {
         let door = Door { is_shared_port: self.port.is_none(), via: None };
         let text = format!("{} is listed as a balancer, and has sent no PROXY header", self.from.ip().to_canonical());
-        let why = Fatal::new("08P01", text).hint("Turn the PROXY protocol on in the balancer, or connect from another address.");
+        let why = Fatal::new("08P01", text)
+            .hint("Turn the PROXY protocol on in the balancer, or connect from another address.");
         match self.receive(begun.over(Transport::Tcp), door).await? {
             Outcome::Session(mut entered) => Err(client::tell(&mut entered.stream, why).await),
             cancel => Ok(cancel),

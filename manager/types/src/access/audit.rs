@@ -57,14 +57,23 @@ impl DeferredEvent {
     }
 
     /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.
-    pub fn repeats(&self, at: WallTime, kind: &EventKind, message: &str, cluster: Option<ClusterId>, by: &Requester) -> bool {
+    pub fn repeats(
+        &self,
+        at: WallTime,
+        kind: &EventKind,
+        message: &str,
+        cluster: Option<ClusterId>,
+        by: &Requester,
+    ) -> bool {
         let is_alike = *kind == self.kind && cluster == self.cluster && by.token == self.by.token;
         let is_near = at.0.abs_diff(self.at.0) < QUIET_MS;
         is_alike
             && match kind {
                 EventKind::RequestRefused => is_near,
                 EventKind::PasswordRead => is_near && message == self.message,
-                EventKind::LogRead | EventKind::QueriesRead => at.0.abs_diff(self.at.0) < POLLS_QUIET_MS && message == self.message,
+                EventKind::LogRead | EventKind::QueriesRead => {
+                    at.0.abs_diff(self.at.0) < POLLS_QUIET_MS && message == self.message
+                }
                 _ => at == self.at && message == self.message,
             }
     }

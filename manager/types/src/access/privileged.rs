@@ -83,7 +83,8 @@ pub fn in_spec(before: Option<&ClusterSpec>, after: &ClusterSpec) -> Option<Stri
     let ldap = after.clients.ldap.as_ref().filter(|ldap| Some(&ldap.url) != held_url);
     let ldap = ldap.map(|_| "the address of an LDAP server".to_string());
     // The hosts connect to this address, outside any container.
-    let syslog = after.log.syslog.as_ref().filter(|new| before.is_none_or(|spec| spec.log.syslog.as_ref() != Some(*new)));
+    let syslog =
+        after.log.syslog.as_ref().filter(|new| before.is_none_or(|spec| spec.log.syslog.as_ref() != Some(*new)));
     let syslog = syslog.map(|_| "the address of a syslog server".to_string());
     // All clusters share a gateway's connections.
     let allowed = GatewaySpec::default().clients_max.max(before.map_or(0, |spec| spec.gateway.clients_max));

@@ -236,7 +236,9 @@ impl Activity {
                 let member = cluster.planned.by_hand.stopped.first().map(|member| cluster.member_name(*member));
                 format!("start it first with `pgstead member start {}`", member.unwrap_or_default())
             }
-            Self::HostAway => "wait for that host, or end its maintenance with `pgstead node maintain NODE --done`".to_string(),
+            Self::HostAway => {
+                "wait for that host, or end its maintenance with `pgstead node maintain NODE --done`".to_string()
+            }
             Self::Deletion => "undelete it first".to_string(),
             Self::Aside => "undo the rollback first".to_string(),
             Self::Followers => "remove them first".to_string(),
@@ -251,14 +253,16 @@ impl Activity {
 }
 
 /// The point of no return of a switchover, and of a restart of the leader.
-pub(super) const LEADER_STOPS: &str =
-    "the leader has begun to stop, which cannot be taken back; the switchover ends by itself when a leader serves, usually within seconds";
+pub(super) const LEADER_STOPS: &str = "the leader has begun to stop, which cannot be taken back; the switchover ends by itself when a leader serves, usually within seconds";
 
 impl Record {
     /// Like [`ClusterRecord::obstacle_to`]. A rollback or an upgrade also counts for the cluster that it is to replace.
     pub fn obstacle_to(&self, cluster: &ClusterRecord, request: Request) -> Option<Activity> {
-        let is_replaced = || self.pending_rollback_of(cluster.id).is_some() || self.running_upgrade_of(cluster.id).is_some();
-        cluster.obstacle_to(request).or_else(|| (Activity::Rollback.blocks(request) && is_replaced()).then_some(Activity::Rollback))
+        let is_replaced =
+            || self.pending_rollback_of(cluster.id).is_some() || self.running_upgrade_of(cluster.id).is_some();
+        cluster
+            .obstacle_to(request)
+            .or_else(|| (Activity::Rollback.blocks(request) && is_replaced()).then_some(Activity::Rollback))
     }
 }
 

@@ -120,7 +120,8 @@ impl LogSpec {
 
 fn is_host_and_port(address: &str) -> bool {
     let Some((host, port)) = address.rsplit_once(':') else { return false };
-    let is_host = address.parse::<SocketAddr>().is_ok() || (!host.contains(':') && super::tls::find_fault(host).is_none());
+    let is_host =
+        address.parse::<SocketAddr>().is_ok() || (!host.contains(':') && super::tls::find_fault(host).is_none());
     is_host && port.bytes().all(|byte| byte.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|port| port > 0)
 }
 

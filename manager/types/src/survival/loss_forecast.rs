@@ -96,7 +96,8 @@ impl Spread {
         let counted = |hosts: &[&Host]| hosts.iter().filter(|host| host.part == Part::Counts).count();
         let finds_standbys = |leader: &&Host| {
             let is_apart = |host: &&&Host| host.name != leader.name && !self.survive.joins(&host.place, &leader.place);
-            left.iter().filter(is_apart).filter(|host| !self.never_acknowledge.contains(&host.name)).count() >= self.needed
+            left.iter().filter(is_apart).filter(|host| !self.never_acknowledge.contains(&host.name)).count()
+                >= self.needed
         };
         let candidates = Vec::from_iter(left.iter().copied().filter(|host| !self.never_lead.contains(&host.name)));
         let too_few = if self.may_degrade { LossEffect::FewerCopies } else { LossEffect::WritesWait };
@@ -137,7 +138,16 @@ mod tests {
         };
         let hosts = hosts.split(' ').enumerate().map(host).collect();
         let (survive, never_lead, never_acknowledge) = (Survive::Zone, BTreeSet::new(), BTreeSet::new());
-        Spread { hosts, needed: 1, survive, asynchronous: false, may_degrade: false, home: None, never_lead, never_acknowledge }
+        Spread {
+            hosts,
+            needed: 1,
+            survive,
+            asynchronous: false,
+            may_degrade: false,
+            home: None,
+            never_lead,
+            never_acknowledge,
+        }
     }
 
     fn without_a(spread: Spread) -> LossEffect {
@@ -154,7 +164,8 @@ mod tests {
             ("aC bL cF", "2", "2", WritesWait),
             ("aL bC cF dC", "2", "2", Failover),
         ] {
-            let ruled = Spread { never_lead: named(never_lead), never_acknowledge: named(never_acknowledge), ..spread(hosts) };
+            let ruled =
+                Spread { never_lead: named(never_lead), never_acknowledge: named(never_acknowledge), ..spread(hosts) };
             assert_eq!(without_a(ruled), expected, "{hosts}");
         }
     }

@@ -1,8 +1,8 @@
 //! The findings about webhooks. They follow from the record alone, so a new controller has them at once.
 
 use super::recorded::Webhook;
-use crate::codes::FindingCode;
 use crate::access::tokens::Tokens;
+use crate::codes::FindingCode;
 use crate::finding::Finding;
 use crate::time::WallTime;
 

@@ -35,7 +35,8 @@ impl Instance {
         let config = self.config();
         let default_kib = kib_in("/proc/meminfo", "Hugepagesize:").unwrap_or(2048);
         let size = |name: &str, unit: u64| setting(&config, name).and_then(|value| bytes_of(value, unit));
-        let page_kib = size("huge_page_size", 1024).map(|bytes| bytes >> 10).filter(|kib| *kib > 0).unwrap_or(default_kib);
+        let page_kib =
+            size("huge_page_size", 1024).map(|bytes| bytes >> 10).filter(|kib| *kib > 0).unwrap_or(default_kib);
         let count = |name: &str| {
             let text = read_to_string(format!("/sys/kernel/mm/hugepages/hugepages-{page_kib}kB/{name}_hugepages"));
             text.ok().and_then(|text| text.trim().parse::<u64>().ok()).unwrap_or(0)

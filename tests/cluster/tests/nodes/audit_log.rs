@@ -50,7 +50,8 @@ fn audited(number: usize) -> String {
 }
 
 fn kept_files(bed: &Bed, format: &str) -> Vec<PathBuf> {
-    let list = |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
+    let list =
+        |directory: PathBuf| std::fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.path());
     let files = list(bed.node(1).data_dir().join("server-logs")).flat_map(list);
     let is_log = |path: &PathBuf| path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('0'));
     files.filter(|path| is_log(path) && path.extension().is_some_and(|found| found == format)).collect()
@@ -59,7 +60,8 @@ fn kept_files(bed: &Bed, format: &str) -> Vec<PathBuf> {
 async fn received(bed: &Bed, text: &str) -> anyhow::Result<Vec<String>> {
     let has_it = async || {
         let all = std::fs::read_to_string(bed.folder().join("syslog")).map_err(|error| error.to_string())?;
-        let whole = Vec::from_iter(all.split_inclusive(END).filter_map(|one| one.strip_suffix(END)).map(str::to_string));
+        let whole =
+            Vec::from_iter(all.split_inclusive(END).filter_map(|one| one.strip_suffix(END)).map(str::to_string));
         if whole.iter().any(|one| one.contains(text)) { Ok(whole) } else { Err(format!("{} messages", whole.len())) }
     };
     bed.wait_for(&format!("rsyslog has {text:?}"), SOON, has_it).await

@@ -7,7 +7,9 @@ use pgstead_types::spec::ClusterSpec;
 use rustix::process::Signal;
 
 async fn three_nodes() -> anyhow::Result<Bed> {
-    let bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await?;
+    let bed =
+        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
+            .await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     bed.wait_healthy("app", LATER).await?;
     Ok(bed)
@@ -34,7 +36,8 @@ async fn a_stopped_member_stays_down_and_is_named_when_a_failover_needs_it() -> 
     let leader = bed.leader_node("app").await?;
     ensure!(leader != first && !runs(&bed, first, "postmaster"));
     let last = *standbys.iter().find(|node| **node != leader).context("a third node")?;
-    bed.expect_refusal(&format!("member stop {}", bed.member_on("app", last).await?.name), "commits would wait").await?;
+    bed.expect_refusal(&format!("member stop {}", bed.member_on("app", last).await?.name), "commits would wait")
+        .await?;
     bed.expect_refusal("cluster restart app", &format!("pgstead member start {name}")).await?;
     let slots = "select count(*) || ' ' || (current_setting('max_slot_wal_keep_size') <> '-1') from pg_replication_slots where not active";
     ensure!(bed.sql("app", slots).await? == "1 true", "the stopped member has no slot with a limit");
@@ -46,7 +49,10 @@ async fn a_stopped_member_stays_down_and_is_named_when_a_failover_needs_it() -> 
     let others = bed.client_of_any(&bed.others(leader))?;
     let is_named = async || {
         let view = others.cluster("app").await.map_err(|error| error.to_string())?;
-        let names_it = view.findings.iter().any(|found| found.code == "member_stopped" && found.message.contains("too few members"));
+        let names_it = view
+            .findings
+            .iter()
+            .any(|found| found.code == "member_stopped" && found.message.contains("too few members"));
         if names_it { Ok(()) } else { Err(view.why) }
     };
     bed.wait_for("the finding names the stopped member", LATER, is_named).await?;
@@ -78,7 +84,10 @@ async fn a_leader_is_rebuilt_in_place_but_not_while_another_copy_is_missing() ->
 
     bed.expect_output(&format!("member rebuild {}", old.name), &["has a new copy"]).await?;
     let new = bed.member_on("app", first).await?;
-    ensure!(new.id == old.id && new.incarnation > old.incarnation && !mark.exists(), "the volume is the old one: {new:?}");
+    ensure!(
+        new.id == old.id && new.incarnation > old.incarnation && !mark.exists(),
+        "the volume is the old one: {new:?}"
+    );
     // The new copy must have every row.
     bed.wait_healthy("app", LATER).await?;
     bed.lead_from(first).await?;
@@ -104,14 +113,18 @@ async fn a_host_hands_over_for_a_shutdown_or_a_maintenance_and_not_for_a_restart
     terminate(&mut bed, first).await?;
     bed.start_daemon(first)?;
     bed.wait_healthy("app", LATER).await?;
-    ensure!(postmaster.is_alive() && bed.leader_node("app").await? == first, "a restart of the daemon has moved the leader");
+    ensure!(
+        postmaster.is_alive() && bed.leader_node("app").await? == first,
+        "a restart of the daemon has moved the leader"
+    );
 
     let config = bed.node(first).config().display().to_string();
     bed.pgstead_as(first, &["node", "shutdown", "--config", &config], &[]).await?.output()?;
     let second = bed.leader_node("app").await?;
     ensure!(second != first);
     terminate(&mut bed, first).await?;
-    let is_empty = async || if bed.processes(first).is_empty() { Ok(()) } else { Err(format!("{:?}", bed.processes(first))) };
+    let is_empty =
+        async || if bed.processes(first).is_empty() { Ok(()) } else { Err(format!("{:?}", bed.processes(first))) };
     bed.wait_for("every process of the host has ended", SOON, is_empty).await?;
 
     // The next host must wait, because the quorum and the commits need it.

@@ -194,8 +194,12 @@ async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remed
     let mut bed = Bed::start(1).await?;
     let mut spec = ClusterSpec { members: 1, logical_replication: true, ..ClusterSpec::named("app") };
     // No host of a test has free pages of 1 GB.
-    let settings =
-        [("max_prepared_transactions", "2"), ("autovacuum_naptime", "5s"), ("huge_pages", "try"), ("huge_page_size", "1GB")];
+    let settings = [
+        ("max_prepared_transactions", "2"),
+        ("autovacuum_naptime", "5s"),
+        ("huge_pages", "try"),
+        ("huge_page_size", "1GB"),
+    ];
     spec.settings.extend(settings.map(|(name, value)| (name.to_string(), value.to_string())));
     bed.create_cluster(&spec).await?;
     let root = superuser(&bed, 1, "app").await?;

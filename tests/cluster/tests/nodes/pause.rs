@@ -16,7 +16,8 @@ async fn until_metric(bed: &Bed, node: usize, line: &str) -> anyhow::Result<()> 
 
 async fn controller(bed: &Bed) -> anyhow::Result<usize> {
     let find = async || {
-        let status = bed.client().map_err(|error| error.to_string())?.status().await.map_err(|error| error.to_string())?;
+        let status =
+            bed.client().map_err(|error| error.to_string())?.status().await.map_err(|error| error.to_string())?;
         let node = status.controller.and_then(|named| bed.nodes().iter().find(|node| node.name == named.name));
         node.map(|node| node.number).ok_or_else(|| "no controller".to_string())
     };
@@ -25,7 +26,9 @@ async fn controller(bed: &Bed) -> anyhow::Result<usize> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_paused_cluster_keeps_its_leader_until_the_pause_expires() -> anyhow::Result<()> {
-    let mut bed = Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await?;
+    let mut bed =
+        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
+            .await?;
     bed.create_cluster(&ClusterSpec::named("app")).await?;
     let writers = bed.writers().await?;
     let (first, epoch) = (bed.leader_node("app").await?, bed.wait_healthy("app", LATER).await?.epoch);
@@ -61,7 +64,8 @@ async fn a_paused_cluster_keeps_its_leader_until_the_pause_expires() -> anyhow::
     bed.start_daemon(leader)?;
     bed.nothing_is_lost(writers).await?;
 
-    let events = bed.run_command("events --after 0 --kinds paused,resumed,pause_expired,epoch_began --output json").await?;
+    let events =
+        bed.run_command("events --after 0 --kinds paused,resumed,pause_expired,epoch_began --output json").await?;
     let at = |text: &str| events.rfind(text).with_context(|| format!("no {text} in {events}"));
     ensure!(at("\"resumed\"")? < at("\"paused\"")? && at("\"paused\"")? < at("\"pause_expired\"")?, "{events}");
     ensure!(at("\"pause_expired\"")? < at("\"epoch_began\"")?, "{events}");

@@ -19,7 +19,10 @@ fn every_route_that_changes_something_is_in_the_vocabulary() {
     let text = |route: &pgstead_api::Route| format!("{} {}", route.method, route.path);
     let changing = pgstead_api::ROUTES.iter().filter(|route| route.changes());
     let missing: Vec<String> = changing.map(text).filter(|route| !named.contains(route)).collect();
-    assert!(missing.is_empty(), "add a command for each of these to tests/cluster/random_operator/commands.txt: {missing:#?}");
+    assert!(
+        missing.is_empty(),
+        "add a command for each of these to tests/cluster/random_operator/commands.txt: {missing:#?}"
+    );
     let all: BTreeSet<String> = pgstead_api::ROUTES.iter().map(text).collect();
     assert!(named.is_subset(&all), "the API lacks {:#?}", named.difference(&all));
 }

@@ -43,7 +43,8 @@ struct Wanted {
 fn wanted() -> Result<Wanted, String> {
     let mut arguments = std::env::args().skip(1);
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let mut wanted = Wanted { seeds: 100, start: 1, threads, verbose: false, until_failed: false, kind: ("", run_seed) };
+    let mut wanted =
+        Wanted { seeds: 100, start: 1, threads, verbose: false, until_failed: false, kind: ("", run_seed) };
     while let Some(argument) = arguments.next() {
         let mut number = || {
             let text = arguments.next().unwrap_or_default();
@@ -146,7 +147,8 @@ fn summary(tally: &Tally, required: Vec<String>) {
     for what in required {
         counts.entry(what).or_default();
     }
-    let activities = Activity::ALL.iter().map(|one| (one, of_activity(*one).map(|what| counts.remove(&what).unwrap_or(0))));
+    let activities =
+        Activity::ALL.iter().map(|one| (one, of_activity(*one).map(|what| counts.remove(&what).unwrap_or(0))));
     let activities = Vec::from_iter(activities);
     for (what, count) in &counts {
         println!("{count:>8}  {what}");

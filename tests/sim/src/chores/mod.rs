@@ -132,7 +132,12 @@ impl World {
             let Some(observed) = view.get_or_insert_with(|| self.view(n)).as_ref() else { break };
             let requests = Requests { world: self, record, observed };
             if let Some(command) = (Round { requests, record, observed, policy, chores: &mut chores, n }).run(chore) {
-                self.checks.note(pause_starts_nothing::check_chore(record, chore, chores.drain_step.as_ref(), &command));
+                self.checks.note(pause_starts_nothing::check_chore(
+                    record,
+                    chore,
+                    chores.drain_step.as_ref(),
+                    &command,
+                ));
                 chores.due[place] = now + Duration::MAX;
                 self.propose_as(n, Proposer::Chore(chore), command);
             }
@@ -266,8 +271,12 @@ impl Round<'_> {
             let operation = self.requests.world.next_operation();
             let command = match step {
                 RegionStep::Move(member) => self.requests.begin_move(cluster, member, None),
-                RegionStep::HandOver(to) => Ok(change_of(cluster, at, ClusterChange::RequestSwitchover { operation, to })),
-                RegionStep::ReturnHome(to) => Ok(change_of(cluster, at, ClusterChange::ReturnHome { at, operation, to })),
+                RegionStep::HandOver(to) => {
+                    Ok(change_of(cluster, at, ClusterChange::RequestSwitchover { operation, to }))
+                }
+                RegionStep::ReturnHome(to) => {
+                    Ok(change_of(cluster, at, ClusterChange::ReturnHome { at, operation, to }))
+                }
             };
             match command {
                 Ok(command) => (self.chores.region_step, begun) = (Some((cluster.id, step)), Some(command)),
@@ -314,7 +323,8 @@ impl Round<'_> {
     fn fork_for_upgrade(&mut self) -> Option<Command> {
         let upgrade = self.record.running_upgrades().find(|upgrade| upgrade.stage == UpgradeStage::Forking)?;
         if self.chores.failed_forks >= FORK_ATTEMPTS {
-            let change = UpgradeChange::Abandon { why: "the cluster could not be forked".into(), obstacles: Vec::new() };
+            let change =
+                UpgradeChange::Abandon { why: "the cluster could not be forked".into(), obstacles: Vec::new() };
             return Some(Command::Upgrade { at: self.observed.wall, operation: upgrade.operation, change });
         }
         let command = self.requests.fork_for_upgrade(upgrade);
@@ -351,7 +361,8 @@ impl Round<'_> {
     fn rebalance(&mut self) -> Option<Command> {
         let (record, policy, at) = (self.record, &self.policy, self.observed.wall);
         self.chores.samples += 1;
-        let mut later = Observed { now: Tick::default() + TIME_PER_SAMPLE * self.chores.samples, ..self.observed.clone() };
+        let mut later =
+            Observed { now: Tick::default() + TIME_PER_SAMPLE * self.chores.samples, ..self.observed.clone() };
         for usage in later.nodes.values_mut().map(|seen| &mut seen.report.usage) {
             usage.take_if(|usage| !usage.is_fresh(self.observed.now));
             usage.iter_mut().for_each(|usage| Arc::make_mut(usage).at = later.now);

@@ -48,7 +48,12 @@ impl Requests<'_> {
     }
 
     /// An extra standby takes over if it can. Otherwise a new member is copied.
-    pub fn begin_move(&mut self, cluster: &ClusterRecord, member: MemberId, to: Option<NodeId>) -> Result<Command, String> {
+    pub fn begin_move(
+        &mut self,
+        cluster: &ClusterRecord,
+        member: MemberId,
+        to: Option<NodeId>,
+    ) -> Result<Command, String> {
         let (old, policy) = (cluster.members.get(&member).ok_or("there is no such member")?, self.world.policy);
         if let Some(why) = obstacle_to_leaving(cluster, old, self.observed, &policy) {
             return Err(why.to_string());
@@ -70,7 +75,8 @@ impl Requests<'_> {
     /// A switchover to the first target that passes its check.
     pub fn hand_over(&mut self, cluster: &ClusterRecord, targets: &[MemberId]) -> Result<Command, String> {
         let check = |to: &MemberId| check_switchover(cluster, self.observed, &self.world.policy, Some(*to));
-        let to = *targets.iter().find(|to| check(to).is_clear(Overrule::Nothing)).ok_or("no other member can lead now")?;
+        let to =
+            *targets.iter().find(|to| check(to).is_clear(Overrule::Nothing)).ok_or("no other member can lead now")?;
         let change = ClusterChange::RequestSwitchover { operation: self.world.next_operation(), to };
         Ok(change_of(cluster, self.observed.wall, change))
     }

@@ -11,8 +11,8 @@ use crate::world::{CLUSTER, World, machine_of};
 use pgstead_core::{SourceSeen, could_serve_again, obstacle_to_restart};
 use pgstead_types::FindingCode;
 use pgstead_types::record::{
-    MaintenanceStep, MemberAction, PauseChange, ClusterChange, ClusterRecord, Command, FollowerChange, HandoverStep, NodeService, Promotion, SourceChange,
-    StandbyStep,
+    ClusterChange, ClusterRecord, Command, FollowerChange, HandoverStep, MaintenanceStep, MemberAction, NodeService,
+    PauseChange, Promotion, SourceChange, StandbyStep,
 };
 use pgstead_types::trust::authority::{RotationPhase, RotationStep};
 use pgstead_types::trust::change::TrustChange;
@@ -103,7 +103,9 @@ impl Requests<'_> {
         match successor(record).filter(|_| cluster.takes_place.is_none()) {
             Some(upgraded) if cluster.is_kept_by_upgrade() => {
                 let undoes = could_serve_again(cluster, self.observed, &self.world.policy) && self.world.rng.chance(50);
-                all.extend(undoes.then(|| self.upgrade(upgraded, UpgradeKind::Undo, cluster.postgres_major, FAR_AHEAD)));
+                all.extend(
+                    undoes.then(|| self.upgrade(upgraded, UpgradeKind::Undo, cluster.postgres_major, FAR_AHEAD)),
+                );
             }
             Some(taker) => {
                 let kept_as = self.free_name(taker, "undone");
@@ -115,7 +117,8 @@ impl Requests<'_> {
             all.push(Command::Follower { at, cluster: cluster.id, change: FollowerChange::Remove { name } });
         }
         if let Some(rotation) = cluster.secrets.authorities().rotation() {
-            let step = if rotation.phase == RotationPhase::Announced { RotationStep::Switch } else { RotationStep::Retire };
+            let step =
+                if rotation.phase == RotationPhase::Announced { RotationStep::Switch } else { RotationStep::Retire };
             let change = TrustChange::StepCa { cluster: Some(cluster.id), step, serial: rotation.serial };
             all.push(Command::Trust { at, change });
         }
@@ -173,12 +176,18 @@ impl Requests<'_> {
         }
         // A drain must end by itself if the member has somewhere to go.
         let has_room = record.nodes.values().any(|node| node.service.is_open() && cluster.member_on(node.id).is_none());
-        for node in record.nodes.values().filter(|node| !node.service.is_open() && record.maintenance.lock_of(node.id).is_none()) {
+        for node in record
+            .nodes
+            .values()
+            .filter(|node| !node.service.is_open() && record.maintenance.lock_of(node.id).is_none())
+        {
             if node.service == NodeService::Cordoned || !has_room || cluster.member_on(node.id).is_none() {
                 all.push(Command::SetNodeService { at, node: node.id, service: NodeService::Open });
             }
         }
-        if let Some(far) = cluster.planned.scheduled.as_ref().filter(|scheduled| scheduled.not_before > at.plus(FAR_AHEAD / 2)) {
+        if let Some(far) =
+            cluster.planned.scheduled.as_ref().filter(|scheduled| scheduled.not_before > at.plus(FAR_AHEAD / 2))
+        {
             all.push(change_of(cluster, at, ClusterChange::CancelSwitchover { operation: far.operation }));
         }
         let spec = &cluster.spec;
@@ -190,7 +199,10 @@ impl Requests<'_> {
             }));
         }
         let is_idle = cluster.restart.is_none() && cluster.planned.restart.is_none() && cluster.updating.is_none();
-        if cluster.unproven.is_some() && is_idle && obstacle_to_restart(cluster, self.observed, &self.world.policy).is_none() {
+        if cluster.unproven.is_some()
+            && is_idle
+            && obstacle_to_restart(cluster, self.observed, &self.world.policy).is_none()
+        {
             all.push(change_of(cluster, at, ClusterChange::RequestRestart { operation }));
         }
         all

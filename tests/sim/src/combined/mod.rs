@@ -133,7 +133,8 @@ fn wind_up(world: &mut World, operator: &mut Operator) -> Result<(), String> {
     let mut quiet_looks = 0;
     while quiet_looks < 4 {
         let has_asked = operator.look(world, true)?;
-        let left = unfinished(world).or_else(|| has_asked.then(|| "the operator's requests change nothing".to_string()));
+        let left =
+            unfinished(world).or_else(|| has_asked.then(|| "the operator's requests change nothing".to_string()));
         quiet_looks = if left.is_some() { 0 } else { quiet_looks + 1 };
         if let Some(why) = left.filter(|_| world.now >= end) {
             return Err(format!("{} s after the faults, {why}; findings: {:?}", ENDED.as_secs(), world.findings));
@@ -154,7 +155,9 @@ fn unfinished(world: &World) -> Option<String> {
     match world.newest_controller() {
         None => Some("no node is the controller".into()),
         Some(_) if record.pause.is_some() => Some("the deployment is paused".into()),
-        Some(_) if !record.maintenance.is_unused() => Some(format!("a host has not returned: {:?}", record.maintenance)),
+        Some(_) if !record.maintenance.is_unused() => {
+            Some(format!("a host has not returned: {:?}", record.maintenance))
+        }
         Some(_) if record.clusters.len() > 1 => Some("another cluster is left".into()),
         Some(_) if pgstead_core::has_stages_left(record) => Some("the certificates are not at their last stage".into()),
         Some(_) => unsettled(world),

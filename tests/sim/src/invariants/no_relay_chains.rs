@@ -11,14 +11,20 @@ pub fn check(world: &World) -> Result<(), String> {
             let (name, to) = (n + 1, sender.to + 1);
             match run.mode {
                 Mode::Primary { .. } if run.serving.is_some_and(|epoch| sender.epoch < epoch) => {
-                    return Err(format!("app-{name} leads in epoch {:?} and feeds app-{to} in {}", run.serving, sender.epoch));
+                    return Err(format!(
+                        "app-{name} leads in epoch {:?} and feeds app-{to} in {}",
+                        run.serving, sender.epoch
+                    ));
                 }
                 Mode::Standby if run.upstream.is_some_and(|upstream| upstream.relay.is_some()) => {
                     return Err(format!("app-{name} is fed by another standby and feeds app-{to}"));
                 }
                 // A relay must terminate its WAL senders before it answers a promise.
                 Mode::Standby if machine.disk.notes.answer.is_some_and(|answer| answer.epoch > sender.epoch) => {
-                    return Err(format!("app-{name} has answered a promise and feeds app-{to} in epoch {}", sender.epoch));
+                    return Err(format!(
+                        "app-{name} has answered a promise and feeds app-{to} in epoch {}",
+                        sender.epoch
+                    ));
                 }
                 _ => {}
             }

@@ -45,8 +45,9 @@ pub fn check_chore(record: &Record, chore: Chore, drain: Option<&DrainStep>, com
     let Command::ChangeCluster { cluster, .. } = command else { return Ok(()) };
     let Some(cluster) = record.clusters.get(cluster) else { return Ok(()) };
     let drain = drain.filter(|_| chore == Chore::Drains);
-    let is_drained = |step: &DrainStep| record.nodes[&step.node].service == NodeService::Draining || record.is_locked_out(step.node);
-    if let Some(step) = drain.filter(|step| record.maintenance.is_away(step.node) && !is_drained(step)) {
+    let is_drained =
+        |step: &DrainStep| record.nodes[&step.node].service == NodeService::Draining || record.is_locked_out(step.node);
+    if let Some(step) = drain.filter(|step| record.maintenance.lock_of(step.node).is_some() && !is_drained(step)) {
         return Err(format!("{} is replaced while its host is in maintenance", step.member));
     }
     let is_asked = match chore {

@@ -6,7 +6,8 @@ use pgstead_agent::Action;
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::following::{FollowingSeen, SourceProblem};
 use pgstead_types::report::{
-    ClientAccess, DataIdentity, DataSeen, LeaseSeen, MemberReport, PostgresSeen, PrimarySeen, PromiseAnswer, StandbySeen,
+    ClientAccess, DataIdentity, DataSeen, LeaseSeen, MemberReport, PostgresSeen, PrimarySeen, PromiseAnswer,
+    StandbySeen,
 };
 use pgstead_types::upgrades::{Converted, ConvertedData, Survey};
 use pgstead_types::{Bytes, ClusterId, Incarnation, Lsn, MemberId, Position, Step, Tick, Timeline};

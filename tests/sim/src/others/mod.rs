@@ -107,7 +107,8 @@ impl World {
         let mut report = member.seen.clone();
         let runs = !matches!(report.postgres, PostgresSeen::Down { .. });
         report.session = session.unwrap_or_default();
-        report.settings = runs.then(|| SettingsSeen { loaded: true, versions: Some(versions), ..SettingsSeen::default() });
+        report.settings =
+            runs.then(|| SettingsSeen { loaded: true, versions: Some(versions), ..SettingsSeen::default() });
         add_progress(record, cluster, &mut report);
         report
     }
@@ -116,7 +117,10 @@ impl World {
     fn act_on_other(&mut self, cluster: &ClusterRecord, id: MemberId, action: Action) {
         let (n, now, minor) = (self.other(id).machine, self.now, self.minor_at_start(cluster));
         let step = action.step();
-        if matches!(action, Action::Clone { .. } | Action::Rewind { .. } | Action::InitDatabase { .. } | Action::Convert) {
+        if matches!(
+            action,
+            Action::Clone { .. } | Action::Rewind { .. } | Action::InitDatabase { .. } | Action::Convert
+        ) {
             let (time, session) = (self.later.ms(20, 600), self.session(n).unwrap_or_default());
             match self.other(id).began.filter(|(running, _)| *running == step) {
                 Some((_, end)) if now >= end => {}
@@ -172,7 +176,9 @@ impl World {
         if from != incarnation.member {
             let source = self.others.members.get(&from).filter(|source| is_connected(source.machine))?;
             let admits = match &source.seen.postgres {
-                PostgresSeen::Primary(it) => it.admitted.contains(&incarnation) && stream.is_none_or(|of| it.epoch == Some(of)),
+                PostgresSeen::Primary(it) => {
+                    it.admitted.contains(&incarnation) && stream.is_none_or(|of| it.epoch == Some(of))
+                }
                 PostgresSeen::Standby(it) => it.relays_to.contains(&incarnation),
                 _ => false,
             };
@@ -217,10 +223,14 @@ impl World {
         let (upstream, incarnation) = (member.seen.as_standby()?.upstream?, data.incarnation);
         let source = self.feeder(member, incarnation, upstream.source(), Some(upstream.epoch));
         let (feeder, more, problem) = match source.filter(|(.., major)| *major == data.postgres_major) {
-            Some((feeder, wal, count, _)) if own.len() <= count && wal.records().get(own.len() - 1) == own.records().last() => {
+            Some((feeder, wal, count, _))
+                if own.len() <= count && wal.records().get(own.len() - 1) == own.records().last() =>
+            {
                 (Some(feeder), wal.records()[own.len()..count].to_vec(), None)
             }
-            Some((_, wal, count, _)) => (None, Vec::new(), SourceProblem::between(&own.history(own.len()), wal.history(count))),
+            Some((_, wal, count, _)) => {
+                (None, Vec::new(), SourceProblem::between(&own.history(own.len()), wal.history(count)))
+            }
             None => (None, Vec::new(), Some(SourceProblem::Unavailable { why: "it does not answer".into() })),
         };
         let member = self.other(id);

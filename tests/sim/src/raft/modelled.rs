@@ -155,7 +155,8 @@ impl ModelledRaft {
         self.election = None;
         let votes = |n: usize| self.leader.is_none_or(|leader| !self.passes(leader, n));
         let (count, first) = (self.nodes.len(), self.rng.clone().below(self.nodes.len() as u64) as usize);
-        let candidates = (first..first + count).map(|n| n % count).filter(|n| votes(*n) && self.has_majority(*n, votes));
+        let candidates =
+            (first..first + count).map(|n| n % count).filter(|n| votes(*n) && self.has_majority(*n, votes));
         let Some(winner) = candidates.max_by_key(|n| self.nodes[*n].record.revision) else { return };
         self.term += 1;
         (self.leader, self.nodes[winner].leader) = (Some(winner), Some((winner, self.term)));
@@ -173,7 +174,8 @@ impl ModelledRaft {
         let late = self.uncommitted.iter_mut().filter_map(|entry| entry.awaited.take_if(|(_, end)| *end <= now));
         let unknown = || Err(ProposeError::OutcomeUnknown { waited: PROPOSAL_LIMIT });
         self.outcomes.extend(late.map(|(ticket, _)| (ticket, unknown())));
-        self.confirmed.extend(self.rounds.extract_if(.., |(.., end)| *end <= now).map(|(_, ticket, _)| (ticket, false)));
+        self.confirmed
+            .extend(self.rounds.extract_if(.., |(.., end)| *end <= now).map(|(_, ticket, _)| (ticket, false)));
         let proposals = self.uncommitted.iter().filter_map(|entry| Some(entry.awaited?.1));
         if let Some(end) = proposals.chain(self.rounds.iter().map(|(.., end)| *end)).min() {
             self.step_at(end);

@@ -13,8 +13,8 @@ use futures::future::{BoxFuture, select};
 use medium::{Medium, Survives};
 use openraft_rt_sim::{SimInstant, SimRuntime};
 use pgstead_consensus::{
-    AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, RaftAddress, RaftReply, RaftRpc, StoreAt,
-    Transport, TransportError,
+    AsyncRuntime, Consensus, Flush, LogPolicy, OpenOptions, RaftAddress, RaftReply, RaftRpc, StoreAt, Transport,
+    TransportError,
 };
 use pgstead_types::record::{Command, Record};
 use pgstead_types::{NodeId, Tick};

@@ -45,9 +45,9 @@ pub(super) fn of(fleet: &Fleet, record: &Record) -> Observations {
             if !reachable {
                 observed.replaceable.insert(held.id, cluster.members.len() < fleet.hosts);
                 let message = format!("{} is not streaming: its node does not report", held.name);
-                observed
-                    .findings
-                    .push(Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(held.id));
+                observed.findings.push(
+                    Finding::warning(FindingCode::NotStreaming, message).on_cluster(cluster.id).on_member(held.id),
+                );
             }
         }
         if fleet.state == FleetState::Trouble && cluster.spec.name == "analytics" {

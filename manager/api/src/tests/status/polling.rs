@@ -28,7 +28,9 @@ async fn an_unchanged_status_answers_304_although_time_has_passed() {
     }
     assert_eq!(ask("/v1/status", "nonsense").await.json()["observed_age_ms"], 820);
     assert_eq!(ask("/v1/status?limit=1", &tag).await.status, StatusCode::OK);
-    observe(&fake, |observed| observed.findings.push(Finding::warning(FindingCode::ClockWrong, "late").on_node(node(3))));
+    observe(&fake, |observed| {
+        observed.findings.push(Finding::warning(FindingCode::ClockWrong, "late").on_node(node(3)))
+    });
     assert_eq!(ask("/v1/status", &tag).await.status, StatusCode::OK);
 }
 
@@ -40,7 +42,9 @@ async fn requests_share_a_survey_until_it_expires() {
         fake.state().survey_reuse = reuse;
         assert_eq!(get(api, "/v1/status").await.json()["counts"]["warnings"], 0);
     }
-    observe(&fake, |observed| observed.findings.push(Finding::warning(FindingCode::ClockWrong, "late").on_node(node(3))));
+    observe(&fake, |observed| {
+        observed.findings.push(Finding::warning(FindingCode::ClockWrong, "late").on_node(node(3)))
+    });
     for answer in futures::future::join_all((0..20).map(|_| get(&lasting, "/v1/findings"))).await {
         assert_eq!(answer.json()["matching"], 0);
     }

@@ -74,7 +74,8 @@ pub(super) fn row(
     }
     let is_unexplained = health != Health::Healthy && row.errors + row.warnings == 0;
     row.warnings += u32::from(is_unexplained);
-    let explanation = is_unexplained.then(|| Finding::warning(FindingCode::NotHealthy, &row.why).on_cluster(cluster.id));
+    let explanation =
+        is_unexplained.then(|| Finding::warning(FindingCode::NotHealthy, &row.why).on_cluster(cluster.id));
     (row, explanation)
 }
 

@@ -87,9 +87,10 @@ fn unreachable(world: &World<'_>, node: &NodeRecord) -> Option<Finding> {
     let finding = match node.service {
         NodeService::LockedOut => return None,
         NodeService::Open => Finding::error(FindingCode::NodeUnreachable, text),
-        NodeService::Cordoned => {
-            Finding::warning(FindingCode::NodeUnreachable, format!("{text}; it is cordoned, so its members are not replaced"))
-        }
+        NodeService::Cordoned => Finding::warning(
+            FindingCode::NodeUnreachable,
+            format!("{text}; it is cordoned, so its members are not replaced"),
+        ),
         NodeService::Draining => Finding::warning(FindingCode::NodeUnreachable, format!("{text}; it is being drained")),
     };
     Some(finding.on_node(node.id))

@@ -112,7 +112,9 @@ impl Hit {
         let impact = match effect {
             _ if forecaster.may_lose_commits(area) => Impact::DataLoss,
             LossEffect::FailoverWithLoss | LossEffect::EveryMember => Impact::DataLoss,
-            LossEffect::WritesWait | LossEffect::NoPossibleLeader | LossEffect::NoQuorum | LossEffect::NoElection => Impact::WritesWait,
+            LossEffect::WritesWait | LossEffect::NoPossibleLeader | LossEffect::NoQuorum | LossEffect::NoElection => {
+                Impact::WritesWait
+            }
             LossEffect::FewerCopies => Impact::FewerCopies,
             LossEffect::Failover => Impact::Failover,
             LossEffect::WritesGoOn | LossEffect::WritesGoOnWithoutQuorum => Impact::Nothing,
@@ -148,9 +150,12 @@ impl Forecast {
                 let worst = &hits[..hits.partition_point(|hit| hit.impact == first.impact)];
                 let names: Vec<&str> = worst.iter().map(|hit| name(hit)).collect();
                 let shared = first.effect.filter(|_| worst.iter().all(|hit| hit.effect == first.effect));
-                let is_paused = |hit: &&Hit| world.record.clusters.get(&hit.cluster).is_some_and(|held| !held.may_act_unasked());
+                let is_paused =
+                    |hit: &&Hit| world.record.clusters.get(&hit.cluster).is_some_and(|held| !held.may_act_unasked());
                 match shared {
-                    Some(LossEffect::NoElection) if first.impact == Impact::WritesWait && worst.iter().all(is_paused) => {
+                    Some(LossEffect::NoElection)
+                        if first.impact == Impact::WritesWait && worst.iter().all(is_paused) =>
+                    {
                         (first.impact, format!("{} would not fail over during the pause.", listed(&names)))
                     }
                     _ => (first.impact, sentence(first, shared, &names)),
@@ -187,7 +192,9 @@ fn sentence(first: &Hit, shared: Option<LossEffect>, names: &[&str]) -> String {
         (Impact::WritesWait, Some(LossEffect::WritesWait)) => format!("{who} would have too few standbys left."),
         (Impact::WritesWait, Some(LossEffect::NoQuorum)) => format!("{who} would stop: too few voters would be left."),
         (Impact::WritesWait, Some(LossEffect::NoElection)) => format!("{who} could not elect a leader safely."),
-        (Impact::WritesWait, Some(LossEffect::NoPossibleLeader)) => format!("{who} would have no member that may lead."),
+        (Impact::WritesWait, Some(LossEffect::NoPossibleLeader)) => {
+            format!("{who} would have no member that may lead.")
+        }
         (Impact::WritesWait, _) => format!("{who} would stop taking writes."),
         (Impact::DataLoss, Some(LossEffect::EveryMember)) => format!("{who} would have no member left."),
         (Impact::DataLoss, _) => match first.at_risk_bytes.filter(|bytes| is_one && *bytes > 0) {

@@ -76,26 +76,34 @@ struct Choice<'a> {
 impl Choice<'_> {
     fn link(self, shell: &Shell) -> String {
         let Self { member, series, since, from, until } = self;
-        shell.link("charts", &[("since", since), ("member", member), ("series", series), ("from", from), ("until", until)])
+        shell.link(
+            "charts",
+            &[("since", since), ("member", member), ("series", series), ("from", from), ("until", until)],
+        )
     }
 }
 
 pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Query<Asked>) -> Response {
-    let [member, alone, since, from, until] = ["member", "series", "since", "from", "until"].map(|name| parameter(&asked, name));
+    let [member, alone, since, from, until] =
+        ["member", "series", "since", "from", "until"].map(|name| parameter(&asked, name));
     let is_zoomed = !from.is_empty() || !until.is_empty();
-    let (range, since) = if is_zoomed { ("", "") } else { RANGES.into_iter().find(|range| range.1 == since).unwrap_or(RANGES[1]) };
+    let (range, since) =
+        if is_zoomed { ("", "") } else { RANGES.into_iter().find(|range| range.1 == since).unwrap_or(RANGES[1]) };
     let choice = Choice { member, series: alone, since, from, until };
     // The inputs have no offset, and their labels say UTC.
-    let [start, end] = [from, until].map(|at| units::parse(&format!("{at}Z")).map_or(at.to_string(), |at| at.to_string()));
+    let [start, end] =
+        [from, until].map(|at| units::parse(&format!("{at}Z")).map_or(at.to_string(), |at| at.to_string()));
     let start = if is_zoomed { start.as_str() } else { since };
-    let path = api_path(&name, "/series", &[("since", start), ("until", end.as_str()), ("member", member), ("names", alone)]);
+    let path =
+        api_path(&name, "/series", &[("since", start), ("until", end.as_str()), ("member", member), ("names", alone)]);
     // A sample arrives every 10 s, and two weeks of them are too many to read each second.
     let read = async { if is_zoomed { visit.get_patiently(&path).await } else { visit.get_slowly(&path).await } };
     let (shell, series): (Shell, Part<SeriesView>) = tokio::join!(Shell::read(&visit, &name), read);
     let past = series.iter().flat_map(|view| &view.members).map(|past| &past.member.name);
     let members = past.map(|name| (name.clone(), Choice { member: name, ..choice }.link(&shell)));
     let members = std::iter::once(("Leader".to_string(), Choice { member: "", ..choice }.link(&shell))).chain(members);
-    let ranges = RANGES.map(|(label, since)| (label.to_string(), Choice { since, from: "", until: "", ..choice }.link(&shell)));
+    let ranges =
+        RANGES.map(|(label, since)| (label.to_string(), Choice { since, from: "", until: "", ..choice }.link(&shell)));
     let choices = html! {
         div.buttons {
             (switch("Member", if member.is_empty() { "Leader" } else { member }, members))
@@ -126,12 +134,16 @@ fn span_around(middle_ms: i64, length_ms: i64, now: WallTime) -> [WallTime; 2] {
 fn zoom_controls(shell: &Shell, choice: Choice<'_>, shown: Option<(WallTime, WallTime)>, now: WallTime) -> Markup {
     let links = shown.map(|(from, until)| {
         let (middle, length) = (from.0.midpoint(until.0), until.0 - from.0);
-        [("Earlier", -length / 2, length), ("Zoom in", 0, length / 2), ("Zoom out", 0, length * 2), ("Later", length / 2, length)].map(
-            |(label, shift, length)| {
-                let [from, until] = span_around(middle + shift, length, now).map(|at| units::formatted(at, INPUT));
-                (label.to_string(), Choice { since: "", from: &from, until: &until, ..choice }.link(shell))
-            },
-        )
+        [
+            ("Earlier", -length / 2, length),
+            ("Zoom in", 0, length / 2),
+            ("Zoom out", 0, length * 2),
+            ("Later", length / 2, length),
+        ]
+        .map(|(label, shift, length)| {
+            let [from, until] = span_around(middle + shift, length, now).map(|at| units::formatted(at, INPUT));
+            (label.to_string(), Choice { since: "", from: &from, until: &until, ..choice }.link(shell))
+        })
     });
     let all = (!choice.series.is_empty()).then(|| Choice { series: "", ..choice }.link(shell));
     html! {
@@ -159,7 +171,8 @@ fn draw(series: &Part<SeriesView>, mark: Option<WallTime>, tab: Option<(&Shell, 
     let is_alone = tab.is_some_and(|(_, choice)| !choice.series.is_empty());
     let zoom = tab.map(|(shell, choice)| Choice { since: "", from: "", until: "", ..choice }.link(shell));
     let chart = |figure: &FigureSeriesView| {
-        let link = tab.filter(|_| !is_alone).map(|(shell, choice)| Choice { series: &figure.name, ..choice }.link(shell));
+        let link =
+            tab.filter(|_| !is_alone).map(|(shell, choice)| Choice { series: &figure.name, ..choice }.link(shell));
         let (format, tone) = (format_of(&figure.unit), Tone::Plain);
         // The chart's figure is its last value. The title gives its age if the series has stopped.
         let missing = figure.values.iter().rev().position(Option::is_some).unwrap_or(0) as u64;

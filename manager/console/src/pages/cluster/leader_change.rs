@@ -4,8 +4,8 @@
 
 use crate::widgets::units::{self, HOUR_MS};
 use pgstead_api::view::{EventDataView, EventView};
-use pgstead_types::{EventKind, WallTime};
 use pgstead_types::record::event_data::Outage;
+use pgstead_types::{EventKind, WallTime};
 
 pub(super) const KINDS: &str = "epoch_began,may_have_lost,leader_chosen,leader_promoted,leader_confirmed";
 

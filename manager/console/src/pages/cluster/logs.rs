@@ -37,8 +37,9 @@ pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Q
     members.extend(log.iter().flat_map(|log| &log.members).map(|past| &past.member.name));
     members.sort();
     members.dedup();
-    let links =
-        members.into_iter().map(|name| (name.clone(), shell.link("logs", &[("member", name.as_str()), ("since", since), search[0], search[1]])));
+    let links = members.into_iter().map(|name| {
+        (name.clone(), shell.link("logs", &[("member", name.as_str()), ("since", since), search[0], search[1]]))
+    });
     let hint = log.as_ref().map(|log| format!("from {}", log.node)).unwrap_or_default();
     let content = Card::new("Server log").hint(&hint).aside(switch("Member", chosen, links)).body(html! {
         form.filters.pad action=(shell.link("logs", &[])) {

@@ -20,11 +20,8 @@ const DEPTH_MAX: u32 = 4;
 pub(super) async fn page(visit: Visit, Path(name): Path<String>, Query(asked): Query<Asked>) -> Response {
     let member = [("member", parameter(&asked, "member"))];
     let (running, top) = (api_path(&name, "/queries", &member), api_path(&name, "/statements", &member));
-    let (shell, queries, statements) = tokio::join!(
-        Shell::read(&visit, &name),
-        visit.get::<QueriesView>(&running),
-        visit.get::<StatementsView>(&top)
-    );
+    let (shell, queries, statements) =
+        tokio::join!(Shell::read(&visit, &name), visit.get::<QueriesView>(&running), visit.get::<StatementsView>(&top));
     let members = shell.cluster.iter().flat_map(|cluster| &cluster.members);
     let links = members.map(|member| (member.name.clone(), shell.link("queries", &[("member", &member.name)])));
     let chosen = queries.as_ref().map_or(member[0].1, |view| &view.member.name);

@@ -9,7 +9,13 @@ use std::cmp::Reverse;
 
 const EVENTS_MAX: usize = 6;
 /// These are steps of a change that has an event of its own. They are shown only if there is room.
-const STEPS: &[EventKind] = &[EventKind::LeaderChosen, EventKind::LeaderPromoted, EventKind::SyncSetChanged, EventKind::SyncSetGrew, EventKind::SyncSetShrank];
+const STEPS: &[EventKind] = &[
+    EventKind::LeaderChosen,
+    EventKind::LeaderPromoted,
+    EventKind::SyncSetChanged,
+    EventKind::SyncSetGrew,
+    EventKind::SyncSetShrank,
+];
 
 pub(super) fn card(events: &Part<EventsView>, now: WallTime) -> Markup {
     Card::new("What happened").aside(more("/ui/events", "All events")).body(match events {
@@ -38,7 +44,8 @@ fn notable(events: &[EventView]) -> Vec<&EventView> {
 /// An action has a second event with its result. A host's absence is recorded both as a finding and as an event of the host.
 fn is_skipped(event: &EventView, all: &[EventView]) -> bool {
     let is_absence = event.data.as_ref().is_some_and(|data| data.code == Some(FindingCode::NodeUnreachable));
-    let has_twin = |kind: EventKind| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
+    let has_twin =
+        |kind: EventKind| is_absence && all.iter().any(|other| other.kind == kind && other.node == event.node);
     match event.kind {
         EventKind::ActionBegan | EventKind::PasswordRead | EventKind::LogRead | EventKind::QueriesRead => true,
         EventKind::FindingRaised => has_twin(EventKind::NodeUnreachable),

@@ -29,7 +29,10 @@ fn standbys_promised(reason: EpochReason, preferred: Option<&str>) -> World {
 #[test]
 fn a_lost_leader_is_waited_for_unless_it_is_locked_out() {
     let lost = || paused(three().gone("a").disconnected("b").disconnected("c")).later(HOUR);
-    assert_eq!((lost().decide().change, lost().findings()), (None, vec!["failover_paused".into(), "leader_lost".into()]));
+    assert_eq!(
+        (lost().decide().change, lost().findings()),
+        (None, vec!["failover_paused".into(), "leader_lost".into()])
+    );
     let World { record, observed, policy, .. } = lost();
     let refused = check_forced(&record, &observed, &policy, member("b")).refused;
     assert!(refused[0].message.contains("`pgstead cluster resume app`"), "{refused:?}");
@@ -96,7 +99,8 @@ fn a_standby_is_rebuilt_only_if_commits_wait_for_it() {
 
 #[test]
 fn work_that_has_waited_for_its_time_waits_for_the_end_of_the_pause() {
-    let scheduled = ScheduledSwitchover { operation: OPERATION, to: None, not_before: WallTime(0), not_after: WallTime(9) };
+    let scheduled =
+        ScheduledSwitchover { operation: OPERATION, to: None, not_before: WallTime(0), not_after: WallTime(9) };
     let due = || three().recorded(|record| record.planned.scheduled = Some(scheduled.clone()));
     assert!(matches!(due().decide().change, Some(ClusterChange::BeginScheduledSwitchover { .. })));
     let mut world = paused(due());

@@ -88,10 +88,14 @@ fn findings(cluster: &ClusterRecord, watch: &Watch, now: Tick) -> impl Iterator<
         let reasons: Vec<String> = affected.map(|one| format!("{}: {}", one.resource.key(), one.why)).collect();
         (!reasons.is_empty()).then(|| reasons.join("; "))
     };
-    let no_room = reasons(Verdict::NoRoom)
-        .map(|why| Finding::warning(FindingCode::AutoscaleNoRoom, format!("the cluster cannot grow with its load ({why})")));
+    let no_room = reasons(Verdict::NoRoom).map(|why| {
+        Finding::warning(FindingCode::AutoscaleNoRoom, format!("the cluster cannot grow with its load ({why})"))
+    });
     let unmeasured = reasons(Verdict::Unmeasured).filter(|_| watch.is_long_unmeasured(now)).map(|why| {
-        Finding::warning(FindingCode::AutoscaleUnmeasured, format!("the cluster keeps its size whatever its load ({why})"))
+        Finding::warning(
+            FindingCode::AutoscaleUnmeasured,
+            format!("the cluster keeps its size whatever its load ({why})"),
+        )
     });
     no_room.into_iter().chain(unmeasured).map(|finding| finding.on_cluster(cluster.id))
 }

@@ -1,8 +1,8 @@
 //! Replaces a head that is lost, unhealthy, leaving, or behind another member.
 
-use crate::assessments::pause;
 use crate::assessments::following::{Replaying, best_head};
 use crate::assessments::health;
+use crate::assessments::pause;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
@@ -19,7 +19,9 @@ pub(super) fn plan(cluster: &ClusterRecord, observed: &Observed, policy: &Policy
             return Plan::default().until(since + policy.shrink_after);
         }
         Presence::Gone | Presence::Silent { .. }
-            if !cluster.may_act_unasked() && cluster.creating.is_none() && !observed.locked_out.contains(&head.node) =>
+            if !cluster.may_act_unasked()
+                && cluster.creating.is_none()
+                && !observed.locked_out.contains(&head.node) =>
         {
             return Plan::wait(pause::no_failover(cluster, head.id));
         }

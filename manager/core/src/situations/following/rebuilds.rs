@@ -1,9 +1,9 @@
 //! Rebuilds the members of a standby cluster that can never follow again. A member's WAL may be the last copy of the source's last
 //! commits, so it is discarded only while the source is reachable and has gone on without it.
 
-use crate::assessments::pause;
 use crate::assessments::following::{Replaying, has_own_commits};
 use crate::assessments::health;
+use crate::assessments::pause;
 use crate::assessments::promises::has_lost_data;
 use crate::memory::Memory;
 use crate::observed::Observed;

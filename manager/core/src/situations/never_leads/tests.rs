@@ -37,7 +37,13 @@ fn fetch(from: &str, to: &str) -> LogFetch {
 
 #[test]
 fn of_equal_candidates_the_rule_and_then_the_priority_decide() {
-    for (rule, leader) in [("b.leads=false", "c"), ("c.leads=false", "b"), ("b.priority=1", "b"), ("b.priority=-1", "c"), ("c.priority=-1", "b")] {
+    for (rule, leader) in [
+        ("b.leads=false", "c"),
+        ("c.leads=false", "b"),
+        ("b.priority=1", "b"),
+        ("b.priority=-1", "c"),
+        ("c.priority=-1", "b"),
+    ] {
         assert_chosen(lost(ruled(three(), &[rule]), &[("b", 0), ("c", 0)]), leader);
     }
 }

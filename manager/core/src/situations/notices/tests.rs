@@ -120,7 +120,8 @@ fn a_pause_of_the_controller_restarts_the_timers() {
 #[test]
 fn more_findings_than_the_record_holds_are_raised_in_batches_with_errors_first() {
     let mut run = Run::new();
-    let mut findings: Vec<_> = (0..OPEN_FINDINGS_MAX).map(|n| Finding::warning(format!("code_{n}").as_str().into(), "")).collect();
+    let mut findings: Vec<_> =
+        (0..OPEN_FINDINGS_MAX).map(|n| Finding::warning(format!("code_{n}").as_str().into(), "")).collect();
     findings.extend(full(Severity::Error));
     assert_eq!(run.pass(35, &findings).len(), OPEN_FINDINGS_MAX);
     assert!(run.record.notices.since(&full(Severity::Error)[0]).is_some());

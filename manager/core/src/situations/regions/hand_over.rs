@@ -23,10 +23,13 @@ pub(super) fn plan(
     let mut successors = Vec::from_iter(cluster.lasting_members().filter(|member| !cluster.never_leads(member.id)));
     successors.sort_by_key(|member| preference(cluster, observed, member));
     let obstacle = |member: &MemberRecord| obstacle_to_leading(record, cluster, observed, policy, member);
-    let step = successors.iter().find(|member| obstacle(member).is_none()).map(|member| RegionStep::HandOver(member.id));
+    let step =
+        successors.iter().find(|member| obstacle(member).is_none()).map(|member| RegionStep::HandOver(member.id));
     let why_not = match step {
         Some(step) => memory.refusal(step).map(str::to_string),
-        None => successors.first().map_or_else(|| Some("no member that stays may lead".to_string()), |first| obstacle(first)),
+        None => successors
+            .first()
+            .map_or_else(|| Some("no member that stays may lead".to_string()), |first| obstacle(first)),
     };
     let what = format!("{} leads, but a rule for its host says that it never does", leader.name);
     let finding = match why_not {

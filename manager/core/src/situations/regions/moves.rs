@@ -7,9 +7,9 @@ use crate::assessments::health;
 use crate::assessments::home_regions::{is_outside, misplaced, preference, region_of};
 use crate::observed::Observed;
 use crate::timeouts::Policy;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::{ClusterRecord, MemberRecord, Record};
 use pgstead_types::spec::{MembersIn, members_in_as_text};
+use pgstead_types::{Finding, FindingCode};
 
 pub(super) fn plan(
     record: &Record,

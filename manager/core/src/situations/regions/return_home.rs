@@ -44,7 +44,9 @@ pub(super) fn plan(
     let rank = |member: &MemberRecord| spec.home_rank(region_of(observed, member));
     let mut at_home: Vec<&MemberRecord> = cluster.lasting_members().filter(|member| rank(member) < own_rank).collect();
     at_home.retain(|member| !cluster.never_leads(member.id));
-    at_home.sort_by_key(|member| (rank(member), std::cmp::Reverse(cluster.priority_of(member.id)), memory.streams_since(member.id)));
+    at_home.sort_by_key(|member| {
+        (rank(member), std::cmp::Reverse(cluster.priority_of(member.id)), memory.streams_since(member.id))
+    });
     let Some(first) = at_home.first() else {
         let text = format!("{away}. No member is there; add one with --members-in, or with `pgstead member move`");
         return RegionPlan { step: None, findings: vec![Finding::warning(FindingCode::LeaderNotHome, text)] };
@@ -83,8 +85,9 @@ pub(super) fn plan(
         return waits("It returns when no member is being moved or removed".to_string());
     }
     let step = RegionStep::ReturnHome(target.id);
-    let refused =
-        memory.refusal(step).map(|why| Finding::warning(FindingCode::LeaderNotHome, format!("{away}. It cannot return: {why}")));
+    let refused = memory
+        .refusal(step)
+        .map(|why| Finding::warning(FindingCode::LeaderNotHome, format!("{away}. It cannot return: {why}")));
     let begins = || Finding::info(FindingCode::LeaderNotHome, format!("{away}. It returns to {} now", target.name));
     RegionPlan {
         step: memory.may_try(step, observed.now).then_some(step),

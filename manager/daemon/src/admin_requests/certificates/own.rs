@@ -161,7 +161,8 @@ mod tests {
         let (mut record, mut cluster) = with_names(&["db.example.com"]);
         cluster.secrets.trust.certificate = set(&["db.example.com"], "db.example.com", false).ok();
         record.clusters.insert(cluster.id, cluster);
-        let code = |at: &str| findings(&record, WallTime::parse(at).unwrap()).pop().map(|finding| finding.code.to_string());
+        let code =
+            |at: &str| findings(&record, WallTime::parse(at).unwrap()).pop().map(|finding| finding.code.to_string());
         assert_eq!(code("2027-03-13T23:59:59Z"), None);
         assert_eq!(code("2027-03-14T00:00:00Z").as_deref(), Some("certificate_expiring"));
         assert_eq!(code("2027-04-01T00:00:01Z").as_deref(), Some("certificate_expired"));

@@ -2,9 +2,9 @@
 
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::ClientConnections;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
+use pgstead_types::{Finding, FindingCode};
 
 /// The leader's count of used and available client connections at the last check.
 #[derive(Clone, Default)]

@@ -51,13 +51,17 @@ fn describe(missing: MissingHugePages, cluster: &str, member: &str) -> String {
     let MissingHugePages { needed, page_kib, total, available, .. } = missing;
     let state = match missing.is_running {
         true => format!("{member} runs without huge pages. Pages of {page_kib} kB that it needs: {needed}"),
-        false => format!("{member} cannot start without huge pages. Pages of {page_kib} kB that it needs: about {needed}"),
+        false => {
+            format!("{member} cannot start without huge pages. Pages of {page_kib} kB that it needs: about {needed}")
+        }
     };
     let wanted = total + needed.saturating_sub(available);
     let reserve = match missing.is_default_size {
         _ if wanted == total => "Run".to_string(),
         true => format!("Run `sysctl -w vm.nr_hugepages={wanted}` there, and then"),
-        false => format!("Write {wanted} to /sys/kernel/mm/hugepages/hugepages-{page_kib}kB/nr_hugepages there, and run"),
+        false => {
+            format!("Write {wanted} to /sys/kernel/mm/hugepages/hugepages-{page_kib}kB/nr_hugepages there, and run")
+        }
     };
     format!("{state}. Its host has {available} free of {total}. {reserve} `pgstead cluster restart {cluster}`")
 }
@@ -68,8 +72,14 @@ mod tests {
 
     #[test]
     fn the_number_for_the_host_leaves_the_pages_of_others_alone() {
-        let missing =
-            MissingHugePages { needed: 70, is_running: true, page_kib: 2048, is_default_size: true, total: 100, available: 20 };
+        let missing = MissingHugePages {
+            needed: 70,
+            is_running: true,
+            page_kib: 2048,
+            is_default_size: true,
+            total: 100,
+            available: 20,
+        };
         assert!(describe(missing, "app", "app-2").contains("vm.nr_hugepages=150`"));
         let text = describe(MissingHugePages { available: 70, ..missing }, "app", "app-2");
         assert!(text.ends_with("70 free of 100. Run `pgstead cluster restart app`"), "{text}");

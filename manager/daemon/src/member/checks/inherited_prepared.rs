@@ -2,10 +2,10 @@
 
 use pgstead_replication::AnyInstance;
 use pgstead_replication::instance::PreparedTransaction;
-use pgstead_types::{Finding, FindingCode};
 use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::MemberReport;
 use pgstead_types::sessions::PREPARED_NAMED_MAX;
+use pgstead_types::{Finding, FindingCode};
 
 #[derive(Clone, Default)]
 pub struct InheritedPrepared {

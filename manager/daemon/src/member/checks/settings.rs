@@ -60,7 +60,8 @@ impl SettingsWatch {
             });
         }
         let (noted, versions) = (notes.get(), self.versions.clone());
-        let refused = noted.refused.as_ref().filter(|refused| refused.settings == cluster.settings_of(turn.seen.member));
+        let refused =
+            noted.refused.as_ref().filter(|refused| refused.settings == cluster.settings_of(turn.seen.member));
         let refused = noted.environment_refusal(cluster).or(refused.map(|refused| &refused.why)).cloned();
         let is_behind = noted.environment.as_ref().is_some_and(|held| held.named() != cluster.spec.environment());
         let mut waiting = BTreeSet::from_iter(is_behind.then(|| ENVIRONMENT.to_string()));

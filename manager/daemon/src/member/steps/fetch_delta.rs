@@ -48,7 +48,8 @@ impl Executor<'_> {
         let mut file = pgstead_nofollow::create_new(&path)?;
         let mut request = DeltaRequest { cluster: self.cluster.id, head, standby: self.member, offset_bytes: 0 };
         while request.offset_bytes < size.0 {
-            let Raw(part) = self.context.peers.ask(&from, FETCH, &request).await.context("the head's node sends no part")?;
+            let Raw(part) =
+                self.context.peers.ask(&from, FETCH, &request).await.context("the head's node sends no part")?;
             ensure!(!part.is_empty(), "the head's file ends at byte {}, expected {}", request.offset_bytes, size.0);
             request.offset_bytes += part.len() as u64;
             file = spawn_blocking(move || file.write_all(&part).map(|()| file)).await??;

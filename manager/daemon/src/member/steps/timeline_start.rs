@@ -16,7 +16,9 @@ use std::time::Duration;
 
 /// The answer gets 2 s after the promotion. The round trips are for TCP's slow start.
 pub const FETCH: Call<TimelineRequest, TimelineStart> =
-    Call::new("/internal/timeline", PROMOTION_WAIT.saturating_add(Duration::from_secs(2))).on(Lane::Wal).plus_round_trips(12);
+    Call::new("/internal/timeline", PROMOTION_WAIT.saturating_add(Duration::from_secs(2)))
+        .on(Lane::Wal)
+        .plus_round_trips(12);
 
 /// How long the leader's node holds a request until its member is promoted. Standbys learn of the choice at the same time as the leader.
 const PROMOTION_WAIT: Duration = Duration::from_secs(2);
@@ -82,7 +84,9 @@ pub async fn serve(request: &TimelineRequest, instances: &Instances) -> Result<T
         let offer = instance.offer_timeline_start(request.epoch, request.standby, request.from).await;
         match offer.map_err(|error| crate::error_chain::chain(&error))? {
             StartOffer::Start(start) => return Ok(start),
-            StartOffer::Nothing => return Err("the standby is not admitted, or on another timeline".to_string().into()),
+            StartOffer::Nothing => {
+                return Err("the standby is not admitted, or on another timeline".to_string().into());
+            }
             StartOffer::NotPromoted => tokio::time::sleep(Duration::from_millis(4)).await,
         }
     }

@@ -6,7 +6,8 @@ use pgstead_types::record::ClusterRecord;
 use pgstead_types::report::{DataSeen, Upstream};
 use pgstead_types::{Bytes, SnapshotId, VolumeId};
 use pgstead_volumes::{
-    Creation, Extension, Forking, Left, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver, VolumeTags,
+    Creation, Extension, Forking, Left, NewVolume, Owner, Part, Removal, Removed, ToFill, Volume, VolumeDriver,
+    VolumeTags,
 };
 
 impl Executor<'_> {

@@ -127,9 +127,7 @@ pub fn no_wal(
     let why = match wal_volume_support {
         Support::Unsupported { why } => format!("its pool cannot provide one: {why}"),
         Support::Offered => {
-            format!(
-                "the member was created without a WAL volume; `pgstead member rebuild {name}` gives it one"
-            )
+            format!("the member was created without a WAL volume; `pgstead member rebuild {name}` gives it one")
         }
     };
     Some(Finding::info(

@@ -80,16 +80,27 @@ pub enum MemberStage {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ByHandStep {
-    Request { operation: OperationId, action: MemberAction },
-    HandOver { to: MemberId },
+    Request {
+        operation: OperationId,
+        action: MemberAction,
+    },
+    HandOver {
+        to: MemberId,
+    },
     Hold,
-    Release { session: u64 },
+    Release {
+        session: u64,
+    },
     /// Takes `Hold` and `Release` back, because the other copies are in doubt.
     Retreat,
     Begin,
-    End { failure: Option<String> },
+    End {
+        failure: Option<String>,
+    },
     /// A part of [`crate::record::Command::Maintenance`], and no entry of its own.
-    SetAway { away: bool },
+    SetAway {
+        away: bool,
+    },
 }
 
 /// The controller's forecast for work on a member or a host.

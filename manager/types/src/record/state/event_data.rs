@@ -2,8 +2,8 @@
 //! They are part of the replicated record: a build may fill a further field only under a new format version.
 
 use super::leadership::EpochReason;
-use crate::codes::FindingCode;
 use crate::access::changed_value::ChangedValue;
+use crate::codes::FindingCode;
 use crate::finding::Severity;
 use crate::ids::{BackupId, MemberId, OperationId};
 use crate::position::{Bytes, Epoch, Position, Timeline};

@@ -34,7 +34,9 @@ pub enum MaintenanceStep {
     End,
     /// An operator gives the lock up, whatever the state of the host.
     Cancel,
-    ShutDown { session: u64 },
+    ShutDown {
+        session: u64,
+    },
     /// The host's daemon has started again, or the shutdown was long ago.
     Started,
 }

@@ -1,8 +1,8 @@
 //! Notices: observations that the controller records as events. They are findings, nodes that stop or resume reporting, and backups.
 //! The record keeps the open ones, so that a new controller repeats and forgets none. No decision reads them.
 
-use crate::codes::FindingCode;
 use crate::backups::BackupEnd;
+use crate::codes::FindingCode;
 use crate::finding::{Finding, Severity};
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::position::Bytes;
@@ -14,7 +14,8 @@ use std::collections::BTreeMap;
 pub const OPEN_FINDINGS_MAX: usize = 2000;
 
 /// These findings are about the deployment, and name the controller's node only to be shown with a node.
-const SHOWN_WITH_CONTROLLER: &[FindingCode] = &[FindingCode::CaExpired, FindingCode::CaExpiring, FindingCode::SecretExposed];
+const SHOWN_WITH_CONTROLLER: &[FindingCode] =
+    &[FindingCode::CaExpired, FindingCode::CaExpiring, FindingCode::SecretExposed];
 
 /// What makes two findings the same one. The message is left out, because it often has a figure that changes.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! Operations that people can wait for, and events that they can read later.
 
 use super::event_data::EventData;
-use crate::codes::EventKind;
 use crate::access::audit::Requester;
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, NodeId, OperationId};
 use crate::time::WallTime;
 use serde::{Deserialize, Serialize};

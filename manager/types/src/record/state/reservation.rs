@@ -25,7 +25,9 @@ impl ClusterRecord {
     pub fn reservation_of(&self, member: MemberId) -> Reservation {
         let shared = self.reservation();
         match self.own_memory(member).filter(|_| self.lifecycle == Lifecycle::Active) {
-            Some((asked, former)) => Reservation { memory: asked.max(former).map(|size| size.0).unwrap_or_default(), ..shared },
+            Some((asked, former)) => {
+                Reservation { memory: asked.max(former).map(|size| size.0).unwrap_or_default(), ..shared }
+            }
             None => shared,
         }
     }

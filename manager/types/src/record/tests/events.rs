@@ -1,8 +1,8 @@
 //! The fields of events, and the notices of the controller.
 
 use super::*;
-use crate::codes::FindingCode;
 use crate::backups::BackupEnd;
+use crate::codes::FindingCode;
 use crate::ids::BackupId;
 use crate::position::Bytes;
 use crate::record::event_data::{ChosenBecause, EventData, Evidence};

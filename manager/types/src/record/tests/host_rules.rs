@@ -8,8 +8,14 @@ fn ask(record: &mut Record, texts: &[&str]) -> Result<(), String> {
     texts.iter().for_each(|text| set_host_rule(&mut spec.hosts, text).unwrap());
     let operation = OperationId::from_u128(100 + u128::from(record.revision));
     let passwords = Default::default();
-    let asked =
-        ClusterChange::ChangeSettings { operation, spec, added: None, consumer_password: None, restart: None, passwords };
+    let asked = ClusterChange::ChangeSettings {
+        operation,
+        spec,
+        added: None,
+        consumer_password: None,
+        restart: None,
+        passwords,
+    };
     change(record, asked).map(drop).map_err(|refusal| refusal.to_string())
 }
 

@@ -1,7 +1,7 @@
 //! Node keys in the record: admission, enforcement, removal, and a quorum recovery.
 
-use crate::record::ACCESS;
 use super::*;
+use crate::record::ACCESS;
 use crate::trust::authority::{Rotation, RotationPhase};
 use crate::trust::change::TrustChange;
 use crate::trust::cluster::TrustStage;

@@ -35,7 +35,8 @@ fn nothing_that_was_decided_before_a_pause_is_recorded_during_it() {
 #[test]
 fn an_extended_pause_does_not_expire_at_its_old_end() {
     let mut record = ready();
-    apply(&mut record, 1, Some(APP), PauseChange::Begin { until: Some(WallTime(9)), reason: Some("switch".into()) }).unwrap();
+    apply(&mut record, 1, Some(APP), PauseChange::Begin { until: Some(WallTime(9)), reason: Some("switch".into()) })
+        .unwrap();
     apply(&mut record, 8, Some(APP), until(20)).unwrap();
     let extended = Pause { since: WallTime(1), until: Some(WallTime(20)), reason: Some("switch".into()) };
     assert_eq!(record.pause_of(&record.clusters[&APP]), Some(&extended));
@@ -48,7 +49,8 @@ fn an_extended_pause_does_not_expire_at_its_old_end() {
 fn each_pause_ends_by_itself_and_a_resume_takes_one_cluster_out_of_both() {
     let mut record = ready();
     let both = |record: &mut Record| [Some(APP), None].map(|scope| apply(record, 1, scope, until(9)).unwrap());
-    for (ended, change) in [(Some(APP), PauseChange::Expire), (None, PauseChange::Expire), (None, PauseChange::Resume)] {
+    for (ended, change) in [(Some(APP), PauseChange::Expire), (None, PauseChange::Expire), (None, PauseChange::Resume)]
+    {
         both(&mut record);
         apply(&mut record, 9, ended, change).unwrap();
         assert!(is_paused(&record));

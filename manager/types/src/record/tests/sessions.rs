@@ -1,7 +1,7 @@
 //! What the record tells gateways: which commits a leader has, and the phase of a planned change.
 
-use crate::record::SESSIONS;
 use super::*;
+use crate::record::SESSIONS;
 use crate::routes::sessions::LeaderPhase;
 
 const OPERATION: OperationId = OperationId::from_u128(50);

@@ -1,9 +1,9 @@
 //! Creates, rotates and revokes access tokens and join tokens, and extends scopes to the clusters that get a cluster's data.
 
-use crate::codes::EventKind;
 use crate::access::tokens::{
     AccessChange, AccessToken, FOUNDING, Presented, REVOKED_MAX, Role, Scope, TOKENS_MAX, Tokens,
 };
+use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, ClusterId, NodeId, TokenId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::{Command, JoinToken, Record, Refusal};

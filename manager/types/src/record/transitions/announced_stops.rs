@@ -14,7 +14,9 @@ impl ClusterRecord {
             let switchover = self.switchover.as_ref().filter(|switchover| switchover.epoch == self.epoch)?;
             return Some(StopCause::Switchover { operation: switchover.operation });
         }
-        if let Some(task) = self.member_operation(member).filter(|task| task.stage == crate::record::MemberStage::Waiting) {
+        if let Some(task) =
+            self.member_operation(member).filter(|task| task.stage == crate::record::MemberStage::Waiting)
+        {
             return Some(StopCause::ByHand { operation: task.operation });
         }
         match &self.restart {

@@ -13,7 +13,10 @@ use crate::record::command::{ClusterChange, Command};
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::Lifecycle;
 use crate::record::state::event_data::{EventData, Evidence};
-use crate::record::{ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OPERATOR, OperationKind, OperationRecord, OperationState, RIGHTS, RUNTIMES, Record, Standing};
+use crate::record::{
+    ACCESS, CONSOLE, ClusterRecord, FLEET, MOVING, NodeRecord, NodeService, OPERATOR, OperationKind, OperationRecord,
+    OperationState, RIGHTS, RUNTIMES, Record, Standing,
+};
 use crate::time::WallTime;
 use crate::webhooks::recorded::WebhookChange;
 use serde::{Deserialize, Serialize};
@@ -287,7 +290,12 @@ impl Record {
         cluster.check_vm_change(&before.spec)?;
         self.resolve_host_rules(&mut cluster);
         // Only an operator's change is judged. A revert of settings may bring back the rule of a node that is gone.
-        if matches!(change, ClusterChange::UpdateSpec { .. } | ClusterChange::ChangeMembers { .. } | ClusterChange::ChangeSettings { .. }) {
+        if matches!(
+            change,
+            ClusterChange::UpdateSpec { .. }
+                | ClusterChange::ChangeMembers { .. }
+                | ClusterChange::ChangeSettings { .. }
+        ) {
             self.check_host_rules(Some(&before), &cluster)?;
         }
         cluster.fit_size_to_spec(&before.spec);

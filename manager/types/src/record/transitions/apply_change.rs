@@ -4,12 +4,12 @@ use super::outcome::Outcome;
 use super::settings::SettingsAsked;
 use crate::codes::EventKind;
 use crate::ids::{MemberId, OperationId};
-use crate::record::{CANCELLED, OperationKind};
 use crate::record::command::ClusterChange;
 use crate::record::refusal::{Refusal, conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochConfig, HistoryEntry, Leadership};
 use crate::record::state::pending_requests::{Deleted, Switchover};
+use crate::record::{CANCELLED, OperationKind};
 
 impl ClusterRecord {
     pub(crate) fn change(&mut self, change: &ClusterChange, outcome: &mut Outcome) -> Result<(), Refusal> {
@@ -165,7 +165,8 @@ impl ClusterRecord {
                     return self.end_restart(failure.clone(), outcome);
                 }
                 let text = outcome.result(failure.as_deref());
-                outcome.event(EventKind::SwitchoverEnded, format!("switchover to {}: {text}", self.member_name(ended.to)));
+                outcome
+                    .event(EventKind::SwitchoverEnded, format!("switchover to {}: {text}", self.member_name(ended.to)));
                 outcome.end = Some((ended.operation, failure.clone()));
                 Ok(())
             }
@@ -267,7 +268,10 @@ impl ClusterRecord {
             ClusterChange::NoteRemoved { member } => self.note_removed(*member, outcome),
             ClusterChange::ReplaceSecrets { secrets } => {
                 self.secrets = secrets.clone();
-                outcome.event(EventKind::CertificateRenewed, "server certificate renewed for the present nodes".to_string());
+                outcome.event(
+                    EventKind::CertificateRenewed,
+                    "server certificate renewed for the present nodes".to_string(),
+                );
                 Ok(())
             }
         }
@@ -320,7 +324,10 @@ impl ClusterRecord {
             return Err(conflict(format!("{name} is a {duty}, and does not lead; choose a full member")));
         }
         if from != to && self.never_leads(to) {
-            return Err(conflict(format!("{} never leads, by a rule of hosts; choose another member", self.member_name(to))));
+            return Err(conflict(format!(
+                "{} never leads, by a rule of hosts; choose another member",
+                self.member_name(to)
+            )));
         }
         if self.stays_down(to) {
             return Err(conflict(format!("{} is stopped; choose another member", self.member_name(to))));

@@ -1,7 +1,7 @@
 //! Adds the sender of a request to the events that the request causes, and keeps the request's `Idempotency-Key`.
 
-use crate::codes::EventKind;
 use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::conflict;
 use crate::record::{ACCESS, Applied, Command, EventRecord, RIGHTS, Record, Refusal};
@@ -37,7 +37,9 @@ impl Record {
 
     pub(super) fn change_audit(&mut self, at: WallTime, change: &AuditChange) -> Result<(), Refusal> {
         match change {
-            AuditChange::Note { kind, message, cluster } => self.note(at, kind.clone(), message.clone(), *cluster, None),
+            AuditChange::Note { kind, message, cluster } => {
+                self.note(at, kind.clone(), message.clone(), *cluster, None)
+            }
             AuditChange::Granted { cluster, changes } => self.note_granted(at, *cluster, changes.clone()),
             AuditChange::Deferred { events } => events.iter().for_each(|event| self.note_deferred(event)),
             AuditChange::KeepAnswer => {}

@@ -1,8 +1,8 @@
 //! Records the size that the controller chooses for a cluster. The spec keeps only the bounds, so applying a spec again undoes nothing.
 
 use super::outcome::Outcome;
-use crate::codes::EventKind;
 use crate::autoscale::{Mode, Resource, Scaled, ScalingStep, Size};
+use crate::codes::EventKind;
 use crate::ids::MemberId;
 use crate::record::activity::Request;
 use crate::record::refusal::{Refusal, conflict};

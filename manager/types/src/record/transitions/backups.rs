@@ -1,7 +1,7 @@
 //! Records backup repositories and restores. The list of backups is not recorded: it is read from the repository.
 
-use crate::codes::EventKind;
 use crate::backups::{BackupNote, RestoreEnd};
+use crate::codes::EventKind;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::event_data::EventData;
 use crate::record::state::repository::{Drilled, Proven, RepositoryRecord, Restored};
@@ -70,7 +70,13 @@ impl Record {
             }
             _ => self.repositories.insert(new.name.clone(), new.clone()),
         };
-        self.note(at, EventKind::RepositoryAdded, format!("repository {} is at {}", new.name, new.location.url), None, None);
+        self.note(
+            at,
+            EventKind::RepositoryAdded,
+            format!("repository {} is at {}", new.name, new.location.url),
+            None,
+            None,
+        );
         Ok(())
     }
 

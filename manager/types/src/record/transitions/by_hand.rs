@@ -30,7 +30,8 @@ impl ClusterRecord {
 
     /// Whether the member's Postgres must not run: it is stopped, or its volume is about to be deleted.
     pub fn stays_down(&self, member: MemberId) -> bool {
-        self.is_stopped(member) || self.member_operation(member).is_some_and(|it| matches!(it.stage, MemberStage::Held { .. }))
+        self.is_stopped(member)
+            || self.member_operation(member).is_some_and(|it| matches!(it.stage, MemberStage::Held { .. }))
     }
 
     /// Whether the member is down by plan, or will be soon. It leaves the sync set if commits can do without it, and takes over from no leader.
@@ -65,21 +66,32 @@ impl ClusterRecord {
         }
     }
 
-    pub(super) fn take_by_hand_step(&mut self, member: MemberId, step: &ByHandStep, outcome: &mut Outcome) -> Result<(), Refusal> {
+    pub(super) fn take_by_hand_step(
+        &mut self,
+        member: MemberId,
+        step: &ByHandStep,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
         let name = self.members.get(&member).ok_or_else(|| not_found("member", member))?.name.clone();
         let mut task = match step {
-            ByHandStep::Request { operation, action } => return self.request_by_hand(*operation, member, *action, outcome),
+            ByHandStep::Request { operation, action } => {
+                return self.request_by_hand(*operation, member, *action, outcome);
+            }
             ByHandStep::SetAway { away } => {
                 let all = &mut self.planned.by_hand.away;
                 let is_new = if *away { all.insert(member) } else { all.remove(&member) };
                 return if is_new { Ok(()) } else { Err(conflict("the record says that already")) };
             }
-            _ => self.member_operation(member).ok_or_else(|| conflict(format!("no operation of {name} is under way")))?,
+            _ => {
+                self.member_operation(member).ok_or_else(|| conflict(format!("no operation of {name} is under way")))?
+            }
         };
         let is_spared = !self.counts_on(member);
         match (step, task.action, task.stage) {
             (ByHandStep::End { failure }, ..) => return self.end_by_hand(member, failure.as_deref(), outcome),
-            (ByHandStep::HandOver { to }, _, MemberStage::Waiting) if !task.handed_over && self.leadership.leader() == Some(member) => {
+            (ByHandStep::HandOver { to }, _, MemberStage::Waiting)
+                if !task.handed_over && self.leadership.leader() == Some(member) =>
+            {
                 self.request_switchover(task.switchover(), *to, outcome)?;
                 task.handed_over = true;
             }
@@ -90,7 +102,9 @@ impl ClusterRecord {
                 task.stage = MemberStage::Held { epoch, released: Some(*session) };
             }
             (ByHandStep::Retreat, _, MemberStage::Held { .. }) => task.stage = MemberStage::Waiting,
-            (ByHandStep::Begin, MemberAction::Restart, MemberStage::Waiting) if self.leadership.leader() != Some(member) => {
+            (ByHandStep::Begin, MemberAction::Restart, MemberStage::Waiting)
+                if self.leadership.leader() != Some(member) =>
+            {
                 // A leader has restarted in its switchover.
                 self.members.entry(member).and_modify(|held| held.restarts += u32::from(!task.handed_over));
                 task.stage = MemberStage::Begun;
@@ -109,17 +123,27 @@ impl ClusterRecord {
         Ok(())
     }
 
-    fn request_by_hand(&mut self, operation: OperationId, member: MemberId, action: MemberAction, outcome: &mut Outcome) -> Result<(), Refusal> {
+    fn request_by_hand(
+        &mut self,
+        operation: OperationId,
+        member: MemberId,
+        action: MemberAction,
+        outcome: &mut Outcome,
+    ) -> Result<(), Refusal> {
         self.check_active()?;
         let (name, cluster) = (self.member_name(member), self.spec.name.clone());
         let running = self.member_operation(member).map(|task| task.action);
         match action {
             // A start is a repair, so nothing blocks it.
-            MemberAction::Start if running == Some(MemberAction::Stop) => self.end_by_hand(member, Some(CANCELLED), outcome)?,
+            MemberAction::Start if running == Some(MemberAction::Stop) => {
+                self.end_by_hand(member, Some(CANCELLED), outcome)?
+            }
             MemberAction::Start if running.is_some() => self.check_free(Request::ByHand)?,
             MemberAction::Start if self.is_stopped(member) => _ = self.planned.by_hand.stopped.remove(&member),
             MemberAction::Start => {
-                return Err(conflict(format!("{name} is not stopped; if it is down, `pgstead cluster show {cluster}` says why")));
+                return Err(conflict(format!(
+                    "{name} is not stopped; if it is down, `pgstead cluster show {cluster}` says why"
+                )));
             }
             MemberAction::Restart | MemberAction::Stop if self.is_stopped(member) => {
                 return Err(conflict(format!("{name} is stopped; `pgstead member start {name}` starts it")));
@@ -131,14 +155,20 @@ impl ClusterRecord {
                 )));
             }
             _ if self.is_leaving(member) || self.is_moved(member) => {
-                return Err(conflict(format!("{name} is leaving the cluster, or is part of a move; wait for that to finish")));
+                return Err(conflict(format!(
+                    "{name} is leaving the cluster, or is part of a move; wait for that to finish"
+                )));
             }
             _ => self.check_free(Request::ByHand)?,
         }
         let stage = if action == MemberAction::Start { MemberStage::Begun } else { MemberStage::Waiting };
         self.planned.by_hand.running.insert(member, MemberOperation { operation, action, handed_over: false, stage });
         outcome.start = Some((operation, OperationKind::Member(action)));
-        outcome.event_of(member, EventKind::MemberOperationRequested, format!("{} of {name} requested", action.as_str()));
+        outcome.event_of(
+            member,
+            EventKind::MemberOperationRequested,
+            format!("{} of {name} requested", action.as_str()),
+        );
         Ok(())
     }
 

@@ -40,7 +40,10 @@ impl Record {
             Cancellable::Member(member) => {
                 let none = || conflict(format!("no operation of {} is under way", cluster.member_name(member)));
                 let operation = cluster.member_operation(member).ok_or_else(none)?.operation;
-                Ok((operation, ClusterChange::ByHand { member, step: crate::record::ByHandStep::End { failure: cancelled() } }))
+                Ok((
+                    operation,
+                    ClusterChange::ByHand { member, step: crate::record::ByHandStep::End { failure: cancelled() } },
+                ))
             }
             Cancellable::ForcedFailover => {
                 let operation = cluster.undecided_force()?;
@@ -146,7 +149,8 @@ impl ClusterRecord {
         }
         self.forced.pop();
         self.leadership = Leadership::Electing { reason: EpochReason::NodeLost, preferred: None };
-        let message = format!("the forced failover was cancelled; epoch {} waits for an election that loses nothing", self.epoch);
+        let message =
+            format!("the forced failover was cancelled; epoch {} waits for an election that loses nothing", self.epoch);
         outcome.event(EventKind::FailoverCancelled, message);
         outcome.end = Some((operation, cancelled()));
         Ok(())
@@ -191,7 +195,9 @@ mod tests {
         let restart = ClusterChange::RequestRestart { operation: OPERATION };
         let switchover = ClusterChange::RequestSwitchover { operation: OPERATION, to: member(2) };
         let of_leader = vec![restart.clone(), ClusterChange::RestartLeader { to: member(2) }];
-        assert!(cancel(after(of_leader.clone()), Cancellable::Switchover).unwrap_err().contains("restart app --cancel"));
+        assert!(
+            cancel(after(of_leader.clone()), Cancellable::Switchover).unwrap_err().contains("restart app --cancel")
+        );
         let older = Record { form: RIGHTS - 1, ..after(vec![restart.clone()]) };
         assert_eq!(last_event(&cancel(older, Cancellable::Restart).unwrap()), "restart: failed: it was cancelled");
         assert_eq!(last_event(&cancel(after(vec![restart]), Cancellable::Restart).unwrap()), "restart: cancelled");
@@ -199,7 +205,9 @@ mod tests {
             let mut record = after(changes);
             let cancelled = cancel(record.clone(), what).unwrap();
             let app = &cancelled.clusters[&APP];
-            assert!(app.restart.is_none() && app.switchover.is_none() && last_event(&cancelled).ends_with(": cancelled"));
+            assert!(
+                app.restart.is_none() && app.switchover.is_none() && last_event(&cancelled).ends_with(": cancelled")
+            );
             change(&mut record, ClusterChange::DrainLeader).unwrap();
             assert!(cancel(record, what).unwrap_err().contains("cannot be taken back"));
         }

@@ -78,7 +78,9 @@ impl Record {
         // A confirmation drops the configurations of the earlier epochs, which name the previous leader.
         describe_leader_change(&mut data, &kind, if kind == EventKind::LeaderConfirmed { before } else { after });
         match (&kind, change) {
-            (EventKind::EpochBegan, _) => (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage),
+            (EventKind::EpochBegan, _) => {
+                (data.last_report_at, data.outage) = (evidence.last_report_at, evidence.outage)
+            }
             (EventKind::LeaderChosen, ClusterChange::Choose { leader, .. }) => {
                 describe_election(&mut data, before, leader.member, evidence);
             }
@@ -114,8 +116,14 @@ fn subject(kind: &EventKind, change: &ClusterChange, before: &ClusterRecord) -> 
         ) => Some(*to),
         (EventKind::MemberRebuilt, Change::Rebuild { member, .. })
         | (EventKind::IncarnationAdopted, Change::AdoptIncarnation { member, .. })
-        | (EventKind::SettingsReverted, Change::RevertSettings { member, .. } | Change::RevertEnvironment { member, .. })
-        | (EventKind::SettingsOverridden | EventKind::DurabilityDegraded | EventKind::MayHaveLost, Change::NoteOverrides { member, .. })
+        | (
+            EventKind::SettingsReverted,
+            Change::RevertSettings { member, .. } | Change::RevertEnvironment { member, .. },
+        )
+        | (
+            EventKind::SettingsOverridden | EventKind::DurabilityDegraded | EventKind::MayHaveLost,
+            Change::NoteOverrides { member, .. },
+        )
         | (EventKind::MemberLeaving, Change::MarkLeaving { member, .. })
         | (EventKind::MemberRemoved, Change::RemoveMember { member, .. })
         | (EventKind::MemberDataLeft, Change::LeaveVolume { member })

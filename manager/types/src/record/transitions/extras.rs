@@ -96,7 +96,11 @@ impl ClusterRecord {
         self.set_duty(by, Duty::Full, outcome);
         self.members.entry(by).and_modify(|held| held.standing = Standing::Joining);
         self.push_move(Moving { operation, member, to: by });
-        outcome.event_of(member, EventKind::MemberMoving, format!("{old} is to be replaced by {new}, which needs no new copy"));
+        outcome.event_of(
+            member,
+            EventKind::MemberMoving,
+            format!("{old} is to be replaced by {new}, which needs no new copy"),
+        );
         outcome.start = Some((operation, OperationKind::MoveMember));
         Ok(())
     }

@@ -149,8 +149,10 @@ impl ClusterRecord {
         self.epoch = self.epoch.next();
         // From here on `own_seal` protects the acknowledged commits, and no election uses the old sync set.
         self.configs.clear();
-        outcome
-            .event(EventKind::FollowingBegan, format!("cluster {} follows a source in epoch {}", self.spec.name, self.epoch));
+        outcome.event(
+            EventKind::FollowingBegan,
+            format!("cluster {} follows a source in epoch {}", self.spec.name, self.epoch),
+        );
         Ok(())
     }
 

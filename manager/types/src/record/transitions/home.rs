@@ -35,8 +35,10 @@ impl ClusterRecord {
         if self.spec.leader_regions.is_empty() || self.planned.home.suspended {
             return Err(conflict("the cluster has no leader_regions, or an operator has chosen its leader"));
         }
-        outcome
-            .event(EventKind::LeaderReturnsHome, format!("{} is in a preferred region, and is to lead", self.member_name(to)));
+        outcome.event(
+            EventKind::LeaderReturnsHome,
+            format!("{} is in a preferred region, and is to lead", self.member_name(to)),
+        );
         let home = &mut self.planned.home;
         (home.returns, home.returned_at) = (home.recent_returns(at).saturating_add(1), at);
         self.request_switchover(operation, to, outcome)
@@ -68,7 +70,9 @@ impl ClusterRecord {
 
     fn set_suspended(&mut self, suspended: bool, outcome: &mut Outcome) {
         match (std::mem::replace(&mut self.planned.home.suspended, suspended), suspended) {
-            (false, true) => outcome.event(EventKind::HomeSuspended, "an operator chose the leader, so it stays there".into()),
+            (false, true) => {
+                outcome.event(EventKind::HomeSuspended, "an operator chose the leader, so it stays there".into())
+            }
             (true, false) => outcome.event(EventKind::HomeResumed, "leader_regions applies again".into()),
             _ => {}
         }

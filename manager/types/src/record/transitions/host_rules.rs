@@ -79,7 +79,11 @@ impl Record {
     }
 
     /// Judges a new or changed spec. A cluster whose rules are suspended may change in any way that is no worse.
-    pub(super) fn check_host_rules(&self, before: Option<&ClusterRecord>, cluster: &ClusterRecord) -> Result<(), Refusal> {
+    pub(super) fn check_host_rules(
+        &self,
+        before: Option<&ClusterRecord>,
+        cluster: &ClusterRecord,
+    ) -> Result<(), Refusal> {
         let spec = &cluster.spec;
         if spec.hosts.is_empty() || before.is_some_and(|before| before.spec == *spec) {
             return Ok(());
@@ -97,7 +101,8 @@ impl Record {
         }
         let copies = cluster.lasting_members().filter(|one| cluster.rule_of(one.id).may_acknowledge()).count();
         Err(conflict(match cluster.lasting_members().any(|one| cluster.rule_of(one.id).may_lead()) {
-            false => "hosts: no member could lead; remove leads = false and acknowledges = false from the rule of one".to_string(),
+            false => "hosts: no member could lead; remove leads = false and acknowledges = false from the rule of one"
+                .to_string(),
             true => format!(
                 "hosts: a commit needs {} standbys that acknowledge, but only {} would; add a member, lower sync_replicas, or \
                  remove acknowledges = false",

@@ -50,7 +50,13 @@ impl Record {
             return Err(conflict(format!("the limit of keepers is {max}; expected {KEEPERS_MIN} to {KEEPERS_MAX}")));
         }
         if std::mem::replace(&mut self.keepers.max, max) != max {
-            self.note(at, EventKind::KeepersLimited, format!("at most {max} nodes are to keep the full record"), None, None);
+            self.note(
+                at,
+                EventKind::KeepersLimited,
+                format!("at most {max} nodes are to keep the full record"),
+                None,
+                None,
+            );
         }
         Ok(())
     }

@@ -5,8 +5,8 @@
 
 use super::create::Origin;
 use super::outcome::Outcome;
-use crate::codes::EventKind;
 use crate::backups::Moment;
+use crate::codes::EventKind;
 use crate::ids::{ClusterId, MemberId, NodeId};
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
@@ -33,7 +33,8 @@ impl Record {
         let recorded = self.nodes.get(&node).map(|held| &held.name).or_else(|| lock_outs.removed_names.get(&node));
         recorded.or_else(|| lock_outs.of(node).map(|lock_out| &lock_out.name)).cloned().or_else(|| {
             // Older builds left the name of a removed node only in this event.
-            let removal = self.events.iter().find(|event| event.kind == EventKind::NodeRemoved && event.node == Some(node))?;
+            let removal =
+                self.events.iter().find(|event| event.kind == EventKind::NodeRemoved && event.node == Some(node))?;
             Some(removal.message.strip_prefix("node ")?.strip_suffix(" removed")?.to_string())
         })
     }
@@ -175,10 +176,16 @@ impl Record {
                     self.trust.lock_outs.exposed.extend(late);
                     (EventKind::NodeDropped, message, None)
                 }
-                FollowUp::Deny { address } => (EventKind::AddressAllowed, format!("{address} is no longer denied"), None),
+                FollowUp::Deny { address } => {
+                    (EventKind::AddressAllowed, format!("{address} is no longer denied"), None)
+                }
                 FollowUp::SqlPasswords { cluster } => {
                     self.trust.lock_outs.sql_passwords_changed.insert(cluster, at);
-                    (EventKind::ExposureEnded, "the passwords that were set by SQL are changed".to_string(), Some(cluster))
+                    (
+                        EventKind::ExposureEnded,
+                        "the passwords that were set by SQL are changed".to_string(),
+                        Some(cluster),
+                    )
                 }
                 FollowUp::LdapPasswords { cluster } => {
                     (EventKind::ExposureEnded, "the passwords of the LDAP roles are changed".to_string(), Some(cluster))
@@ -188,12 +195,16 @@ impl Record {
                     let name = held.map_or_else(|| repository.to_string(), |held| held.name.clone());
                     (EventKind::ExposureEnded, format!("the hosts' access key for repository {name} is changed"), None)
                 }
-                FollowUp::ReviewJoins { node } => {
-                    (EventKind::ExposureEnded, format!("the joins around the lock-out of {} are reviewed", name(node)), None)
-                }
-                FollowUp::ConnectionStrings { node } => {
-                    (EventKind::ExposureEnded, format!("no client connects to the host of {} any more", name(node)), None)
-                }
+                FollowUp::ReviewJoins { node } => (
+                    EventKind::ExposureEnded,
+                    format!("the joins around the lock-out of {} are reviewed", name(node)),
+                    None,
+                ),
+                FollowUp::ConnectionStrings { node } => (
+                    EventKind::ExposureEnded,
+                    format!("no client connects to the host of {} any more", name(node)),
+                    None,
+                ),
             };
             self.note(at, kind, message, cluster, None);
         }

@@ -10,7 +10,12 @@ use crate::time::WallTime;
 
 impl Record {
     /// A step that has been taken already changes nothing.
-    pub(super) fn change_maintenance(&mut self, at: WallTime, node: NodeId, step: MaintenanceStep) -> Result<(), Refusal> {
+    pub(super) fn change_maintenance(
+        &mut self,
+        at: WallTime,
+        node: NodeId,
+        step: MaintenanceStep,
+    ) -> Result<(), Refusal> {
         self.all_or_nothing(|record| {
             if let Some((kind, message)) = record.take_maintenance_step(at, node, step)? {
                 record.note(at, kind, message, None, Some(node));
@@ -18,13 +23,23 @@ impl Record {
             let away = record.maintenance.is_away(node);
             let outdated = record.clusters_on(node).filter(|(cluster, member)| cluster.is_away(member.id) != away);
             for (id, revision, member) in Vec::from_iter(outdated.map(|(of, member)| (of.id, of.revision, member.id))) {
-                record.change_cluster(at, id, revision, &ClusterChange::ByHand { member, step: ByHandStep::SetAway { away } })?;
+                record.change_cluster(
+                    at,
+                    id,
+                    revision,
+                    &ClusterChange::ByHand { member, step: ByHandStep::SetAway { away } },
+                )?;
             }
             Ok(())
         })
     }
 
-    fn take_maintenance_step(&mut self, at: WallTime, node: NodeId, step: MaintenanceStep) -> Result<Option<(EventKind, String)>, Refusal> {
+    fn take_maintenance_step(
+        &mut self,
+        at: WallTime,
+        node: NodeId,
+        step: MaintenanceStep,
+    ) -> Result<Option<(EventKind, String)>, Refusal> {
         let held = self.nodes.get(&node).ok_or_else(|| not_found("node", node))?;
         let (name, service, own) = (held.name.clone(), held.service, self.maintenance.lock_of(node));
         Ok(match (step, own) {
@@ -41,21 +56,27 @@ impl Record {
                         other.name
                     )));
                 }
-                self.maintenance.lock = Some(MaintenanceLock { node, since: at, returning: false, cordoned: service.is_open() });
+                self.maintenance.lock =
+                    Some(MaintenanceLock { node, since: at, returning: false, cordoned: service.is_open() });
                 self.set_service_if(node, NodeService::Open, NodeService::Cordoned);
                 Some((EventKind::MaintenanceBegan, format!("node {name} is in maintenance; its leaders hand over")))
             }
             (MaintenanceStep::Return, Some(lock)) => {
                 self.maintenance.lock = Some(MaintenanceLock { returning: true, ..lock });
-                (!lock.returning).then(|| (EventKind::MaintenanceDone, format!("the work on node {name} is done; its members return")))
+                (!lock.returning).then(|| {
+                    (EventKind::MaintenanceDone, format!("the work on node {name} is done; its members return"))
+                })
             }
-            (MaintenanceStep::End, Some(lock)) if !lock.returning => return Err(conflict("its maintenance has begun again")),
+            (MaintenanceStep::End, Some(lock)) if !lock.returning => {
+                return Err(conflict("its maintenance has begun again"));
+            }
             (MaintenanceStep::End | MaintenanceStep::Cancel, Some(lock)) => {
                 self.maintenance.lock = None;
                 if lock.cordoned {
                     self.set_service_if(node, NodeService::Cordoned, NodeService::Open);
                 }
-                let end = if step == MaintenanceStep::End { "is over, and its members are healthy" } else { "was cancelled" };
+                let end =
+                    if step == MaintenanceStep::End { "is over, and its members are healthy" } else { "was cancelled" };
                 Some((EventKind::MaintenanceEnded, format!("the maintenance of node {name} {end}")))
             }
             (MaintenanceStep::Return | MaintenanceStep::End | MaintenanceStep::Cancel, None) => None,
@@ -142,7 +163,9 @@ mod tests {
     #[test]
     fn an_earlier_cordon_outlasts_the_maintenance() {
         let mut record = Record { form: OPERATOR, ..confirmed() };
-        record.apply(&Command::SetNodeService { at: WallTime(9), node: node(2).id, service: NodeService::Cordoned }).unwrap();
+        record
+            .apply(&Command::SetNodeService { at: WallTime(9), node: node(2).id, service: NodeService::Cordoned })
+            .unwrap();
         [Begin, Cancel].into_iter().for_each(|one| step(&mut record, 2, one).unwrap());
         assert_eq!(state(&record), (NodeService::Cordoned, false));
     }

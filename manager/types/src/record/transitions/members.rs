@@ -164,7 +164,10 @@ impl ClusterRecord {
         if !snapshots.is_empty() {
             let ids: Vec<String> = snapshots.iter().map(ToString::to_string).collect();
             let (name, ids) = (&held.member.name, ids.join(", "));
-            outcome.event(EventKind::SnapshotsRemoved, format!("the volume of {name} is deleted with these snapshots: {ids}"));
+            outcome.event(
+                EventKind::SnapshotsRemoved,
+                format!("the volume of {name} is deleted with these snapshots: {ids}"),
+            );
         }
         Ok(())
     }

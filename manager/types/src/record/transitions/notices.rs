@@ -1,8 +1,8 @@
 //! Turns the controller's notices into events, and keeps the list of the open ones.
 //! A notice raises no revision: it must not reset a timer, fail an `If-Match`, or make a member or a gateway do any work.
 
-use crate::codes::EventKind;
 use crate::backups::BackupEnd;
+use crate::codes::EventKind;
 use crate::finding::Finding;
 use crate::ids::{MemberId, NodeId};
 use crate::position::Bytes;
@@ -16,8 +16,11 @@ use crate::time::WallTime;
 impl Record {
     /// Whether one of the recent events tells of this backup's result.
     pub fn has_backup_end(&self, end: &BackupEnd) -> bool {
-        let alike =
-            self.events.iter().rev().filter(|event| event.cluster == Some(end.cluster) && event.kind == EventKind::BackupEnded);
+        let alike = self
+            .events
+            .iter()
+            .rev()
+            .filter(|event| event.cluster == Some(end.cluster) && event.kind == EventKind::BackupEnded);
         alike.filter_map(|event| event.data.as_deref()).any(|data| {
             data.backup == Some(end.backup)
                 && data.repository.as_ref() == Some(&end.repository)
@@ -71,7 +74,12 @@ impl Record {
     fn clear_finding(&mut self, at: WallTime, key: &FindingKey) {
         if let Ok(index) = self.notices.position_of(key) {
             let open = self.notices.findings.remove(index);
-            self.note_finding(at, EventKind::FindingCleared, format!("{} is over; it began {}", key.code, open.since), open);
+            self.note_finding(
+                at,
+                EventKind::FindingCleared,
+                format!("{} is over; it began {}", key.code, open.since),
+                open,
+            );
         }
     }
 

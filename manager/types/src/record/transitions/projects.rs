@@ -1,9 +1,9 @@
 //! Creates and deletes projects, and keeps the scopes of tokens in step with the clusters of each project.
 
-use crate::codes::EventKind;
 use crate::access::changed_value::ChangedValue;
 use crate::access::project_clusters::ProjectClusters;
 use crate::access::tokens::{AccessChange, Scope};
+use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::projects::{PROJECTS_MAX, ProjectChange, Quotas};
 use crate::record::event_data::EventData;

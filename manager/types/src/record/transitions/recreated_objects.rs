@@ -23,6 +23,7 @@ impl ClusterRecord {
 impl EventRecord {
     /// Whether this event records that the object, such as `database shop`, was created again.
     pub fn records_recreation_of(&self, object: &str) -> bool {
-        self.kind == EventKind::ObjectRecreated && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
+        self.kind == EventKind::ObjectRecreated
+            && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
     }
 }

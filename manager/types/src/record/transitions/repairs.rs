@@ -21,7 +21,9 @@ const WHY: &str = "the spec now asks for fewer synchronous standbys";
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Thaw {
     /// The operation goes on. `copy` is the cluster that is to replace this one, if it exists yet.
-    GoesOn { copy: Option<ClusterId> },
+    GoesOn {
+        copy: Option<ClusterId>,
+    },
     Ends,
 }
 
@@ -54,7 +56,11 @@ impl Record {
     pub(super) fn abandon_for_repair(&mut self, at: WallTime, cluster: ClusterId) -> Result<(), Refusal> {
         let upgrade = self.running_upgrade_of(cluster).filter(|upgrade| upgrade.can_be_abandoned());
         if let Some(operation) = upgrade.map(|upgrade| upgrade.operation) {
-            return self.change_upgrade(at, operation, &UpgradeChange::Abandon { why: WHY.into(), obstacles: Vec::new() });
+            return self.change_upgrade(
+                at,
+                operation,
+                &UpgradeChange::Abandon { why: WHY.into(), obstacles: Vec::new() },
+            );
         }
         let Some((taker, place)) = self.pending_rollback_of(cluster) else { return Ok(()) };
         let (id, revision) = (taker.id, taker.revision);
@@ -145,11 +151,23 @@ mod tests {
         let mut idle = confirmed();
         idle.nodes.insert(node(4).id, node(4));
         let like = idle.clusters[&APP].members[&member(2)].clone();
-        let added = MemberRecord { id: member(4), name: "app-4".into(), node: node(4).id, volume: VolumeId::from_u128(44), ..like };
+        let added = MemberRecord {
+            id: member(4),
+            name: "app-4".into(),
+            node: node(4).id,
+            volume: VolumeId::from_u128(44),
+            ..like
+        };
         for (blocker, cancel) in [
             (ClusterChange::RequestRestart { operation: BLOCKER }, "`pgstead cluster restart app --cancel`"),
-            (ClusterChange::RequestSwitchover { operation: BLOCKER, to: member(2) }, "`pgstead cluster switchover app --cancel`"),
-            (ClusterChange::MoveMember { operation: BLOCKER, member: member(2), added }, "`pgstead member move app-2 --cancel`"),
+            (
+                ClusterChange::RequestSwitchover { operation: BLOCKER, to: member(2) },
+                "`pgstead cluster switchover app --cancel`",
+            ),
+            (
+                ClusterChange::MoveMember { operation: BLOCKER, member: member(2), added },
+                "`pgstead member move app-2 --cancel`",
+            ),
         ] {
             let mut record = idle.clone();
             change(&mut record, blocker).unwrap();

@@ -1,9 +1,9 @@
 //! The rules of the format version [`RIGHTS`]. Who may connect, and where backups go, belong to a cluster's name. They stay with the name
 //! when another cluster takes it, and events say how they have changed.
 
-use crate::codes::EventKind;
 use crate::access::changed_value::ChangedValue;
 use crate::access::retries::request_sha256;
+use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::event_data::EventData;
 use crate::record::{ClusterRecord, RIGHTS, Record, Refusal};

@@ -334,7 +334,8 @@ impl ClusterRecord {
         match self.takes_place.take_if(|place| place.operation == operation) {
             Some(place) => {
                 outcome.end = Some((place.operation, Some(why.to_string())));
-                outcome.event(EventKind::RollbackEnded, format!("cluster {} takes nobody's place: {why}", self.spec.name));
+                outcome
+                    .event(EventKind::RollbackEnded, format!("cluster {} takes nobody's place: {why}", self.spec.name));
                 Ok(())
             }
             None => Err(conflict("that operation has ended; check the cluster before you try again")),

@@ -36,8 +36,10 @@ impl ClusterRecord {
         self.switchover =
             Some(Switchover { operation, from: leader, to: leader, epoch, draining: false, for_restart: false });
         self.seal = Some(Seal { operation, successor: successor.clone(), position: None });
-        outcome
-            .event(EventKind::SealRequested, format!("{} stops, so that a successor can take over", self.member_name(leader)));
+        outcome.event(
+            EventKind::SealRequested,
+            format!("{} stops, so that a successor can take over", self.member_name(leader)),
+        );
         Ok(())
     }
 
@@ -56,7 +58,8 @@ impl ClusterRecord {
         self.epoch = self.epoch.next();
         self.leadership = Leadership::Sealed { head: stop.from };
         self.withdraw_releases();
-        outcome.event(EventKind::Sealed, format!("cluster {} writes no more; its WAL ends at {position}", self.spec.name));
+        outcome
+            .event(EventKind::Sealed, format!("cluster {} writes no more; its WAL ends at {position}", self.spec.name));
         Ok(())
     }
 

@@ -116,7 +116,8 @@ impl ClusterRecord {
         let is_under_way = |epoch: Epoch| epoch == self.epoch || self.leadership.leader().is_none();
         leaving.extend(self.switchover.iter().filter(|held| is_under_way(held.epoch)).map(|held| held.to));
         leaving.extend(self.restart.as_ref().and_then(|restart| restart.current));
-        let begun = self.planned.by_hand.running.iter().filter(|(_, task)| task.stage == crate::record::MemberStage::Begun);
+        let begun =
+            self.planned.by_hand.running.iter().filter(|(_, task)| task.stage == crate::record::MemberStage::Begun);
         leaving.extend(begun.map(|(member, _)| *member));
         // These are readable only if they serve from outside the sync set, or commits cannot do without them.
         leaving.extend(self.members.keys().filter(|member| self.stays_down(**member) || self.is_away(**member)));
@@ -229,7 +230,10 @@ impl ClusterRecord {
         let Some(sessions) = &mut self.sessions else { return };
         use ClusterChange::{ByHand, Extra, RemoveMember, RestartMember, SetSyncSet};
         if self.switchover.is_some()
-            || matches!(change, RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. } | Extra { .. } | ByHand { .. })
+            || matches!(
+                change,
+                RestartMember { .. } | SetSyncSet { .. } | RemoveMember { .. } | Extra { .. } | ByHand { .. }
+            )
         {
             sessions.vacating.clear();
         }

@@ -13,8 +13,8 @@ use crate::record::state::pending_requests::{Restart, Unproven};
 use crate::record::{MemberRecord, OperationKind, Record, Refusal};
 use crate::secret::Secret;
 use crate::settings::{RestartWhen, changed};
-use crate::spec::{ClusterSpec, host_rule_keys};
 use crate::spec::objects::Roles;
+use crate::spec::{ClusterSpec, host_rule_keys};
 use crate::spec_values::memory::MemorySize;
 use std::collections::BTreeMap;
 
@@ -112,7 +112,10 @@ impl ClusterRecord {
         if memory != self.spec.memory {
             let said =
                 |memory: Option<MemorySize>| memory.map_or_else(|| "not set".to_string(), |memory| memory.to_string());
-            outcome.event(EventKind::SettingsChanged, format!("memory = {} (was {})", said(self.spec.memory), said(memory)));
+            outcome.event(
+                EventKind::SettingsChanged,
+                format!("memory = {} (was {})", said(self.spec.memory), said(memory)),
+            );
         }
         if before != self.spec.settings || memory != self.spec.memory {
             let revision = self.revision + 1;
@@ -237,7 +240,10 @@ impl ClusterRecord {
         }
         self.begin_restart(operation)?;
         self.planned.restart = None;
-        outcome.event(EventKind::RestartRequested, "the maintenance window is open: every member is restarted".to_string());
+        outcome.event(
+            EventKind::RestartRequested,
+            "the maintenance window is open: every member is restarted".to_string(),
+        );
         Ok(())
     }
 }

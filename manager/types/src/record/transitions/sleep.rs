@@ -83,7 +83,10 @@ impl ClusterRecord {
         self.withdraw_releases();
         // Every member is on the newest timeline now, so no election or rejoin needs the older branch points.
         self.history.drain(..self.history.len().saturating_sub(TIMELINES_KEPT as usize));
-        outcome.event(EventKind::ClusterAsleep, format!("cluster {} is asleep; its WAL ends at {checkpoint}", self.spec.name));
+        outcome.event(
+            EventKind::ClusterAsleep,
+            format!("cluster {} is asleep; its WAL ends at {checkpoint}", self.spec.name),
+        );
         Ok(())
     }
 

@@ -53,7 +53,13 @@ impl Record {
     fn begin_import(&mut self, at: WallTime, new: &NewCluster, import: &Import) -> Result<(), Refusal> {
         self.create_standby(at, new, &source_of(import), None)?;
         self.imports.insert(new.id, import.clone());
-        self.note(at, EventKind::ImportBegan, format!("cluster {} copies {}", import.name, import.address), Some(new.id), None);
+        self.note(
+            at,
+            EventKind::ImportBegan,
+            format!("cluster {} copies {}", import.name, import.address),
+            Some(new.id),
+            None,
+        );
         Ok(())
     }
 
@@ -87,7 +93,13 @@ impl Record {
             )));
         }
         self.imports.remove(&id);
-        self.note(at, EventKind::ImportFinished, format!("{address} is no longer the source of {name}"), Some(cluster), None);
+        self.note(
+            at,
+            EventKind::ImportFinished,
+            format!("{address} is no longer the source of {name}"),
+            Some(cluster),
+            None,
+        );
         Ok(())
     }
 

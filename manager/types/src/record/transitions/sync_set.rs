@@ -69,7 +69,8 @@ impl ClusterRecord {
         if !joined.is_empty() {
             outcome.event(EventKind::SyncSetGrew, format!("{} counts in the sync set", joined.join(", ")));
         } else if done && set.needed < before.needed && set.needed >= self.spec.needed() {
-            outcome.event(EventKind::SyncSetChanged, format!("a commit needs {} of {}", set.needed, self.names_of(set)));
+            outcome
+                .event(EventKind::SyncSetChanged, format!("a commit needs {} of {}", set.needed, self.names_of(set)));
         }
         if let Some(config) = self.configs.last_mut() {
             config.degraded = (config.degraded || degrades) && recorded.needed < self.spec.needed();

@@ -2,8 +2,8 @@
 
 use crate::access::changed_value::ChangedValue;
 use crate::access::tokens::{AccessChange, AccessToken, Scope, Tokens};
-use crate::record::{RIGHTS, Record};
 use crate::record::event_data::EventData;
+use crate::record::{RIGHTS, Record};
 use crate::text::shortened;
 use std::collections::BTreeMap;
 

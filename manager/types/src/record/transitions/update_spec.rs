@@ -1,6 +1,5 @@
 //! Records a change of a running cluster's spec. The controller then applies the change, and the operation ends when the cluster matches.
 
-use crate::spec::keys::{Key, MayChange, names_of_keys};
 use super::outcome::Outcome;
 use crate::codes::EventKind;
 use crate::ids::OperationId;
@@ -8,6 +7,7 @@ use crate::record::refusal::conflict;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::{MemberRecord, OPERATOR, OperationKind, Refusal};
 use crate::secret::Secret;
+use crate::spec::keys::{Key, MayChange, names_of_keys};
 use crate::spec::{Cascade, ClusterSpec};
 use crate::spec_values::size::VolumeSize;
 use crate::text::shortened;
@@ -100,7 +100,8 @@ impl ClusterRecord {
         let is_moved = spec.project != held.project;
         if is_moved {
             let (from, to) = (held.project_name(), spec.project_name());
-            outcome.event(EventKind::ProjectChanged, format!("cluster {} moved from project {from} to {to}", spec.name));
+            outcome
+                .event(EventKind::ProjectChanged, format!("cluster {} moved from project {from} to {to}", spec.name));
         }
         if (same_tables && !is_moved) || text(spec) != text(&self.spec) {
             outcome.event(EventKind::SpecChanged, format!("asked for: {}; before: {}", text(spec), text(&self.spec)));

@@ -1,7 +1,7 @@
 //! Adds, rotates, replays and removes webhooks, and saves their progress.
 
-use crate::codes::EventKind;
 use crate::access::tokens::Role;
+use crate::codes::EventKind;
 use crate::finding::Finding;
 use crate::ids::{AccessTokenId, WebhookId};
 use crate::record::refusal::{conflict, not_found};
@@ -36,8 +36,11 @@ impl Record {
         let shared = network.addresses.values().map(|shared| shared.address);
         let addresses = self.host_names().filter_map(|host| host.parse().ok()).chain(shared).collect();
         let daemons = self.nodes.values().map(|node| node.port).chain(network.edges.values().map(|edge| edge.port));
-        let single: BTreeSet<u16> =
-            daemons.chain(network.shared_port).chain(network.health_port()).chain(network.replays.values().map(|replay| replay.port)).collect();
+        let single: BTreeSet<u16> = daemons
+            .chain(network.shared_port)
+            .chain(network.health_port())
+            .chain(network.replays.values().map(|replay| replay.port))
+            .collect();
         let clusters = self.port_ranges().into_iter().map(|range| range.ports());
         OwnHosts { addresses, ports: single.into_iter().map(|port| port..=port).chain(clusters).collect() }
     }
@@ -70,7 +73,10 @@ impl Record {
                 let webhook = self.managed_webhook(*id, *by)?;
                 begin_round(webhook);
                 webhook.progress.next = next.unwrap_or(webhook.progress.next).min(end);
-                (EventKind::WebhookReplayed, format!("webhook {} continues with event {}", webhook.name, webhook.progress.next))
+                (
+                    EventKind::WebhookReplayed,
+                    format!("webhook {} continues with event {}", webhook.name, webhook.progress.next),
+                )
             }
             WebhookChange::Remove { id, by } => {
                 let message = format!("webhook {} was removed", self.managed_webhook(*id, *by)?.name);

@@ -9,5 +9,6 @@ mod member_certificates;
 mod node_keys;
 mod own_certificates;
 mod projects;
+mod report;
 mod secrets;
 mod tokens;

@@ -11,7 +11,7 @@ mod repository_outages;
 mod repository_repair;
 mod restore_checks;
 mod restores;
-mod s3_server;
+pub mod s3_server;
 mod standby_from_repository;
 mod tablespaces;
 

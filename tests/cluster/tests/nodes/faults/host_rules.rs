@@ -56,8 +56,10 @@ async fn a_label_gives_a_member_its_roles_and_its_own_settings() -> anyhow::Resu
     let mut bed = Bed::with_cluster(3).await?;
     let small = bed.leader_node("app").await?;
     let [plain, first] = bed.others(small)[..] else { bail!("three nodes") };
-    let update = |rules: &[&str]| rules.iter().fold("cluster update app".to_string(), |all, rule| all + " --host-rule " + rule);
-    bed.expect_refusal(&update(&["n1.leads=false", "n2.leads=false", "n3.leads=false"]), "no member could lead").await?;
+    let update =
+        |rules: &[&str]| rules.iter().fold("cluster update app".to_string(), |all, rule| all + " --host-rule " + rule);
+    bed.expect_refusal(&update(&["n1.leads=false", "n2.leads=false", "n3.leads=false"]), "no member could lead")
+        .await?;
     bed.expect_refusal(&update(&["n1.settings.max_connections=20"]), "max_connections cannot differ").await?;
     bed.expect_refusal(&update(&["label:none.settings.work_mem=1QB"]), "work_mem").await?;
     let priority = format!("n{first}.priority=1");
@@ -79,7 +81,11 @@ async fn a_label_gives_a_member_its_roles_and_its_own_settings() -> anyhow::Resu
 
     let writers = bed.writers().await?;
     let elsewhere = [plain, first].map(|node| format!("n{node}.serves_reads=false"));
-    let own = ["label:small.acknowledges=false", "label:small.serves_reads=default", "label:small.settings.shared_buffers=48MB"];
+    let own = [
+        "label:small.acknowledges=false",
+        "label:small.serves_reads=default",
+        "label:small.settings.shared_buffers=48MB",
+    ];
     let line = update(&[&own[..], &[elsewhere[0].as_str(), elsewhere[1].as_str()]].concat());
     bed.expect_output(&format!("{line} --dry-run"), &["shared_buffers: ", "needs a restart"]).await?;
     bed.run_command(&format!("{line} --restart now")).await?;

@@ -125,9 +125,8 @@ mod long {
         bed.kill_node(1)?;
         std::mem::swap(&mut *bed, &mut other);
         bed.start_daemon(1)?;
-        let promote = async || {
-            bed.run_command("cluster promote dr --accept-loss --yes").await.map_err(|why| format!("{why:#}"))
-        };
+        let promote =
+            async || bed.run_command("cluster promote dr --accept-loss --yes").await.map_err(|why| format!("{why:#}"));
         bed.wait_for("the promotion is accepted", LATER, promote).await?;
         bed.superuser("dr", "app").await?.batch_execute("insert into t values (3)").await?;
         all_have(&bed, "dr", "1 2 3").await

@@ -43,7 +43,11 @@ async fn wait_for_edge(bed: &Bed, number: usize, codes: &[&str]) -> anyhow::Resu
     let is_so = async || {
         let edge = client.edge(&bed.node(number).name).await.map_err(|error| error.to_string())?;
         let is_fed = edge.reachable && edge.revision > Some(0);
-        if is_fed && edge.findings.iter().map(|one| one.code.as_str()).eq(codes.iter().copied()) { Ok(edge) } else { Err(format!("{edge:?}")) }
+        if is_fed && edge.findings.iter().map(|one| one.code.as_str()).eq(codes.iter().copied()) {
+            Ok(edge)
+        } else {
+            Err(format!("{edge:?}"))
+        }
     };
     bed.wait_for(&format!("the edge is heard with the findings {codes:?}"), SOON, is_so).await
 }

@@ -37,20 +37,23 @@ async fn expect_status(bed: &Bed, (node, port): (usize, u16), path: &str, status
 }
 
 async fn log_in(bed: &Bed, target: &Target) -> anyhow::Result<tokio_postgres::Client> {
-    bed.wait_for("HAProxy passes a login", LATER, async || target.connect().await.map_err(|why| format!("{why:?}"))).await
+    bed.wait_for("HAProxy passes a login", LATER, async || target.connect().await.map_err(|why| format!("{why:?}")))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn haproxy_finds_the_gateways_that_serve_and_they_see_its_clients() -> anyhow::Result<()> {
     let mut bed =
-        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits()).await?;
+        Bed::start_with(Setup { nodes: 3, config: LONG_LEASE.to_string(), ..Setup::default() }.with_short_waits())
+            .await?;
     let spec = bed.folder().join("app.toml");
     std::fs::write(&spec, "name = 'app'\n[tls]\nnames = ['db.test']\n[clients]\nallow = [{ from = ['127.0.0.1'] }]\n")?;
     bed.run_command(&format!("cluster create app --members 3 --file {}", spec.display())).await?;
     let (view, connection) = (bed.wait_healthy("app", LATER).await?, bed.connection("app").await?);
     let host = bed.node(1).host.clone();
     let free: Vec<_> = (0..4).map(|_| std::net::TcpListener::bind((host.as_str(), 0))).collect::<Result<_, _>>()?;
-    let ports: Vec<u16> = free.into_iter().map(|socket| Ok(socket.local_addr()?.port())).collect::<std::io::Result<_>>()?;
+    let ports: Vec<u16> =
+        free.into_iter().map(|socket| Ok(socket.local_addr()?.port())).collect::<std::io::Result<_>>()?;
     let health = ports[3];
     bed.run_command(&format!("balancer enable --health-port {health} --proxy-from {BALANCER} --cluster app")).await?;
 

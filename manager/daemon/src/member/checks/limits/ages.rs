@@ -88,7 +88,9 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
     };
     let remedy = |counter: &Counter| {
         let vacuum = match counter.database.as_str() {
-            "template0" => "`VACUUM` as the superuser in each database. Only autovacuum reaches the oldest, template0".to_string(),
+            "template0" => {
+                "`VACUUM` as the superuser in each database. Only autovacuum reaches the oldest, template0".to_string()
+            }
             name => format!("`VACUUM` as the superuser in database {}", plain(name)),
         };
         match ages.holders.is_empty() {
@@ -103,7 +105,10 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
             None => "and the age does not rise at present".to_string(),
         };
         let (age, end) = (amount(counter.age), amount(AGE_MAX));
-        format!("the oldest {what} has an age of {age}. Postgres refuses new ones at {end}, {left}. {}", remedy(counter))
+        format!(
+            "the oldest {what} has an age of {age}. Postgres refuses new ones at {end}, {left}. {}",
+            remedy(counter)
+        )
     };
     let mut found = Vec::new();
     found.extend(severity(&ages.xids, seen.xids).map(|severity| {
@@ -160,7 +165,10 @@ fn describe(holder: &Holder, cluster: &str, member: &dyn Fn(&str) -> Option<Stri
         ),
         (HolderKind::Prepared, _) => (
             format!("A prepared transaction in database {database}"),
-            format!("ask its transaction manager, then run `ROLLBACK PREPARED {}` there, or commit it", literal(&holder.name)),
+            format!(
+                "ask its transaction manager, then run `ROLLBACK PREPARED {}` there, or commit it",
+                literal(&holder.name)
+            ),
         ),
         (HolderKind::Feedback, Some(standby)) => (
             format!("The feedback of standby {standby}"),
@@ -259,7 +267,8 @@ mod tests {
             (HolderKind::Feedback, &b"m2"[..], "`pgstead queries app --member app-2`"),
             (HolderKind::Sender, &b"x"[..], "WAL sender 4711"),
         ] {
-            let holders = vec![Holder { kind, age: 60 * MILLION, pid: 4711, name: name.into(), database: "shop".into() }];
+            let holders =
+                vec![Holder { kind, age: 60 * MILLION, pid: 4711, name: name.into(), database: "shop".into() }];
             let found = judged(&Ages { holders: holders.clone(), ..aged(600, 7) }, 0);
             assert!(found.len() == 1 && found[0].message.contains(said), "{found:?}");
             let early = judged(&Ages { holders, ..aged(60, 7) }, 0);

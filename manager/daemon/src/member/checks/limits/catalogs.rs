@@ -100,7 +100,8 @@ impl CatalogWatch {
 
     fn judge(&mut self) {
         let all = || self.databases.iter().map(|(name, (found, _))| (name, found));
-        let mut sequences = Vec::from_iter(all().flat_map(|(name, found)| found.sequences.iter().map(move |one| (name, one))));
+        let mut sequences =
+            Vec::from_iter(all().flat_map(|(name, found)| found.sequences.iter().map(move |one| (name, one))));
         keep_fullest(&mut sequences, |(_, one)| one.percent);
         let fullest = sequences.first().map_or(0, |(_, one)| one.percent);
         let invalid: u32 = all().map(|(_, found)| found.invalid_count).sum();
@@ -128,7 +129,9 @@ impl CatalogWatch {
         let unread = Vec::from_iter(self.databases.iter().filter(|(_, held)| held.1).map(|(name, _)| plain(name)));
         if !unread.is_empty() {
             let (count, named) = (unread.len(), unread[..unread.len().min(NAMED_MAX)].join(", "));
-            let text = format!("the sequences and indexes of some databases could not be read ({count}: {named}); pgstead retries");
+            let text = format!(
+                "the sequences and indexes of some databases could not be read ({count}: {named}); pgstead retries"
+            );
             findings.push(Finding::info(FindingCode::CatalogUnread, text));
         }
         self.findings = findings;
@@ -174,7 +177,10 @@ mod tests {
             watch.note(read);
         }
         let found = &watch.findings[0];
-        assert!(found.severity == Severity::Error && found.message.contains("Sequence s?80? in database b"), "{found:?}");
+        assert!(
+            found.severity == Severity::Error && found.message.contains("Sequence s?80? in database b"),
+            "{found:?}"
+        );
         assert_eq!(watch.totals, None);
         watch.note(page(3, None));
         assert_eq!(watch.totals, Some((96, 0)));

@@ -1,8 +1,8 @@
 //! The sender, the key and the deferred events of requests, as the record keeps them.
 
-use crate::codes::EventKind;
 use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
 use crate::access::retries::{KeptAnswer, Progress, RETRIES_MAX, request_sha256};
+use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, ClusterId};
 use crate::record::{Command, Record};
 use crate::time::WallTime;

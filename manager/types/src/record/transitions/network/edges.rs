@@ -1,7 +1,7 @@
 //! Admits and removes edges. An edge is never in `Record::nodes` or in the node keys, so no member and no Raft group trusts it.
 
-use crate::codes::EventKind;
 use crate::access::tokens::AccessChange;
+use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, NodeId, TokenId};
 use crate::network::edges::{EDGES_MAX, EdgeRecord};
 use crate::record::Record;
@@ -62,7 +62,8 @@ impl Record {
             None => {}
         }
         self.check_edge_may_join(id, &edge)?;
-        let (kind, verb) = if before.is_some() { (EventKind::EdgeUpdated, "is now") } else { (EventKind::EdgeJoined, "joined") };
+        let (kind, verb) =
+            if before.is_some() { (EventKind::EdgeUpdated, "is now") } else { (EventKind::EdgeJoined, "joined") };
         let message = format!("edge {} {verb} at {}:{}", edge.name, edge.host, edge.port);
         self.join_tokens.entry(token).and_modify(|held| held.used_by = Some(id));
         self.review_join(token);

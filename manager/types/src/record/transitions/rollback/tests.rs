@@ -314,11 +314,15 @@ fn a_repair_reaches_the_replacement_too_or_ends_the_rollback() {
     let mut record = whole.clone();
     assert!(change(&mut record, update(ClusterSpec { warm: 1, ..held.clone() })).is_err(), "it repairs nothing");
     change(&mut record, available).unwrap();
-    assert_eq!((record.clusters[&NEW].spec.durability, state(&record)), (Durability::Available, &OperationState::Running));
+    assert_eq!(
+        (record.clusters[&NEW].spec.durability, state(&record)),
+        (Durability::Available, &OperationState::Running)
+    );
 
     let spec = Box::new(ClusterSpec { members: 1, ..held.clone() });
     let mut record = whole.clone();
-    change(&mut record, ClusterChange::ChangeMembers { operation, spec, added: Vec::new(), consumer_password: None }).unwrap();
+    change(&mut record, ClusterChange::ChangeMembers { operation, spec, added: Vec::new(), consumer_password: None })
+        .unwrap();
     assert!(record.clusters[&NEW].lifecycle.is_deleting() && record.clusters[&APP].spec.members == 1);
     assert!(matches!(state(&record), OperationState::Failed { why, .. } if why.contains("fewer synchronous")));
 

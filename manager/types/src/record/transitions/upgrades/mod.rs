@@ -64,7 +64,10 @@ impl Record {
     }
 
     /// A step changes two clusters and may be refused halfway, so it works on a copy of the record.
-    pub(super) fn all_or_nothing(&mut self, change: impl FnOnce(&mut Self) -> Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(super) fn all_or_nothing(
+        &mut self,
+        change: impl FnOnce(&mut Self) -> Result<(), Refusal>,
+    ) -> Result<(), Refusal> {
         let mut next = self.clone();
         change(&mut next)?;
         *self = next;

@@ -216,11 +216,15 @@ fn a_repair_reaches_the_copy_too_or_ends_the_upgrade_but_not_in_its_pause() {
     let (mut record, operation) = (newest(preparing()), OperationId::from_u128(61));
     let spec = ClusterSpec { durability: crate::spec::Durability::Available, ..record.clusters[&APP].spec.clone() };
     let available = ClusterChange::UpdateSpec { operation, spec: Box::new(spec.clone()), consumer_password: None };
-    assert!(change(&mut preparing(), available.clone()).is_err() && change(&mut newest(converted()), available.clone()).is_err());
+    assert!(
+        change(&mut preparing(), available.clone()).is_err()
+            && change(&mut newest(converted()), available.clone()).is_err()
+    );
     change(&mut record, available).unwrap();
     assert!(record.clusters[&COPY].spec.durability == spec.durability && record.running_upgrade_of(APP).is_some());
 
     let (operation, spec) = (OperationId::from_u128(62), Box::new(ClusterSpec { members: 1, ..spec }));
-    change(&mut record, ClusterChange::ChangeMembers { operation, spec, added: Vec::new(), consumer_password: None }).unwrap();
+    change(&mut record, ClusterChange::ChangeMembers { operation, spec, added: Vec::new(), consumer_password: None })
+        .unwrap();
     assert!(record.clusters[&COPY].lifecycle.is_deleting() && record.running_upgrade_of(APP).is_none());
 }
