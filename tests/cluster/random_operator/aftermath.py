@@ -112,18 +112,19 @@ def unchecked(deployment: Deployment, rows: Rows) -> list[str]:
 
 
 def leaked_slots(deployment: Deployment, rows: Rows) -> list[str]:
-    """Without links, followers and imports, each slot must belong to a present member."""
+    """Without links and followers, each slot must be a placeholder, or belong to a present member or repository."""
     left = [give(deployment, "link", "remove", link["name"], "--no-wait") for link in deployment.get("links")]
     for view in rows.look():
         if view["health"] != "healthy" or view.get("mode") in ("asleep", "sealed"):
             continue
         for follower in deployment.get(f"clusters/{view['id']}/followers"):
             deployment.run("follower", "remove", view["name"], follower["name"])
-        members = [member["id"].replace("-", "") for member in view["members"]]
+        used = [one for one in deployment.get("repositories") if one["name"] in view["spec"].get("repositories", [])]
+        owners = ["pgstead_place_", *(one["id"].replace("-", "") for one in view["members"] + used)]
         for member in view["members"]:
             slots = deployment.sql(deployment.socket(view, member), "select slot_name from pg_replication_slots")
             left += [
-                f"{member['name']} has the slot {slot}" for slot in slots if not any(one in slot for one in members)
+                f"{member['name']} has the slot {slot}" for slot in slots if not any(one in slot for one in owners)
             ]
     return left
 

@@ -25,7 +25,10 @@ CARDS_AT_ONCE = 4
 FAULTS_AT_ONCE = 2
 SMALL = ["--set", "shared_buffers=16MB", "--set", "max_wal_size=64MB", "--set", "min_wal_size=32MB"]
 # The words by which a command is counted.
-NAME = r"^\S+(?: (?!app\b)[a-z][a-z-]+(?= |$)){0,2}|--(?:cancel|undo|logical|minor|compromised|finish|follow\S*)"
+NAME = (
+    r"^\S+(?: (?!(?:app|near|far|pg|shop|hook|web|shared)\b)[a-z][a-z-]+(?= |$)){0,2}"
+    r"|--(?:cancel|undo|logical|minor|compromised|finish|done|follow\S*)"
+)
 DONE = Said(0, "", "")
 
 
@@ -134,6 +137,8 @@ class Course:
 
     def play(self, card: Card) -> None:
         """Runs the commands of a line, unless the first has nothing to work on."""
+        if re.search(r"\{(new|room)\}", card.line):
+            self.play(Card(card.dice, "!check {surplus} ; cluster delete {surplus} --purge --yes --no-wait"))
         blanks = Blanks(card, self.rows)
         for number, chain in enumerate(card.line.split(" ; ")):
             for place, command in enumerate(chain.split(" && ")):

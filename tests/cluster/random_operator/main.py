@@ -50,6 +50,8 @@ def arguments() -> argparse.Namespace:
 def play(args: argparse.Namespace) -> int:
     """Plays one course, inside the namespaces."""
     folder: Path = args.inside
+    # psql looks for certificates there.
+    os.environ["HOME"] = str(folder)
     installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))[-1:]
     bins = [path.resolve() for path in args.postgres_bin or installed]
     deployment = Deployment(folder, Path(os.environ["PGSTEAD_BIN"]).resolve(), bins)

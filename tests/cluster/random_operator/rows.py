@@ -52,15 +52,21 @@ class Rows:
         self.members: dict[str, set[str]] = {}
         self.sources: dict[str, tuple[str, float]] = {}
         self.may_lose: set[str] = set()
-        self.upgraded: set[str] = set()
         self.lock = threading.Lock()
 
     def look(self) -> list[Json]:
         """Reads all clusters, the oldest first."""
-        return [self.look_at(key) for key in sorted(listed["id"] for listed in self.deployment.get("clusters"))]
+        asked_at = time.time()
+        views = {key: self.look_at(key) for key in sorted(listed["id"] for listed in self.deployment.get("clusters"))}
+        for old in views.values():
+            new = views.get((old.get("kept_aside_by") or {}).get("id"))
+            if new and new["postgres_major"] > old["postgres_major"] and new["id"] not in self.sources:
+                # An upgrade has ended. The old cluster takes writes again only after an undo.
+                own = [row.acknowledged_at for row in self.acknowledged if row.member in self.members[new["id"]]]
+                self.inherit(new["id"], old["id"], min([asked_at, *own]))
+        return list(views.values())
 
     def look_at(self, cluster: str) -> Json:
-        asked_at = time.time()
         view = self.deployment.get(f"clusters/{cluster}")
         key = view["id"]
         with self.lock:
@@ -72,13 +78,8 @@ class Rows:
             if restored := view.get("restored"):
                 self.inherit(key, restored["source"]["id"], datetime.fromisoformat(restored["moment"]).timestamp())
             elif forked := view.get("forked"):
-                self.inherit(key, forked["cluster"], datetime.fromisoformat(forked["taken_at"]).timestamp())
-                is_upgraded = view["postgres_major"] > (self.views.get(forked["cluster"]) or view)["postgres_major"]
-                if is_upgraded and view["name"] == forked["name"] and key not in self.upgraded:
-                    # It has taken its source's name. The source can take writes again only after an undo.
-                    self.upgraded.add(key)
-                    own = [row.acknowledged_at for row in self.acknowledged if row.member in self.members[key]]
-                    self.inherit(key, forked["cluster"], min([asked_at, *own]))
+                # The snapshot's id is a UUIDv7 from before it began. In a directory pool, `taken_at` is the copy's end.
+                self.inherit(key, forked["cluster"], int(forked["snapshot"].replace("-", "")[:12], 16) / 1000)
         return view
 
     def inherit(self, cluster: str, source: str, until: float) -> None:
@@ -100,6 +101,7 @@ class Rows:
 
     def check(self, cluster: str) -> None:
         """Raises `Defect` if the cluster's leader lacks a row, and `Unavailable` if it cannot be asked now."""
+        self.look()
         view = self.look_at(cluster)
         leaders = [member for member in view["members"] if member["role"] == "leader"]
         if view["phase"] != "confirmed" or view["health"] == "creating" or not leaders:

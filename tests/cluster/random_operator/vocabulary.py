@@ -114,8 +114,14 @@ class Blanks:
                 ]
             case "trashed":
                 return [one["name"] for one in get("clusters") if one["health"] == "deleted"]
-            case "new" | "room":
-                return [f"c{self.dice}" if name == "new" else ""] if len(get("clusters")) < CLUSTERS_MAX else []
+            case "new":
+                return [f"c{self.dice}"]
+            case "room":
+                return [""]
+            case "surplus":
+                clusters = sorted(get("clusters"), key=lambda one: one["id"])
+                others = [one["name"] for one in clusters if one["name"] != "app" and one["health"] != "deleting"]
+                return others[: max(0, len(others) + 2 - CLUSTERS_MAX)]
             case "snapshot_room":
                 return [""] if len(get("snapshots")) < SNAPSHOTS_MAX else []
             case "member" | "standby":
