@@ -101,10 +101,6 @@ pub(crate) fn play(
         Ok(ended) => ended.err(),
         Err(panic) => Some(format!("panicked: {}", text_of(&*panic))),
     };
-    if failure.is_some() && std::env::var_os("SIM_DUMP").is_some() {
-        let seen = world.controller().and_then(|n| world.view(n));
-        world.say(format!("DUMP {:#?}\n{:#?}\n{seen:#?}", world.record.clusters, world.record.upgrades));
-    }
     let acknowledged = world.acknowledged_rows().count();
     let (epochs, changed_leader) = (world.checks.noted_epoch.0, world.checks.changed_leader);
     let World { transcript, counts, .. } = world;

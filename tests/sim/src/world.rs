@@ -423,14 +423,7 @@ impl World {
     }
 
     fn check(&mut self) -> Result<(), String> {
-        let checked = crate::invariants::check(self);
-        if let Err(broken) = &checked
-            && std::env::var("SIM_IGNORE").is_ok_and(|all| all.split('|').any(|one| broken.contains(one)))
-        {
-            self.say(format!("IGNORED {broken}"));
-            return Ok(());
-        }
-        checked.map_err(|broken| {
+        crate::invariants::check(self).map_err(|broken| {
             self.say(format!("BROKEN {broken}"));
             broken
         })

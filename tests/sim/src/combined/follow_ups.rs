@@ -198,7 +198,11 @@ impl Requests<'_> {
                 (spec.cpu, spec.warm) = (None, if has_no_host { 0 } else { spec.warm });
             }));
         }
-        let is_idle = cluster.restart.is_none() && cluster.planned.restart.is_none() && cluster.updating.is_none();
+        // A restart skips a leaving member, and delays its departure.
+        let is_idle = cluster.restart.is_none()
+            && cluster.planned.restart.is_none()
+            && cluster.updating.is_none()
+            && !cluster.members.keys().any(|member| cluster.is_leaving(*member));
         if cluster.unproven.is_some()
             && is_idle
             && obstacle_to_restart(cluster, self.observed, &self.world.policy).is_none()

@@ -83,9 +83,6 @@ impl Order {
 impl World {
     /// Gives an order. The daemon's checks or the record may refuse it, which is no failure.
     pub fn give(&mut self, order: Order) {
-        if std::env::var("SIM_SKIP").is_ok_and(|all| all.split('|').any(|one| one == format!("{order:?}"))) {
-            return;
-        }
         self.say(format!("> {order:?}"));
         let asked = match order {
             Order::Settings => {

@@ -53,9 +53,10 @@ pub fn check_chore(record: &Record, chore: Chore, drain: Option<&DrainStep>, com
     let is_asked = match chore {
         Chore::Autoscaling | Chore::Rebalancing => false,
         Chore::Drains => drain.is_some_and(is_drained),
-        Chore::Extras => cluster.updating.is_some() || cluster.creating.is_some(),
         Chore::Regions => cluster.updating.is_some() || cluster.leader().is_some_and(|it| cluster.never_leads(it.id)),
-        Chore::Formats
+        // An extra standby is missing only after an operator's change. A pause holds the removal of a lost one.
+        Chore::Extras
+        | Chore::Formats
         | Chore::Certificates
         | Chore::Rollbacks
         | Chore::MinorUpgrades
