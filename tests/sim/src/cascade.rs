@@ -69,10 +69,10 @@ pub fn unsettled(world: &World, leader: usize) -> Option<String> {
     let members = world.member_machines();
     let asynchronous = cluster.config().is_some_and(|config| config.asynchronous);
     let zone_of_leader = zone(leader);
-    let is_full = |n: &&usize| !cluster.is_extra(member_id(**n));
+    let is_full = |n: &&usize| !cluster.is_extra(member_id(**n)) && !cluster.never_acknowledges(member_id(**n));
     let others = || members.iter().filter(|n| zone(**n) != zone_of_leader);
     let full_others = others().filter(is_full).count();
-    // The sync set keeps `k + 1` standbys, and a relay is one of them. Extra standbys are never in it.
+    // The sync set keeps `k + 1` standbys, and a relay is one of them. Extra standbys are never in it, nor those that never acknowledge.
     let spare = members.iter().filter(is_full).count().checked_sub(usize::from(cluster.spec.needed()) + 2);
     let wanted = match (cluster.spec.cascade, spare) {
         (Cascade::None, _) => 0,

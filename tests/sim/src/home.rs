@@ -22,7 +22,7 @@ pub fn unsettled(world: &World, leader: usize) -> Option<String> {
     if !spec.members_in.is_empty() && present != spec.members_in {
         return Some(format!("the members are in {present:?}"));
     }
-    let may_lead = cluster.members.values().filter(|member| !cluster.never_leads(member.id));
+    let may_lead = cluster.full_members().filter(|member| !cluster.never_leads(member.id));
     let possible = Vec::from_iter(may_lead.map(|member| &world.record.nodes[&member.node].region));
     let home = spec.leader_regions.iter().find(|region| possible.contains(region))?;
     (!cluster.planned.home.suspended && home != world.region_of(leader)).then(|| format!("the leader is not in {home}"))

@@ -74,7 +74,9 @@ impl Order {
         match rng.below(100) {
             // A rule matters only together with what comes after it.
             0..6 => Self::HostRule,
-            6..33 => Self::leading_to(Activity::ALL[rng.below(Activity::ALL.len() as u64) as usize]),
+            // Only this order destroys data that the cluster needs again.
+            6..11 => Self::RebuildMember,
+            11..37 => Self::leading_to(Activity::ALL[rng.below(Activity::ALL.len() as u64) as usize]),
             _ => Self::ALL[rng.below(Self::ALL.len() as u64) as usize],
         }
     }

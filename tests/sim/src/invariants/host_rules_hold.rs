@@ -9,6 +9,10 @@ use std::collections::BTreeSet;
 /// Compares the cluster with `before`, its state in the last record that was checked.
 pub fn check(world: &World, before: &ClusterRecord) -> Result<(), String> {
     let Some(cluster) = world.cluster().filter(|cluster| !cluster.spec.hosts.is_empty()) else { return Ok(()) };
+    // A promotion records the head and its standbys as the last configuration, because they have the WAL. Its election is checked.
+    if before.following.is_some() {
+        return Ok(());
+    }
     let leaders = |of: &ClusterRecord| BTreeSet::from_iter(of.configs.iter().map(|config| config.leader.member));
     let is_forced = cluster.forced.last().is_some_and(|forced| forced.epoch == cluster.epoch);
     let never_leads = |member: &&MemberId| before.never_leads(**member) && cluster.never_leads(**member);

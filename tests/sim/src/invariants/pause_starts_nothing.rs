@@ -4,7 +4,8 @@
 use crate::chores::Chore;
 use crate::world::World;
 use pgstead_core::DrainStep;
-use pgstead_types::record::{ClusterRecord, Command, EpochReason, Leadership, NodeService, Record};
+use pgstead_types::autoscale::ScalingStep;
+use pgstead_types::record::{ClusterChange, ClusterRecord, Command, EpochReason, Leadership, NodeService, Record};
 
 /// Compares the cluster with `before`, its state in the last record that was checked.
 pub fn check(world: &mut World, before: &ClusterRecord) -> Result<(), String> {
@@ -42,7 +43,7 @@ pub fn check(world: &mut World, before: &ClusterRecord) -> Result<(), String> {
 
 /// Judges a chore's proposal by the record from which it was made.
 pub fn check_chore(record: &Record, chore: Chore, drain: Option<&DrainStep>, command: &Command) -> Result<(), String> {
-    let Command::ChangeCluster { cluster, .. } = command else { return Ok(()) };
+    let Command::ChangeCluster { cluster, change, .. } = command else { return Ok(()) };
     let Some(cluster) = record.clusters.get(cluster) else { return Ok(()) };
     let drain = drain.filter(|_| chore == Chore::Drains);
     let is_drained =
@@ -51,7 +52,9 @@ pub fn check_chore(record: &Record, chore: Chore, drain: Option<&DrainStep>, com
         return Err(format!("{} is replaced while its host is in maintenance", step.member));
     }
     let is_asked = match chore {
-        Chore::Autoscaling | Chore::Rebalancing => false,
+        // The other steps finish a change of size that has begun.
+        Chore::Autoscaling => !matches!(change, ClusterChange::Autoscale { step: ScalingStep::Resize { .. } }),
+        Chore::Rebalancing => false,
         Chore::Drains => drain.is_some_and(is_drained),
         Chore::Regions => cluster.updating.is_some() || cluster.leader().is_some_and(|it| cluster.never_leads(it.id)),
         // An extra standby is missing only after an operator's change. A pause holds the removal of a lost one.
