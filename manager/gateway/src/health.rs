@@ -16,7 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use pgstead_types::ClusterId;
-use pgstead_types::network::directory::DirectoryCluster;
+use pgstead_types::network::directory::{DirectoryCluster, DirectoryNode};
 use pgstead_types::routes::Endpoint;
 use pgstead_types::trust::cluster::TrustStage;
 use std::collections::BTreeMap;
@@ -131,6 +131,10 @@ impl Checks {
         let port = Some(own).filter(|_| listed.has_own_ports()).or(network.directory.settings.shared_port);
         if port.is_none_or(|port| self.listening.borrow().get(&network.listen_address(port)) != Some(&Ok(()))) {
             return Err("this gateway does not listen on the cluster's port");
+        }
+        let stays = |node: &DirectoryNode| !node.is_away && !node.is_draining && !node.is_edge;
+        if network.own_node().is_some_and(|own| own.is_away) && network.directory.nodes.values().any(stays) {
+            return Err("this host is in maintenance, or shuts down");
         }
         let has_daemon = self.shared.addresses.has_daemon();
         match self.shared.addresses.trouble(network) {

@@ -21,6 +21,9 @@ const FIRST_TRY_WAIT: Duration = Duration::from_millis(500);
 /// Without file descriptors `accept` fails at once; a loop without pause would burn a core.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
+/// The health checks that one address answers at a time.
+const CHECKS_MAX: usize = 256;
+
 /// Per address: `Ok` when it accepts connections, else why not.
 pub type Listening = BTreeMap<String, Result<(), String>>;
 
@@ -184,13 +187,16 @@ async fn listen(
     // Services know a socket on a shared address by the same port of the own host.
     let address = &served.own_address;
     let (mut failing, mut roles) = (false, None::<Arc<RoleChecks>>);
+    // A storm of logins reaches all gateways at once. If it failed their checks, the balancer would drop every one of them.
+    let places =
+        if *service == Service::Health { Arc::new(Semaphore::new(CHECKS_MAX)) } else { shared.startups.clone() };
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
                 failing = false;
                 // At the limit of unfinished start-ups, close new connections without an answer. The clients that fill it are still
                 // anonymous.
-                let Ok(permit) = shared.startups.clone().try_acquire_owned() else { continue };
+                let Ok(permit) = places.clone().try_acquire_owned() else { continue };
                 let tracked = shared.addresses.track(&shared.routes.borrow().network, &stream);
                 let (shared, open) = (shared.clone(), (connections.subscribe(), tracked));
                 // Each service has its own task, so that a session's task stays small.

@@ -1,23 +1,13 @@
 //! A client that changes nothing. It reads as usual, and holds the first request back that the table of routes calls a change.
 
 use super::answer::parse;
-use super::{Ask, Client, ClientError};
+use super::{Ask, Client, ClientError, HeldRequest};
 use crate::percent::{decoded, encode};
 use crate::problem::{Code, Problem};
 use crate::routes::route_for;
-use crate::routing::{Needs, Route};
-use serde::Serialize;
+use crate::routing::Route;
 use serde_json::Value;
 use tokio::sync::mpsc;
-
-/// The request that a dry run did not send.
-#[derive(Debug, Serialize)]
-pub struct HeldRequest {
-    pub method: String,
-    pub path: String,
-    /// The route's summary in the API's description.
-    pub effect: String,
-}
 
 impl Client {
     /// The call that is held never returns, so no code runs that takes the change for done. Drop it when the receiver has its request.
@@ -48,18 +38,21 @@ impl Client {
         std::future::pending().await
     }
 
-    /// Looks for the last name in the path: by its own route, or else in its list.
+    /// Looks for the path's cluster, and for its last name: by that name's own route, or else in its list.
     async fn find_target(&self, route: &Route, path: &str) -> Result<(), ClientError> {
         let own = Vec::from_iter(route.path.split('/'));
         let given = Vec::from_iter(path.split('?').next().unwrap_or(path).split('/'));
-        // The list of extensions depends on a database.
-        let Some(last) = own.iter().rposition(|part| part.starts_with('{') && *part != "{extension}") else {
-            return Ok(());
+        let is_asleep = match own.iter().position(|part| *part == "{cluster}") {
+            Some(cluster) => self.read_value(&given[..=cluster].join("/")).await?["mode"] == "asleep",
+            None => false,
         };
+        // The list of extensions depends on a database.
+        let last = own.iter().rposition(|part| part.starts_with('{'));
+        let Some(last) = last.filter(|last| !["{cluster}", "{extension}"].contains(&own[*last])) else { return Ok(()) };
+        // A read could wake the cluster.
         let can_read = |count: usize| {
             let path = own[..count].join("/");
-            route_for("GET", &path)
-                .is_some_and(|read| read.path == path && matches!(read.needs, Needs::Free | Needs::Awake))
+            !is_asleep && route_for("GET", &path).is_some_and(|read| read.path == path)
         };
         if can_read(last + 1) {
             return self.read_value(&given[..=last].join("/")).await.map(drop);

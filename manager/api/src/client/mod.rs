@@ -48,7 +48,6 @@ mod webhooks;
 
 pub use calls::Updated;
 pub use console::ConsoleRelay;
-pub use dry_run::HeldRequest;
 pub use error::ClientError;
 pub use events::EventQuery;
 pub use history::{LogQuery, SeriesQuery};
@@ -94,6 +93,15 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Longer paths hold no valid name. HTTP cannot carry very long ones, and every server would look unreachable.
 const PATH_BYTES_MAX: usize = 4096;
+
+/// The request that a dry run did not send.
+#[derive(Debug, serde::Serialize)]
+pub struct HeldRequest {
+    pub method: String,
+    pub path: String,
+    /// The route's summary in the API's description.
+    pub effect: String,
+}
 
 /// Asks one deployment.
 pub struct Client {

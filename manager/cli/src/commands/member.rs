@@ -57,8 +57,10 @@ async fn act(
             );
             return Err(Failure::new(Exit::Refused, text));
         }
+        let rest =
+            if action == MemberAction::Rebuild { "; if its volume was already deleted, the copy goes on" } else { "" };
         let ended = client.cancel_member_operation(&cluster, &id).await?;
-        return screen.show(&ended, |_, _| format!("the {verb} of {name} is cancelled"));
+        return screen.show(&ended, |_, _| format!("the {verb} of {name} is cancelled{rest}"));
     }
     if action == MemberAction::Rebuild {
         Leaving { members: vec![member.id], name, is_confirmed: yes || args.dry_run }.confirm(client, screen).await?;

@@ -31,12 +31,18 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     if change.backups.is_some() || change.recovery_window.is_some() {
         super::removal::note_policy(&wanted, screen)?;
     }
-    let check = client.check_update(&id, &change).await?;
+    let check = match client.check_update(&id, &change).await {
+        // A controller of version 0.1.0 has no dry run.
+        Err(error) if !args.dry_run && error.code() == Some(Code::NoSuchRoute) => UpdateCheckView::default(),
+        check => check?,
+    };
     check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
     if args.dry_run {
         return screen.show(&check, effects);
     }
-    writeln!(screen.err, "{}:\n{}", cluster.name, effects(&check, screen.width))?;
+    if !check.differences.is_empty() {
+        writeln!(screen.err, "{}:\n{}", cluster.name, effects(&check, screen.width))?;
+    }
     if !wanted.members_in.is_empty() && wanted.members_in != cluster.spec.members_in {
         Leaving::misplaced_by(&wanted, &cluster, args.yes, client).await?.confirm(client, screen).await?;
     } else if wanted.members < cluster.spec.members {

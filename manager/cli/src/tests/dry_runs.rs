@@ -5,6 +5,17 @@ use super::{Backend, Exit, deployment};
 #[tokio::test]
 async fn a_dry_run_shows_the_effect_and_changes_nothing() {
     let all = deployment().await;
+    all.fake
+        .state()
+        .observed
+        .as_mut()
+        .unwrap()
+        .storage
+        .values_mut()
+        .next()
+        .unwrap()
+        .orphans
+        .push(pgstead_api::fake::orphan());
     let snapshot = all.run("snapshot create app --output json").await.json()["id"].as_str().unwrap().to_string();
     let (before, orphan) = (all.fake.record(), pgstead_api::fake::orphan().id);
     for (line, said) in [
@@ -34,7 +45,13 @@ async fn a_dry_run_shows_the_effect_and_changes_nothing() {
 async fn a_dry_run_finds_a_wrong_name() {
     let all = deployment().await;
     let unknown = pgstead_types::SnapshotId::from_u128(0xdead);
-    for line in ["cluster delete nope", "node remove nope", &format!("snapshot remove {unknown}")] {
+    for line in [
+        "cluster delete nope",
+        "node remove nope",
+        "role drop nope app",
+        "role drop app nope",
+        &format!("snapshot remove {unknown}"),
+    ] {
         assert_eq!(all.run(&format!("{line} --dry-run")).await.exit(), Exit::NotFound, "{line}");
     }
     assert_eq!(all.run("cluster create app --dry-run").await.exit(), Exit::Refused);

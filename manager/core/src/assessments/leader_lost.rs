@@ -175,7 +175,10 @@ fn check_isolation<'a>(
         return LeaderSeen::Runs(primary);
     }
     let Some(set) = leader_isolation::loaded_sync_set(cluster, primary) else { return LeaderSeen::Runs(primary) };
-    let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set).count();
+    // A standby that asks for removed WAL cannot stream from this leader, however good the line is. It waits for its rebuild.
+    let disconnected = leader_isolation::disconnected_standbys(cluster, observed, policy, leader, set)
+        .filter(|member| super::health::lacks_wal(cluster, observed, policy, member.id).is_none())
+        .count();
     // With `n` standbys in the sync set, commits stop only when `n - k + 1` are disconnected. With fewer, the leader is not replaced.
     if set.needed == 0 || disconnected < set.promises_needed() {
         memory.cut = None;

@@ -55,6 +55,10 @@ pub fn check_by_hand(
             cluster.members.get(&leader).map(|to| format!("{name} leads, and first hands over to {}", to.name)),
         );
     }
+    let mut others = cluster.full_members().filter(|other| ![id, leader].contains(&other.id)).peekable();
+    if action != MemberAction::Restart && others.peek().is_some() && others.all(|other| cluster.never_leads(other.id)) {
+        warnings.push(format!("no other standby may lead, so no failover is possible until {name} is back"));
+    }
     match (Spared { cluster, observed, policy, member, leader }).judge(action) {
         Ok(more) => ActionCheck { refused: None, warnings: [warnings, more].concat() },
         Err(why) => refuse(why),

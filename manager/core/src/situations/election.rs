@@ -60,13 +60,16 @@ pub(crate) fn plan(
         };
     }
     let mut passed_over = missing_software::not_elected(cluster, observed);
-    // A member whose host is about to go down leads only if no other has as much WAL.
-    passed_over.extend(&cluster.planned.by_hand.away);
+    // A member that is about to go down by plan leads only if no other has as much WAL.
+    passed_over.extend(cluster.members.keys().filter(|id| cluster.withdraws(**id)));
     if let (EpochReason::CutFromStandbys, Some(last)) = (reason, cluster.configs.last()) {
         // When an isolated leader is replaced, the election avoids the standbys in its zone or region, which are probably behind the same
         // network cut. They have the most WAL, but the extra WAL is unacknowledged.
         passed_over.extend(observed.neighbours(cluster, last.leader.member));
     }
+    // No other member may lead a paused cluster, so only damaged data counts against its leader.
+    let kept = pause::kept_leader(cluster, observed);
+    passed_over.retain(|member| Some(*member) != kept || health::is_corrupted(cluster, observed, *member));
     let chosen = match rank(cluster, &promises, preferred, &passed_over, &leases.over) {
         Ok(best) => {
             let among = |some: &Promises| rank(cluster, some, preferred, &passed_over, &leases.over).ok();
@@ -93,9 +96,12 @@ pub(crate) fn plan(
             return hold(cluster, observed, policy, missing);
         }
     };
-    if let Some(kept) = pause::kept_leader(cluster, observed).filter(|kept| *kept != chosen.incarnation.member) {
+    if let Some(kept) = kept.filter(|kept| *kept != chosen.incarnation.member) {
         memory.electable = None;
-        let is_restarting = is_starting(cluster, observed, policy, kept);
+        let runs = observed.fresh(cluster, kept, policy).is_some_and(|it| it.as_standby().is_some());
+        let will_promise =
+            could_promise(cluster, observed, policy).iter().any(|it| it.member == kept && !promises.contains_key(it));
+        let is_restarting = is_starting(cluster, observed, policy, kept) || (runs && will_promise);
         return Plan::wait(if is_restarting { arriving(cluster) } else { pause::no_failover(cluster, kept) });
     }
     if let Some(plan) = fetch_wal::awaited(cluster, observed, policy, memory, Some(chosen)) {

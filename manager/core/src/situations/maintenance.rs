@@ -7,7 +7,8 @@ use crate::assessments::streaming::{is_streaming, streams};
 use crate::assessments::{lease, zone_survival};
 use crate::observed::{Observed, Presence};
 use crate::timeouts::Policy;
-use pgstead_types::record::{ClusterRecord, Lifecycle, MemberRecord, Record, Request};
+use pgstead_types::record::minor_version::MinorPhase;
+use pgstead_types::record::{Activity, ClusterRecord, Lifecycle, MemberRecord, Record, Request};
 use pgstead_types::report::PrimarySeen;
 use pgstead_types::spec::Durability;
 use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, NodeId};
@@ -24,6 +25,11 @@ pub struct Hosts<'a> {
     pub record: &'a Record,
     pub observed: &'a Observed,
     pub policy: &'a Policy,
+}
+
+/// The members on other hosts that may lead.
+fn successors(cluster: &ClusterRecord, node: NodeId) -> impl Iterator<Item = &MemberRecord> {
+    cluster.full_members().filter(move |member| member.node != node && !cluster.never_leads(member.id))
 }
 
 impl<'a> Hosts<'a> {
@@ -78,11 +84,10 @@ impl<'a> Hosts<'a> {
         busy.map(|(cluster, _)| cluster.id).collect()
     }
 
-    /// The clusters that the host leads, each with whether it has another member that is not down by plan.
+    /// The clusters that the host leads, each with whether another member may lead and is not down by plan.
     pub fn led(&self, node: NodeId) -> Vec<(&'a ClusterRecord, bool)> {
         let led = self.members(node).filter(|(cluster, member)| cluster.leadership.leader() == Some(member.id));
-        let has_other =
-            |cluster: &ClusterRecord| cluster.members.values().any(|it| it.node != node && !cluster.withdraws(it.id));
+        let has_other = |cluster: &ClusterRecord| successors(cluster, node).any(|it| !cluster.withdraws(it.id));
         led.map(|(cluster, _)| (cluster, has_other(cluster))).collect()
     }
 
@@ -90,14 +95,17 @@ impl<'a> Hosts<'a> {
     pub fn waits(&self, node: NodeId) -> Vec<String> {
         let of = |(cluster, member): (&'a ClusterRecord, &'a MemberRecord)| {
             let (name, own) = (&cluster.spec.name, &member.name);
+            // The restart of a minor upgrade cannot begin until the host is back.
+            let is_rehearsed = cluster.planned.minor.running().is_some_and(|it| it.phase == MinorPhase::Rehearsed);
+            let waits_for_host = |activity: &Activity| *activity == Activity::MinorUpgrade && is_rehearsed;
             let short = self.shortage(cluster, member);
             let can_leave = short.is_none() || cluster.spec.durability == Durability::Available;
             Some(match () {
-                () if let Some(activity) = cluster.obstacle_to(Request::HostGoes) => {
+                () if let Some(activity) = cluster.obstacle_to(Request::HostGoes).filter(|it| !waits_for_host(it)) => {
                     format!("{name}: {}", activity.in_words())
                 }
                 () if cluster.is_held_by_upgrade() => format!("{name}: a major upgrade is in its pause"),
-                () if cluster.members.len() == 1 || cluster.head().is_some() => return None,
+                () if successors(cluster, node).next().is_none() || cluster.head().is_some() => return None,
                 () if self.primary(cluster).is_none() => format!("{name} has no leader that is seen running"),
                 () if cluster.leadership.leader() == Some(member.id) => {
                     match closest_standby(cluster, self.observed, self.policy) {
@@ -117,14 +125,19 @@ impl<'a> Hosts<'a> {
 
     /// What clients notice while the host is down, because a spec leaves nothing to spare.
     pub fn interruptions(&self, node: NodeId) -> Vec<String> {
-        let of = |(cluster, _): (&ClusterRecord, &MemberRecord)| {
-            let (spec, standbys) = (&cluster.spec, cluster.full_members().count().saturating_sub(1));
-            match spec.durability {
-                _ if standbys == 0 => Some(format!("{} has one member, and is down while the host is", spec.name)),
-                Durability::Strict if standbys <= usize::from(spec.needed()) && cluster.head().is_none() => {
-                    Some(format!("{} has no standby to spare, so its commits wait while the host is down", spec.name))
+        let of = |(cluster, member): (&ClusterRecord, &MemberRecord)| {
+            let (spec, name) = (&cluster.spec, &cluster.spec.name);
+            let others =
+                cluster.full_members().filter(|it| it.id != member.id && !cluster.never_acknowledges(it.id)).count();
+            match cluster.head() {
+                _ if successors(cluster, node).next().is_none() => {
+                    Some(format!("no other member of {name} may lead, so it is down while the host is"))
                 }
-                _ => None,
+                Some(head) => {
+                    (head == member.id).then(|| format!("{name} may not follow its source while the host is down"))
+                }
+                None => (spec.durability == Durability::Strict && others <= usize::from(spec.needed()))
+                    .then(|| format!("{name} has no standby to spare, so its commits wait while the host is down")),
             }
         };
         self.members(node).filter_map(of).collect()
@@ -173,7 +186,9 @@ impl<'a> Hosts<'a> {
         };
         let ill = self.members(node).filter(|(cluster, member)| !is_well(cluster, member));
         let gateway = seen.report.findings.iter().filter(|finding| finding.code == FindingCode::GatewayDown);
-        let ill = ill.map(|(_, member)| format!("{} has not caught up yet", member.name));
+        let ill = ill.map(|(cluster, member)| {
+            format!("{} has not caught up yet; `pgstead cluster show {}` says why", member.name, cluster.spec.name)
+        });
         ill.chain(gateway.map(|finding| finding.message.clone())).collect()
     }
 
@@ -244,6 +259,15 @@ mod tests {
         assert!(waits(&with_set(away(three(), "c"), &["c"]), "c").contains("commits need c"));
         let pair = away(world().leader("a").standby("b", lag(0)), "b");
         assert_eq!((waits(&pair, "b").as_str(), ask(&pair, |hosts| hosts.interruptions(node("b"))).len()), ("", 1));
+    }
+
+    #[test]
+    fn the_only_member_that_may_lead_keeps_no_host_waiting() {
+        let rule = pgstead_types::spec::HostRule { leads: Some(false), ..Default::default() };
+        let rules = [(member("b"), rule.clone()), (member("c"), rule)];
+        let world = away(three(), "a").recorded(|record| record.differing.members = rules.into());
+        assert!(ask(&world, |hosts| hosts.waits(node("a"))).is_empty());
+        assert!(ask(&world, |hosts| hosts.interruptions(node("a")))[0].contains("is down while"));
     }
 
     #[test]

@@ -121,7 +121,7 @@ impl Run<'_> {
     fn after_rehearsal(&self) -> Option<MinorStep> {
         let cluster = self.cluster;
         if self.upgrade.restart.is_some() {
-            let is_idle = cluster.restart.is_none() && cluster.switchover.is_none() && cluster.members_surplus() == 0;
+            let is_idle = cluster.obstacle_to(pgstead_types::record::Request::Restart).is_none();
             let restart = MinorChange::Restart { operation: self.upgrade.operation };
             return is_idle.then_some(MinorStep::Change(cluster.id, restart));
         }
@@ -221,6 +221,19 @@ mod tests {
         let mut world = in_phase(MinorPhase::Rehearsing);
         assert!(matches!(step(&mut world), MinorChange::End { failure: Some(why), .. } if why.contains("deleted")));
         assert_eq!(world.record.restart, None);
+    }
+
+    #[test]
+    fn the_restart_waits_for_a_host_in_maintenance_and_the_host_does_not_wait_for_it() {
+        let world = in_phase(MinorPhase::Rehearsed)
+            .recorded(|record| _ = record.planned.by_hand.away.insert(crate::observed::testing::member("c")));
+        let record = pgstead_types::record::Record {
+            clusters: [(world.record.id, world.record.clone())].into(),
+            ..Default::default()
+        };
+        let hosts = crate::Hosts { record: &record, observed: &world.observed, policy: &world.policy };
+        assert!(hosts.waits(crate::observed::testing::node("c")).iter().all(|why| !why.contains("minor upgrade")));
+        assert!(world.record.obstacle_to(pgstead_types::record::Request::Restart).is_some());
     }
 
     #[test]

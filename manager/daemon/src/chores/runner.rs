@@ -157,6 +157,12 @@ struct Running<N> {
 }
 
 impl<N> Running<N> {
+    /// Removes all that the chore has reported.
+    fn withdraw(&self) {
+        self.chore.forget(&self.node, self.key.1);
+        self.findings.send_modify(|all| drop(all.remove(&self.key)));
+    }
+
     async fn run(mut self, new: fn() -> Box<dyn Chore<N>>) {
         loop {
             let step = AssertUnwindSafe(self.chore.step(&self.node, self.key.1)).catch_unwind().await.ok();
@@ -167,6 +173,7 @@ impl<N> Running<N> {
                 }
                 Some(None) => tokio::time::sleep(LOOK_AGAIN).await,
                 None => {
+                    self.withdraw();
                     self.chore = new();
                     tokio::time::sleep(AFTER_PANIC).await;
                 }
@@ -177,8 +184,7 @@ impl<N> Running<N> {
 
 impl<N> Drop for Running<N> {
     fn drop(&mut self) {
-        self.chore.forget(&self.node, self.key.1);
-        self.findings.send_modify(|all| drop(all.remove(&self.key)));
+        self.withdraw();
     }
 }
 

@@ -37,7 +37,7 @@ fn every_route_that_destroys_or_moves_has_a_command_with_a_dry_run() {
 #[test]
 fn the_first_screen_has_everyday_commands_and_every_command_has_a_group() {
     let mut root = pgstead_cli::with_first_screen(command_line());
-    root.clone().debug_assert();
+    root.clone().build();
     let names =
         Vec::from_iter(root.get_subcommands().filter(|one| !one.is_hide_set()).map(|one| one.get_name().to_string()));
     let (short, long) = (root.render_help().to_string(), root.render_long_help().to_string());

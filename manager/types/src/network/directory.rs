@@ -48,6 +48,9 @@ pub struct DirectoryNode {
     pub is_edge: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub is_draining: bool,
+    /// The host is in maintenance, or shuts down.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_away: bool,
     /// The self-signed certificate of the node's key. `None` until the key is recorded.
     pub root_pem: Option<String>,
 }

@@ -45,6 +45,9 @@ impl Record {
         if (self.trust.serial, self.removed_nodes.len()) != (old.trust.serial, old.removed_nodes.len()) {
             changed.extend(self.nodes.keys());
         }
+        if self.maintenance != old.maintenance {
+            changed.extend(self.nodes.keys());
+        }
         if self.network.edges != old.network.edges {
             changed.extend(self.network.edges.keys().chain(old.network.edges.keys()));
         }
@@ -101,6 +104,7 @@ impl Record {
             region: node.region.clone(),
             is_edge: false,
             is_draining: node.service == NodeService::Draining,
+            is_away: self.maintenance.is_away(node.id),
             root_pem: self.trust.node_keys.get(&node.id).map(|key| key.root_pem.clone()),
         }
     }
@@ -114,6 +118,7 @@ fn directory_edge(edge: &EdgeRecord) -> DirectoryNode {
         region: edge.region.clone(),
         is_edge: true,
         is_draining: false,
+        is_away: false,
         root_pem: Some(edge.root_pem.clone()),
     }
 }

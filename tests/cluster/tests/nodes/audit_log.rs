@@ -87,7 +87,7 @@ async fn audit_lines_arrive_whole_in_both_forms_although_syslog_was_down() -> an
     let mut lines = Vec::new();
     for message in &messages {
         let record: Value = serde_json::from_str(message.strip_prefix("app-1 ").unwrap_or_default())?;
-        lines.extend(record["message"].as_str().filter(|text| text.contains(" AS last")).map(str::to_string));
+        lines.extend(record["message"].as_str().filter(|text| text.contains("SELECT length('x")).map(str::to_string));
     }
     ensure!(lines.len() == STATEMENTS, "{} lines", lines.len());
     ensure!((0..STATEMENTS).map(audited).all(|text| lines.iter().any(|line| line.contains(&text))), "a line is cut");

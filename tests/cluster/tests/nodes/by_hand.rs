@@ -76,7 +76,8 @@ async fn a_leader_is_rebuilt_in_place_but_not_while_another_copy_is_missing() ->
 
     bed.kill_node(standby)?;
     bed.health("app", pgstead_api::view::Health::Degraded).await?;
-    bed.expect_refusal(&format!("member rebuild {}", old.name), "would wait").await?;
+    let last = *bed.others(first).iter().find(|node| **node != standby).context("a third node")?;
+    bed.expect_refusal(&format!("member rebuild {}", bed.member_on("app", last).await?.name), "would wait").await?;
     bed.start_daemon(standby)?;
     bed.wait_healthy("app", LATER).await?;
     bed.expect_output(&format!("member rebuild {} --dry-run", old.name), &["would begin"]).await?;

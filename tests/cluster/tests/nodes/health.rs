@@ -197,6 +197,7 @@ async fn a_near_wraparound_is_not_healthy_and_each_limit_is_named_with_its_remed
     let settings = [
         ("max_prepared_transactions", "2"),
         ("autovacuum_naptime", "5s"),
+        ("shared_buffers", "128MB"),
         ("huge_pages", "try"),
         ("huge_page_size", "1GB"),
     ];

@@ -6,11 +6,12 @@ use pgstead_cluster_tests::{pgstead_binary, run};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-const VOCABULARY: &str = include_str!("../../random_operator/commands.txt");
+const VOCABULARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/random_operator/commands.txt");
 
 #[test]
 fn every_route_that_changes_something_is_in_the_vocabulary() {
-    let headings = VOCABULARY.lines().filter_map(|line| line.strip_prefix('[')?.strip_suffix(']'));
+    let vocabulary = std::fs::read_to_string(VOCABULARY).unwrap();
+    let headings = vocabulary.lines().filter_map(|line| line.strip_prefix('[')?.strip_suffix(']'));
     let named: BTreeSet<String> = headings
         .flat_map(|heading| heading.split(", "))
         .filter(|name| *name != "faults")

@@ -38,7 +38,7 @@ async fn settings_take_effect_at_once_or_by_the_restart_that_was_asked_for() -> 
 
     let asked = ["--set", "work_mem=64MB", "--set", "max_connections=150"];
     let dry = update(&[&asked[..], &["--dry-run"]].concat()).await?.output()?;
-    ensure!(dry.lines().any(|line| line.contains(" work_mem: ") && line.ends_with("-> 64MB")), "{dry}");
+    ensure!(dry.lines().any(|line| line.contains(" settings.work_mem: ") && line.ends_with("-> 64MB")), "{dry}");
     ensure!(dry.contains("max_connections: default -> 150 (needs a restart)"), "{dry}");
     let refused = update(&["--set", "work_mem=64QB"]).await?;
     ensure!(

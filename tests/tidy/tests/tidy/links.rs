@@ -31,6 +31,7 @@ const EXEMPT: &[&str] = &[
     "replication/src/vm/host/monitor.rs",
     // These use only the kernel's files, Postgres' programs, or the daemon's own directory.
     "replication/src/cgroup.rs",
+    "replication/src/instance/observe/huge_pages.rs",
     "manager/daemon/src/member/killpoint.rs",
     "manager/daemon/src/member_state/durable_notes.rs",
     "manager/daemon/src/member/checks/postgres_versions.rs",

@@ -59,7 +59,11 @@ fn a_crashed_leader_comes_back_in_place_or_not_at_all() {
     let electing = || standbys_promised(EpochReason::PostgresEnded, Some("a"));
     assert!(chosen(electing().gone("a")).is_some());
     assert_eq!(chosen(paused(electing().gone("a"))), None);
-    assert_eq!(chosen(paused(electing().promised("a", 2, at(2, END)))), Some(member("a")));
+    let back = || electing().promised("a", 2, at(2, END));
+    assert_eq!(chosen(paused(back())), Some(member("a")));
+    let avoided = || back().recorded(|record| _ = record.planned.by_hand.away.insert(member("a")));
+    assert_ne!(chosen(avoided()), Some(member("a")));
+    assert_eq!(chosen(paused(avoided())), Some(member("a")));
 }
 
 #[test]

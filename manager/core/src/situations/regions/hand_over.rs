@@ -22,7 +22,12 @@ pub(super) fn plan(
     }
     let mut successors = Vec::from_iter(cluster.lasting_members().filter(|member| !cluster.never_leads(member.id)));
     successors.sort_by_key(|member| preference(cluster, observed, member));
-    let obstacle = |member: &MemberRecord| obstacle_to_leading(record, cluster, observed, policy, member);
+    let obstacle = |member: &MemberRecord| match cluster.may_act_unasked() {
+        true => obstacle_to_leading(record, cluster, observed, policy, member),
+        false => {
+            Some(format!("the cluster is paused; `pgstead cluster switchover {}` hands over now", cluster.spec.name))
+        }
+    };
     let step =
         successors.iter().find(|member| obstacle(member).is_none()).map(|member| RegionStep::HandOver(member.id));
     let why_not = match step {

@@ -87,6 +87,18 @@ fn the_leader_returns_to_the_first_home_region_after_a_minute_of_streaming() {
 }
 
 #[test]
+fn a_leader_that_never_leads_hands_over_by_priority_unless_the_cluster_is_paused() {
+    use pgstead_types::spec::HostRule;
+    let mut all = spread(&["eu", "eu", "eu"], &[]);
+    let (barred, first) =
+        (HostRule { leads: Some(false), ..HostRule::default() }, HostRule { priority: Some(1), ..HostRule::default() });
+    all.world.record.differing.members = [(member("a"), barred), (member("c"), first)].into();
+    assert_eq!(all.after(0).step, Some(RegionStep::HandOver(member("c"))));
+    all.world.record.planned.paused_with_deployment = true;
+    assert!(all.stays().contains("the cluster is paused"));
+}
+
+#[test]
 fn a_break_in_the_stream_or_a_new_controller_restarts_the_wait() {
     let mut all = spread(&["ap", "us", "eu"], &["eu"]);
     all.after(0);

@@ -25,8 +25,8 @@ impl Archive {
         Self { folder, made_at, files: Vec::new(), bytes: 0, missing: Vec::new() }
     }
 
-    pub fn is_empty(&self) -> bool {
-        self.files.is_empty()
+    pub fn count_files(&self) -> usize {
+        self.files.len()
     }
 
     pub fn missing(&self) -> &[String] {

@@ -13,7 +13,7 @@ use std::time::Duration;
 const CLUSTERS_MAX: usize = 20;
 /// For all reads together. Each silent node can cost a read its whole timeout.
 const PATIENCE: Duration = Duration::from_secs(180);
-const READS: [&str; 14] = [
+const READS: [&str; 15] = [
     "findings?limit=1000",
     "events?last=1000",
     "nodes?limit=1000",
@@ -27,6 +27,7 @@ const READS: [&str; 14] = [
     "keepers",
     "network",
     "mesh",
+    "balancer",
     "top",
 ];
 

@@ -40,19 +40,20 @@ pub fn run(args: &ReportArgs, global: &GlobalArgs) -> anyhow::Result<()> {
     if path.symlink_metadata().is_ok() {
         bail!("{} exists; name a new file with --save", path.display());
     }
+    // A full archive drops the last files, and those are the logs of the least troubled clusters.
+    archive.add_text("versions.txt", &this_host::versions());
     runtime.block_on(Box::pin(async {
-        deployment::collect(&mut archive, global, &args.cluster).await;
         this_host::collect(&mut archive, &args.config).await;
+        deployment::collect(&mut archive, global, &args.cluster).await;
     }));
     // Dropping it would wait for the lookup of a name that was given up.
     runtime.shutdown_background();
-    if archive.is_empty() {
+    if archive.count_files() == 1 {
         bail!(
             "there is nothing to report; give a profile, or run the command as root on a host. {}",
             archive.missing().join(". ")
         );
     }
-    archive.add_text("versions.txt", &this_host::versions());
 
     let cannot_write = || format!("cannot write {}; name another file with --save", path.display());
     let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path).with_context(cannot_write)?;

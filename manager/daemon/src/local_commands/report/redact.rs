@@ -6,7 +6,8 @@ use serde_json::Value;
 
 const LEFT_OUT: &str = "[left out]";
 /// In a message of the severity `LOG`, a statement or its plan follows each of these.
-const BEFORE_STATEMENT: [&str; 7] = ["statement:", "execute ", "parse ", "bind ", "plan:", "AUDIT:", "fastpath "];
+const BEFORE_STATEMENT: [&str; 8] =
+    ["cron job ", "statement:", "execute ", "parse ", "bind ", "plan:", "AUDIT:", "fastpath "];
 /// Postgres' translations use the last two.
 const QUOTES: [char; 4] = ['"', '\'', '»', '«'];
 
@@ -67,6 +68,7 @@ mod tests {
         let lines = [
             ("LOG", "checkpoint starting: time", "checkpoint starting: time"),
             ("LOG", "duration: 2 ms  statement: select 'MARK'", "duration: 2 ms  statement: [left out]"),
+            ("LOG", "cron job 3 starting: select 'MARK'", "cron job [left out]"),
             ("LOG", "execute <unnamed>: select $1, MARK", "execute [left out]"),
             ("DETAIL", "parameters: $1 = 'MARK'", "[left out]"),
             (

@@ -42,7 +42,13 @@ async fn a_health_check_follows_the_members_also_without_the_daemon() {
     edge.daemon = None;
     expect(&at(EDGE, &address), &[("/app/writes", "503")]).await;
 
-    change(&mut pair.world, |routes| node_mut(routes, B).is_draining = true).await;
+    change(&mut pair.world, |routes| node_mut(routes, B).is_away = true).await;
+    expect(&address, &[("/app/writes", "503"), ("/app/reads", "503")]).await;
+    change(&mut pair.world, |routes| {
+        node_mut(routes, B).is_away = false;
+        node_mut(routes, B).is_draining = true;
+    })
+    .await;
     expect(&address, &[("/app/writes", "503"), ("/app/reads", "503"), ("/primary", "200")]).await;
     change(&mut pair.world, |routes| {
         node_mut(routes, B).is_draining = false;

@@ -76,6 +76,10 @@ impl Record {
                 if service.is_open() {
                     self.check_may_uncordon(*node)?;
                 }
+                // An operator's own cordon outlasts the maintenance.
+                if let Some(lock) = self.maintenance.lock.as_mut().filter(|lock| lock.node == *node) {
+                    lock.cordoned = false;
+                }
                 let held = self.nodes.get_mut(node).ok_or_else(|| not_found("node", node))?;
                 if held.service == *service {
                     return Ok(Applied { revision: self.revision });

@@ -191,13 +191,23 @@ impl ClusterRecord {
 
     /// Runs after every change. A member that has left the cluster takes its operation and its marks along.
     pub(super) fn settle_by_hand(&mut self, outcome: &mut Outcome) {
+        // Only the decisions for a cluster with a leader carry these operations on.
+        let has_leader = self.leadership.head().is_none() && self.check_active().is_ok();
         let (members, by_hand) = (&self.members, &mut self.planned.by_hand);
         by_hand.stopped.retain(|member| members.contains_key(member));
         by_hand.away.retain(|member| members.contains_key(member));
         for (member, task) in std::mem::take(&mut by_hand.running) {
-            match members.contains_key(&member) {
-                true => _ = by_hand.running.insert(member, task),
-                false => outcome.also_end.push((task.operation, Some("the member has left the cluster".to_string()))),
+            let is_done =
+                task.stage == MemberStage::Begun && matches!(task.action, MemberAction::Start | MemberAction::Stop);
+            match (members.contains_key(&member), has_leader) {
+                (true, true) => _ = by_hand.running.insert(member, task),
+                (true, false) => {
+                    let failure = (!is_done).then(|| "the cluster was deleted or demoted meanwhile".to_string());
+                    outcome.also_end.push((task.operation, failure));
+                }
+                (false, _) => {
+                    outcome.also_end.push((task.operation, Some("the member has left the cluster".to_string())))
+                }
             }
         }
     }
@@ -257,6 +267,19 @@ mod tests {
         let start = ByHandStep::Request { operation: OperationId::from_u128(10), action: MemberAction::Start };
         assert!(step(&mut record, 3, start.clone()).is_err() && step(&mut record, 2, start).is_ok());
         assert!(!record.clusters[&APP].is_stopped(member(2)));
+    }
+
+    #[test]
+    fn a_released_volume_cannot_be_kept_and_a_demotion_ends_the_operation() {
+        let mut record = asked(2, MemberAction::Rebuild);
+        leave_set(&mut record, 2);
+        step(&mut record, 2, ByHandStep::Hold).unwrap();
+        step(&mut record, 2, ByHandStep::Release { session: 7 }).unwrap();
+        assert!(record.cancellation(&record.clusters[&APP], Cancellable::Member(member(2))).is_err());
+        record.clusters.get_mut(&APP).unwrap().leadership = crate::record::Leadership::Sealed { head: member(1) };
+        step(&mut record, 3, ByHandStep::SetAway { away: true }).unwrap();
+        assert!(record.clusters[&APP].member_operation(member(2)).is_none());
+        assert!(matches!(record.operations[&OPERATION].state, crate::record::OperationState::Failed { .. }));
     }
 
     #[test]

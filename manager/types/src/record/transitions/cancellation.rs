@@ -39,7 +39,13 @@ impl Record {
             Cancellable::Member(_) if cluster.members.len() == 1 => cluster.restart_cancellation(),
             Cancellable::Member(member) => {
                 let none = || conflict(format!("no operation of {} is under way", cluster.member_name(member)));
-                let operation = cluster.member_operation(member).ok_or_else(none)?.operation;
+                let crate::record::MemberOperation { operation, stage, .. } =
+                    cluster.member_operation(member).ok_or_else(none)?;
+                if matches!(stage, crate::record::MemberStage::Held { released: Some(_), .. }) {
+                    return Err(conflict(
+                        "its volume is being deleted, which cannot be taken back; the copy begins when that is done",
+                    ));
+                }
                 Ok((
                     operation,
                     ClusterChange::ByHand { member, step: crate::record::ByHandStep::End { failure: cancelled() } },

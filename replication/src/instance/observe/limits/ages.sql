@@ -17,7 +17,7 @@ WITH counters AS (
   -- Every snapshot is as old as the oldest open transaction, so the owner of that transaction ranks first. A vacuum holds nothing back.
   SELECT greatest(age(backend_xid), age(backend_xmin)), CASE WHEN age(backend_xid) >= coalesce(age(backend_xmin), 0) THEN 0 ELSE 3 END,
     CASE WHEN backend_type <> 'walsender' THEN xact_start END,
-    CASE WHEN backend_type = 'walsender' AND datname IS NULL THEN 'sender' ELSE 'session' END, pid, usename::text, datname::text
+    CASE WHEN backend_type = 'walsender' THEN 'sender' ELSE 'session' END, pid, usename::text, datname::text
   FROM pg_stat_activity
   WHERE pid <> pg_backend_pid() AND leader_pid IS NULL AND backend_type <> 'autovacuum worker'
     AND pid NOT IN (SELECT pid FROM pg_stat_progress_vacuum)

@@ -50,7 +50,7 @@ pub enum HolderKind {
     Slot,
     /// The `hot_standby_feedback` of the standby that uses this slot.
     Feedback,
-    /// The `hot_standby_feedback` of a standby without a slot.
+    /// The `hot_standby_feedback` of a standby without a slot, or a subscriber's first copy.
     Sender,
 }
 

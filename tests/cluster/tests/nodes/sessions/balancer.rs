@@ -127,6 +127,10 @@ async fn haproxy_finds_the_gateways_that_serve_and_they_see_its_clients() -> any
     let (left, next) = (others[0], others[1]);
     expect_status(&bed, (leader, health), "/primary", "200").await?;
     expect_status(&bed, (next, health), "/replica", "200").await?;
+    bed.run_command(&format!("node maintain n{left}")).await?;
+    expect_status(&bed, (left, health), "/app/writes", "503").await?;
+    bed.run_command(&format!("node maintain n{left} --done")).await?;
+    expect_status(&bed, (left, health), "/app/writes", "200").await?;
     let switchover = format!("cluster switchover app --to {} --accept-loss", bed.member_on("app", next).await?.name);
     bed.kill_daemon(left)?;
     expect_status(&bed, (left, health), "/app/writes", "200").await?;

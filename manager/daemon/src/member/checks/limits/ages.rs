@@ -1,6 +1,6 @@
 //! Watches the ages of transaction IDs and multixacts, and names what holds vacuum back.
 
-use super::plain;
+use super::names::plain;
 use crate::member::periodic::{Periodic, Turn};
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{Ages, Counter, Holder, HolderKind};
@@ -25,6 +25,8 @@ const ERROR_AGE: u32 = 1_600_000_000;
 const ERROR_SECONDS: u64 = 3 * 86_400;
 /// The default of `vacuum_freeze_min_age`. An older holder keeps rows from being frozen.
 const HELD_BACK_AGE: u32 = 50_000_000;
+/// Ending a younger holder would not help, and could cost a consumer its slot.
+const CAUSE_AGE: u32 = 1_000_000;
 
 #[derive(Default)]
 pub struct AgeWatch {
@@ -82,23 +84,30 @@ fn member_of_slot(cluster: &ClusterRecord, slot: &str) -> Option<String> {
 
 /// `member` names the member that a slot belongs to.
 fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> Option<String>) -> Vec<Finding> {
-    let holders = |age_min: u32| {
-        let old = ages.holders.iter().filter(|holder| holder.age >= age_min);
-        Vec::from_iter(old.map(|holder| describe(holder, cluster, member))).join(". ")
+    let holders = |counts: &dyn Fn(&Holder) -> bool| {
+        let named = ages.holders.iter().filter(|holder| counts(holder));
+        Vec::from_iter(named.map(|holder| describe(holder, cluster, member))).join(". ")
     };
-    let remedy = |counter: &Counter| {
+    // Slots and standbys keep rows, but no multixacts.
+    let remedy = |counter: &Counter, with_slots: bool| {
+        let applies = |holder: &Holder| with_slots || matches!(holder.kind, HolderKind::Session | HolderKind::Prepared);
         let vacuum = match counter.database.as_str() {
             "template0" => {
                 "`VACUUM` as the superuser in each database. Only autovacuum reaches the oldest, template0".to_string()
             }
             name => format!("`VACUUM` as the superuser in database {}", plain(name)),
         };
-        match ages.holders.is_empty() {
-            true => format!("No session, prepared transaction, slot or standby holds vacuum back. Run {vacuum}"),
-            false => format!("{}. Then run {vacuum}", holders(0)),
+        let text = match holders(&|holder| holder.age >= CAUSE_AGE && applies(holder)) {
+            causes if causes.is_empty() => format!("No old transaction, slot or standby is the cause. Run {vacuum}"),
+            causes => format!("{causes}. Then run {vacuum}"),
+        };
+        // Unlike the others, a prepared transaction never ends by itself.
+        match holders(&|holder| holder.age < CAUSE_AGE && holder.kind == HolderKind::Prepared) {
+            young if young.is_empty() => text,
+            young => format!("{text}. One more holder is not old yet. {young}"),
         }
     };
-    let text = |what: &str, counter: &Counter, seen: AgeSeen| {
+    let text = |what: &str, counter: &Counter, seen: AgeSeen, with_slots: bool| {
         let left = match seen.seconds_left() {
             _ if seen.is_exhausted() => "which is reached".to_string(),
             Some(seconds) => format!("in {} at the present rate", time_in_words(seconds)),
@@ -107,12 +116,12 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
         let (age, end) = (amount(counter.age), amount(AGE_MAX));
         format!(
             "the oldest {what} has an age of {age}. Postgres refuses new ones at {end}, {left}. {}",
-            remedy(counter)
+            remedy(counter, with_slots)
         )
     };
     let mut found = Vec::new();
     found.extend(severity(&ages.xids, seen.xids).map(|severity| {
-        let text = text("transaction ID", &ages.xids, seen.xids);
+        let text = text("transaction ID", &ages.xids, seen.xids, true);
         match severity {
             Severity::Error => Finding::error(FindingCode::XidAgeHigh, text),
             _ => Finding::warning(FindingCode::XidAgeHigh, text),
@@ -127,11 +136,11 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
     };
     found.extend(by_age.max(by_members).map(|severity| {
         let text = match by_age >= by_members {
-            true => text("multixact", &ages.multixacts, seen.multixacts),
+            true => text("multixact", &ages.multixacts, seen.multixacts, false),
             false => format!(
                 "multixacts fill {} % of the space for their members. Postgres refuses new ones when it is full. {}",
                 ages.members_percent,
-                remedy(&ages.multixacts)
+                remedy(&ages.multixacts, false)
             ),
         };
         match severity {
@@ -142,7 +151,10 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
     // A slot has the finding `slot_keeps_rows` already.
     let is_old = |holder: &Holder| holder.age >= HELD_BACK_AGE && holder.kind != HolderKind::Slot;
     if found.is_empty() && ages.holders.iter().any(is_old) {
-        let text = format!("tables bloat, and their rows cannot be frozen. {}", holders(HELD_BACK_AGE));
+        let text = format!(
+            "tables bloat, and their rows cannot be frozen. {}",
+            holders(&|holder| holder.age >= HELD_BACK_AGE)
+        );
         found.push(Finding::warning(FindingCode::VacuumHeldBack, text));
     }
     found
@@ -181,7 +193,10 @@ fn describe(holder: &Holder, cluster: &str, member: &dyn Fn(&str) -> Option<Stri
             (format!("The slot of standby {standby}"), "bring that member back, or replace it".to_string())
         }
         (HolderKind::Feedback, None) => (format!("The feedback of the standby on slot {name}"), elsewhere.to_string()),
-        (HolderKind::Sender, _) => (format!("The feedback of the standby on WAL sender {pid}"), elsewhere.to_string()),
+        (HolderKind::Sender, _) => (
+            format!("The standby or subscriber on WAL sender {pid}"),
+            format!("end its oldest transaction, or run `SELECT pg_terminate_backend({pid})`"),
+        ),
         (HolderKind::Slot, None) => {
             let remove = match name.starts_with(FOLLOWER_SLOT_PREFIX) {
                 true => format!("pgstead follower remove {cluster} NAME"),
@@ -254,6 +269,17 @@ mod tests {
         ages.multixacts.age = 1700 * MILLION;
         let found = judged(&ages, 0).remove(0);
         assert_eq!((found.code, found.severity), (FindingCode::MultixactAgeHigh, Severity::Error));
+    }
+
+    #[test]
+    fn no_finding_advises_to_drop_a_slot_that_is_not_the_cause() {
+        let slot = |age| Holder { kind: HolderKind::Slot, age, pid: 0, name: b"cdc".to_vec(), database: "shop".into() };
+        let young = Ages { holders: vec![slot(3)], ..aged(600, 7) };
+        let of_multixacts = Ages { holders: vec![slot(60 * MILLION)], members_percent: 80, ..aged(60, 7) };
+        for ages in [young, of_multixacts] {
+            let found = judged(&ages, 0);
+            assert!(found.len() == 1 && !found[0].message.contains("cdc"), "{found:?}");
+        }
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Walks through the databases for sequences and integer keys near their end, and for invalid indexes.
 //! It reads one small page at a time. More databases or sequences make a pass longer, and never make it heavier.
 
-use super::plain;
+use super::names::plain;
 use crate::member::periodic::{Periodic, Turn};
 use pgstead_replication::InstanceError;
 use pgstead_replication::instance::{CatalogPage, SequenceUse};

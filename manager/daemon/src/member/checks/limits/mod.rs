@@ -3,6 +3,7 @@
 
 mod ages;
 mod catalogs;
+mod names;
 
 use crate::member::periodic::Turn;
 use pgstead_types::report::limits::LimitsSeen;
@@ -43,9 +44,4 @@ impl LimitWatch {
     pub fn findings(&self) -> impl Iterator<Item = Finding> {
         self.ages.findings.iter().chain(&self.catalogs.findings).cloned()
     }
-}
-
-/// A user's name for an object. It can neither begin a line nor end a command that stands in backticks.
-fn plain(name: &str) -> String {
-    name.chars().map(|letter| if letter.is_control() || letter == '`' { '?' } else { letter }).collect()
 }
