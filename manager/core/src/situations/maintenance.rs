@@ -134,7 +134,7 @@ impl<'a> Hosts<'a> {
                     Some(format!("no other member of {name} may lead, so it is down while the host is"))
                 }
                 Some(head) => {
-                    (head == member.id).then(|| format!("{name} may not follow its source while the host is down"))
+                    (head.id == member.id).then(|| format!("{name} may not follow its source while the host is down"))
                 }
                 None => (spec.durability == Durability::Strict && others <= usize::from(spec.needed()))
                     .then(|| format!("{name} has no standby to spare, so its commits wait while the host is down")),
