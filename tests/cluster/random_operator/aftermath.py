@@ -113,7 +113,12 @@ def unchecked(deployment: Deployment, rows: Rows) -> list[str]:
 
 def leaked_slots(deployment: Deployment, rows: Rows) -> list[str]:
     """Without links and followers, each slot must be a placeholder, or belong to a present member or repository."""
-    left = [give(deployment, "link", "remove", link["name"], "--no-wait") for link in deployment.get("links")]
+    left = []
+    for link in deployment.get("links"):
+        left.append(give(deployment, "link", "remove", link["name"], "--no-wait"))
+        # An import that was not promoted, or was handed back, ends only with its cluster.
+        if "is not promoted" in left[-1]:
+            deployment.run("cluster", "delete", link["name"], "--purge", "--yes", "--no-wait")
     for view in rows.look():
         if view["health"] != "healthy" or view.get("mode") in ("asleep", "sealed"):
             continue

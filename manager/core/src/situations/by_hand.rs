@@ -220,7 +220,10 @@ fn finish(spared: &Spared<'_>, primary: &PrimarySeen, action: MemberAction) -> N
     };
     let done = Next::Take(ByHandStep::End { failure: None });
     if action == MemberAction::Stop {
-        let is_down = matches!(report.postgres, PostgresSeen::Down { .. }) && report.working.is_none();
+        // A leader is down for a moment in its switchover, and starts again until its node knows the order.
+        let is_down = matches!(report.postgres, PostgresSeen::Down { .. })
+            && report.working.is_none()
+            && report.revision >= cluster.revision;
         return if is_down { done } else { Next::Wait("it has not stopped yet".to_string()) };
     }
     let streams = is_streaming(cluster, observed, policy, primary, member)
@@ -360,7 +363,10 @@ mod tests {
         );
         let mut world = asked(outside_the_set(three()), "c", MemberAction::Stop);
         assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::Begin), None]);
-        let mut world = world.down("c", None);
+        let revision = world.record.revision;
+        let mut world = world.down("c", None).report("c", |report| report.revision = revision - 1);
+        assert_eq!(step(&mut world), None, "its node may not know the order yet");
+        let mut world = world.report("c", |report| report.revision = revision);
         assert_eq!([step(&mut world), step(&mut world)], [Some(ByHandStep::End { failure: None }), None]);
         assert_eq!(world.findings(), ["member_stopped"]);
     }

@@ -366,8 +366,8 @@ impl Testbed {
             let counts = view.members.iter().filter(|member| member.in_sync_set).count();
             let seen = view.members.iter().filter_map(|member| member.observed.as_ref());
             let works: Vec<_> = seen.filter_map(|seen| seen.working.as_ref()).map(|working| &working.step).collect();
-            // Some standbys are not expected in the sync set: cascaded ones, those in the region of a leader whose region may be lost, and all
-            // of an asynchronous cluster. An asynchronous cluster that is healthy has streaming standbys, so it needs no further check.
+            // Some standbys are not expected in the sync set: cascaded ones, those that never acknowledge, those in the region of a leader
+            // whose region may be lost, and all of an asynchronous cluster. If that is healthy, it has streaming standbys.
             let leader = view.leader.as_ref().map(|leader| &leader.name);
             let fed =
                 view.members.iter().filter(|member| member.upstream.is_some() && member.upstream.as_ref() != leader);
@@ -377,7 +377,9 @@ impl Testbed {
                 .members
                 .iter()
                 .filter(|member| !member.in_sync_set && home.is_some() && self.region_of(member) == home);
-            let all_count = counts + fed.count() + beside.count().max(1) == view.members.len()
+            let barred =
+                view.members.iter().filter(|member| member.differs.iter().any(|how| how == "never acknowledges"));
+            let all_count = counts + fed.count() + barred.count() + beside.count().max(1) == view.members.len()
                 || view.spec.durability == Durability::Asynchronous;
             if view.health == Health::Healthy && all_count && works.is_empty() {
                 return Ok(view);
