@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 pub struct PauseBody {
     /// The length from now on: one hour by default, and at most 30 days.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 2592000)]
     pub for_seconds: Option<u64>,
     /// The pause lasts until it is resumed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
