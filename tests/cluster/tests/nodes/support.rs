@@ -113,14 +113,20 @@ impl Bed {
         Ok(writers)
     }
 
+    /// Waits until every client has written once more. A failure describes the deployment.
+    pub async fn all_write_again(&self, writers: &Writers, deadline: Duration) -> anyhow::Result<()> {
+        if let Err(why) = writers.all_write_again(Tick::now(), deadline).await {
+            bail!("{why}\n{}", self.describe().await);
+        }
+        Ok(())
+    }
+
     /// Waits until every client writes again and the cluster is healthy. Then checks that the leader has every acknowledged row.
     pub async fn nothing_is_lost(&self, writers: Writers) -> anyhow::Result<ClusterView> {
         self.nothing_is_lost_of("app", writers).await
     }
     pub async fn nothing_is_lost_of(&self, cluster: &str, writers: Writers) -> anyhow::Result<ClusterView> {
-        if let Err(why) = writers.all_write_again(Tick::now(), LATER).await {
-            bail!("{why}\n{}", self.describe().await);
-        }
+        self.all_write_again(&writers, LATER).await?;
         let view = self.wait_healthy(cluster, LATER).await?;
         let written = writers.stop().await;
         let checked = check(&self.read_write(cluster).await?, &written.acknowledged).await?;

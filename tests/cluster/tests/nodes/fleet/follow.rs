@@ -3,7 +3,6 @@
 use crate::support::{Bed, LATER, SOON};
 use anyhow::{Context, ensure};
 use pgstead_cluster_tests::Setup;
-use pgstead_types::Tick;
 use pgstead_types::spec::ClusterSpec;
 use std::path::Path;
 
@@ -69,7 +68,7 @@ async fn workers_fail_over_without_foreign_secrets_and_restart_without_a_quorum(
     let first = bed.leader_node("app").await?;
     bed.kill_node(first)?;
     let second = bed.leader_leaves("app", first).await?;
-    writers.all_write_again(Tick::now(), SOON).await?;
+    bed.all_write_again(&writers, SOON).await?;
     let [stopped, running] = [first, second].map(|node| bed.node(node).config().display().to_string());
     let profile = bed.folder().join("recovered.json").display().to_string();
     for line in [
@@ -96,7 +95,7 @@ async fn workers_fail_over_without_foreign_secrets_and_restart_without_a_quorum(
     };
     bed.wait_for("the standby streams again", SOON, streams).await?;
     bed.kill_node(third)?;
-    writers.all_write_again(Tick::now(), SOON).await?;
+    bed.all_write_again(&writers, SOON).await?;
     [1, 2, 3, third].into_iter().try_for_each(|node| bed.start_daemon(node))?;
     bed.nothing_is_lost(writers).await?;
 
