@@ -131,7 +131,11 @@ impl<N: Clone + Send + Sync> Runner<N> {
         let runs =
             |chore: &Listed<N>| term.is_some() && (record.pause.is_none() || (chore.in_pause)() != InPause::Stops);
         for (place, chore) in self.list.iter().enumerate().filter(|(_, chore)| runs(chore)) {
-            wanted.extend((chore.subjects)(record).into_iter().map(|subject| (place, subject)));
+            match std::panic::catch_unwind(AssertUnwindSafe(|| (chore.subjects)(record))) {
+                Ok(subjects) => wanted.extend(subjects.into_iter().map(|subject| (place, subject))),
+                // The chore keeps the subjects that it has, and is asked again at the next change of the record.
+                Err(_) => wanted.extend(self.tasks.keys().copied().filter(|key| key.0 == place)),
+            }
         }
         let is_same_term = std::mem::replace(&mut self.term, term) == term;
         let mut ended = Vec::from_iter(self.tasks.extract_if(.., |key, _| !is_same_term || !wanted.contains(key)));

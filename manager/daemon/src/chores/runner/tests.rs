@@ -62,6 +62,25 @@ impl Chore<Alive> for Hanging {
     }
 }
 
+/// Has work for every record, but panics at one without clusters.
+#[derive(Default)]
+struct Faulty;
+
+#[async_trait]
+impl Chore<Alive> for Faulty {
+    fn in_pause() -> InPause {
+        InPause::GoesOn
+    }
+    fn has_work(record: &Record) -> bool {
+        assert!(record.clusters.keys().next().is_some(), "this chore's fault");
+        true
+    }
+    async fn step(&mut self, alive: &Alive, _: Uuid) -> Option<Next> {
+        let _step = part(alive, "faulty");
+        futures::future::pending().await
+    }
+}
+
 const LIST: &[Listed<Alive>] = &[listed::<_, Waiting>(), listed::<_, Hanging>()];
 
 async fn see(runner: &Runner<Alive>, parts: &[&str], findings: usize) {
@@ -101,4 +120,18 @@ async fn a_chore_runs_only_while_the_record_has_work_for_it_and_no_pause_stops_i
         runner.adjust(Some(1), &record).await;
         see(&runner, &["child", "shared", "step"], 1).await;
     }
+}
+
+#[tokio::test]
+async fn a_panic_in_the_search_for_work_stops_no_chore() {
+    const WITH_FAULT: &[Listed<Alive>] = &[listed::<_, Faulty>(), listed::<_, Waiting>()];
+    let mut runner = Runner::new(Alive::default(), WITH_FAULT, Default::default());
+    runner.adjust(Some(1), &Record::default()).await;
+    see(&runner, &["child", "shared"], 1).await;
+    for record in [pgstead_api::fake::record(), Record::default()] {
+        runner.adjust(Some(1), &record).await;
+        see(&runner, &["child", "shared", "faulty"], 1).await;
+    }
+    runner.adjust(None, &Record::default()).await;
+    see(&runner, &[], 0).await;
 }
