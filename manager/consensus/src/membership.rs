@@ -133,15 +133,6 @@ impl<R: AsyncRuntime> Consensus<R> {
         self.change(ChangeMembers::RemoveNodes(BTreeSet::from([node])), limit).await
     }
 
-    /// Starts a Raft election now if a quorum grants the pre-vote. It has no effect while the voters can reach a leader.
-    pub async fn trigger_election(&self) -> Result<(), ProposeError> {
-        if !self.running().may_stand() {
-            return Ok(());
-        }
-        let asked = self.running().raft.trigger().elect(true).await;
-        asked.map_err(|fatal| ProposeError::Stopped { why: self.why_stopped(&fatal) })
-    }
-
     /// Asks a voter that is up to date and answers to lead. It has begun when this returns; watch the leadership for
     /// the end, which an election brings if `to` does not take over.
     pub async fn transfer_leadership(&self, to: NodeId) -> Result<(), MembershipError> {

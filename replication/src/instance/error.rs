@@ -22,10 +22,6 @@ pub enum InstanceError {
     /// The source of a standby cluster is unreachable, refuses the head, or is not the expected one.
     #[error("{why}")]
     Source { why: String },
-    #[error("there is no {program} in {bin_dir}; expected the programs of Postgres {major} there")]
-    NoProgram { program: &'static str, bin_dir: PathBuf, major: u16 },
-    #[error("{program} is {found}; expected Postgres {major}")]
-    WrongMajor { program: PathBuf, found: String, major: u16 },
     #[error("cannot {doing} {path}")]
     File {
         doing: &'static str,

@@ -11,7 +11,6 @@ async fn a_new_cluster_is_initialized_started_promoted_and_opened() {
     let cluster = Cluster::new();
     let member = cluster.member(1).await;
     let instance = &member.instance;
-    instance.check_binaries().await.unwrap();
     assert_eq!(instance.data_seen(None).await, DataSeen::Absent);
     assert_eq!(instance.probe().await, PostgresSeen::Down { clean: None });
     let identity = instance.init_database(&bootstrap()).await.unwrap();
@@ -191,22 +190,6 @@ async fn a_certificate_that_postgres_refuses_does_not_count_as_loaded() {
     member.instance.set_config(config);
     member.instance.reload().await.unwrap();
     assert!(member.instance.has_loaded_config());
-}
-
-#[tokio::test]
-async fn a_missing_program_is_named() {
-    let cluster = Cluster::new();
-    let member = cluster.member(1).await;
-    let mut config = (*member.instance.config()).clone();
-    config.major = 16;
-    member.instance.set_config(config.clone());
-    assert!(matches!(member.instance.check_binaries().await, Err(InstanceError::WrongMajor { major: 16, .. })));
-    config.bin_dir = "/nowhere".into();
-    member.instance.set_config(config);
-    assert!(matches!(
-        member.instance.check_binaries().await,
-        Err(InstanceError::NoProgram { program: "postgres", .. })
-    ));
 }
 
 #[tokio::test]

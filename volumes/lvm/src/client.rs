@@ -240,10 +240,6 @@ impl Lvm {
         self.run(name, self.change("vgchange").args(add_tags(&[tag.clone()].into())).arg(name.as_str())).await
     }
 
-    pub async fn extend_group(&self, name: &GroupName, devices: &[PathBuf]) -> Result<(), LvmError> {
-        self.run(name, self.change_answering_no("vgextend").arg(name.as_str()).args(device_args(devices)?)).await
-    }
-
     /// Removes a volume group with all its logical volumes. LVM refuses while any of the volumes is in use.
     pub async fn remove_group(&self, name: &GroupName) -> Result<(), LvmError> {
         self.run(name, self.change("vgremove").arg(name.as_str())).await

@@ -24,9 +24,6 @@ pub enum BadReport {
 pub struct Percent(u32);
 
 impl Percent {
-    pub const fn from_hundredths(hundredths: u32) -> Self {
-        Self(hundredths)
-    }
     pub const fn whole(percent: u32) -> Self {
         Self(percent * 100)
     }

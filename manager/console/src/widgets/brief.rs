@@ -40,14 +40,9 @@ fn deed(message: &str, cluster: Option<&str>) -> Option<String> {
     })
 }
 
-/// The event's message without the ids of its backup and its cluster. A refusal names its route only once.
+/// The event's message without the ids of its backup and its cluster.
 pub(super) fn without_ids(event: &EventView) -> String {
     let mut text = event.message.clone();
-    if let Some((route, why)) = event.message.split_once(" was refused: ")
-        && let Some(rest) = why.strip_prefix(route).filter(|rest| rest.starts_with(' '))
-    {
-        text = format!("{route} was refused: it{rest}");
-    }
     if let Some(backup) = event.data.as_ref().and_then(|data| data.backup) {
         text = text.replace(&format!("backup {backup}"), "a backup");
     }

@@ -1,12 +1,9 @@
-//! Reads the versions of the running Postgres and of the installed programs, and checks that the required programs exist.
+//! Reads the versions of the running Postgres and of the installed programs.
 
 use crate::instance::{Instance, InstanceError};
 use crate::postgres_programs::Program;
 use std::time::Duration;
 
-/// The programs that [`Instance::check_binaries`] requires in `bin_dir`.
-const PROGRAMS: [Program; 5] =
-    [Program::Postgres, Program::Initdb, Program::PgBasebackup, Program::PgRewind, Program::PgControldata];
 const VERSION_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Extracts `17.2` from `postgres (PostgreSQL) 17.2 (Debian 17.2-1)` or from `17.2 (Debian 17.2-1)`.
@@ -29,31 +26,6 @@ impl Instance {
     pub async fn installed_version(&self) -> Result<String, InstanceError> {
         let run = self.config().programs().command(Program::Postgres, ["--version".to_string()]);
         Ok(number_in(&run.deadline(VERSION_TIME_MAX).output().await?.stdout))
-    }
-
-    /// Checks that every required Postgres program exists and has the cluster's major version.
-    pub async fn check_binaries(&self) -> Result<(), InstanceError> {
-        let config = self.config();
-        let programs = config.programs();
-        for program in PROGRAMS {
-            let path = programs.file_of(program);
-            if !path.is_file() {
-                return Err(InstanceError::NoProgram {
-                    program: program.name(),
-                    bin_dir: config.bin_dir.clone(),
-                    major: config.major,
-                });
-            }
-            let output =
-                programs.command(program, ["--version".to_string()]).deadline(Duration::from_secs(10)).output().await?;
-            // The output looks like `postgres (PostgreSQL) 15.20 (Debian ...)`
-            let found = output.stdout.trim().to_string();
-            let major = found.split(") ").nth(1).and_then(|version| version.split(['.', ' ']).next());
-            if major.and_then(|text| text.parse().ok()) != Some(config.major) {
-                return Err(InstanceError::WrongMajor { program: path, found, major: config.major });
-            }
-        }
-        Ok(())
     }
 
     /// The `server_version_num` of the installed `postgres` program. `None` if its version is not numeric, as in a beta.

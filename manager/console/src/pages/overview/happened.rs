@@ -61,10 +61,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn refusals_take_one_line_at_most_and_name_their_route_once() {
+    fn refusals_take_one_line_at_most() {
         let event = |sequence: u64, others: u64| {
             let kind = if sequence < others { EventKind::ClusterCreated } else { EventKind::RequestRefused };
-            let message = "POST /v1/clusters was refused: POST /v1/clusters needs the role owner";
+            let message = "POST /v1/clusters was refused: it needs the role owner";
             let event = json!({ "sequence": sequence, "at": "", "kind": kind, "message": message });
             serde_json::from_value::<EventView>(event).unwrap()
         };
