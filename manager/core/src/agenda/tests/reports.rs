@@ -77,6 +77,8 @@ fn only_gauges_that_no_decision_waits_for_are_held_back() {
     };
     assert_eq!([0, 1, 3, 6].map(|place| arrives(place, &|member| write(member, 1))), [false, false, true, true]);
     assert!(arrives(0, &|member| member.revision += 1), "any other change brings the positions along");
+    let oldest = [1, 2].map(|lsn| arrives(0, &|member| member.oldest_log = Some(Lsn(lsn))));
+    assert_eq!(oldest, [true, true], "a standby may need the removed WAL");
     let leases =
         [9000, 8000, 0, 9000].map(|remaining_ms| arrives(0, &|member| member.lease = Some(LeaseSeen { remaining_ms })));
     assert_eq!(leases, [true, false, true, true]);

@@ -110,9 +110,11 @@ impl ReportEncoder {
             });
             if sent.report != new {
                 let is_awaited = is_awaited(&new);
+                // A standby that needs the removed WAL is rebuilt, and commits may wait for that. Only a checkpoint removes any.
+                let has_removed_wal = sent.report.oldest_log != new.oldest_log;
                 let changed_in = match sent.report.differs_only_in_gauges(&mut new) {
                     false => Some(&mut sent.changed_in),
-                    true if is_awaited || sent.is_awaited => Some(&mut sent.awaited_changed_in),
+                    true if is_awaited || sent.is_awaited || has_removed_wal => Some(&mut sent.awaited_changed_in),
                     true => are_gauges_due.then_some(&mut sent.gauges_changed_in),
                 };
                 if let Some(changed_in) = changed_in {
