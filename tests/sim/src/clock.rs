@@ -21,11 +21,12 @@ impl Clock {
     }
     /// The clock's reading at the simulation's time `now`.
     pub fn shows(&self, now: Tick) -> Tick {
-        self.showed + now.since(self.at) * self.per_mille / TRUE_RATE
+        let passed = now.since(self.at);
+        self.showed + if self.is_true() { passed } else { passed * self.per_mille / TRUE_RATE }
     }
     /// The simulation's time that passes while this node's clock, which may run fast or slow, advances by `own`.
     pub fn lasts(&self, own: Duration) -> Duration {
-        own * TRUE_RATE / self.per_mille
+        if self.is_true() { own } else { own * TRUE_RATE / self.per_mille }
     }
     pub fn is_true(&self) -> bool {
         self.per_mille == TRUE_RATE

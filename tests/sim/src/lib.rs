@@ -34,6 +34,7 @@ pub mod overrides;
 pub mod pending_operations;
 pub mod pool;
 pub mod postgres;
+mod queue;
 pub mod raft;
 pub mod regions;
 pub mod rng;

@@ -7,6 +7,7 @@ use crate::faults::{FaultKind, Traps};
 use crate::invariants::Checks;
 use crate::machine::Machine;
 use crate::postgres::Message;
+use crate::queue::Queue;
 use crate::raft::{Outcome, Raft, RealRaft};
 use crate::rng::Rng;
 use pgstead_core::Policy;
@@ -177,8 +178,7 @@ pub struct World {
     pub now: Tick,
     /// The virtual time at which the run began, after the Raft group was formed.
     pub began: Tick,
-    queue: BTreeMap<(Tick, u64), Event>,
-    next: u64,
+    queue: Queue<Event>,
     pub rng: Rng,
     /// A second random generator, for kinds of fault that were added to the simulation later. They do not draw from `rng`, so old seeds
     /// still produce the same runs.
@@ -287,8 +287,7 @@ impl World {
         let mut world = Self {
             now: Tick::default(),
             began: Tick::default(),
-            queue: BTreeMap::new(),
-            next: 0,
+            queue: Queue::new(),
             rng: Rng::new(seed),
             later: Rng::new(seed ^ 0xFE7C),
             raft,
@@ -355,12 +354,11 @@ impl World {
     }
 
     pub fn at(&mut self, time: Tick, event: Event) {
-        self.next += 1;
-        self.queue.insert((time, self.next), event);
+        self.queue.add(time, event);
     }
     /// Removes the faults that are scheduled but have not happened yet.
     pub fn forget_faults(&mut self) {
-        self.queue.retain(|_, event| !matches!(event, Event::Fault(_)));
+        self.queue.remove(|event| matches!(event, Event::Fault(_)));
     }
     pub fn after(&mut self, delay: Duration, event: Event) {
         self.at(self.now + delay, event);
@@ -399,15 +397,13 @@ impl World {
             if done(self) {
                 return Ok(true);
             }
-            let next = self.queue.first_key_value().map_or(end, |((time, _), _)| *time).min(end);
+            let next = self.queue.next_time().unwrap_or(end).min(end);
             self.now = self.raft.advance(next);
             if self.raft.take_changed() {
                 self.on_consensus();
                 self.check()?;
             }
-            let due = self.queue.first_key_value().is_some_and(|((time, _), _)| *time <= self.now);
-            if due {
-                let Some((_, event)) = self.queue.pop_first() else { continue };
+            if let Some(event) = self.queue.pop_due(self.now) {
                 self.handle(event);
                 self.check()?;
             } else if self.now >= end {

@@ -2,6 +2,7 @@
 
 use pgstead_sim::coverage::{Tally, of_activity, required, required_of_combined};
 use pgstead_sim::run::{RunResult, run_moving_seed, run_seed};
+use pgstead_sim::scenario;
 use pgstead_types::record::Activity;
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -30,6 +31,9 @@ const KINDS: &[(&str, Run)] = &[
     ("--slow", pgstead_sim::slow_members::run_slow_seed),
 ];
 
+/// A long series says how far it is after this many seeds.
+const PROGRESS_EVERY: u64 = 5000;
+
 struct Wanted {
     seeds: u64,
     start: u64,
@@ -38,13 +42,22 @@ struct Wanted {
     /// Stop at the first seed that fails.
     until_failed: bool,
     kind: (&'static str, Run),
+    /// The file of a scenario to play instead of seeds.
+    scenario: Option<String>,
 }
 
 fn wanted() -> Result<Wanted, String> {
     let mut arguments = std::env::args().skip(1);
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-    let mut wanted =
-        Wanted { seeds: 100, start: 1, threads, verbose: false, until_failed: false, kind: ("", run_seed) };
+    let mut wanted = Wanted {
+        seeds: 100,
+        start: 1,
+        threads,
+        verbose: false,
+        until_failed: false,
+        kind: ("", run_seed),
+        scenario: None,
+    };
     while let Some(argument) = arguments.next() {
         let mut number = || {
             let text = arguments.next().unwrap_or_default();
@@ -56,11 +69,12 @@ fn wanted() -> Result<Wanted, String> {
             "--threads" => wanted.threads = number()?.max(1),
             "--verbose" => wanted.verbose = true,
             "--until-failed" => wanted.until_failed = true,
+            "--scenario" => wanted.scenario = Some(arguments.next().ok_or("--scenario needs a file")?),
             other => {
                 wanted.kind = *KINDS.iter().find(|(name, _)| *name == other).ok_or_else(|| {
                     let kinds = Vec::from_iter(KINDS.iter().map(|(name, _)| *name)).join(", ");
                     format!(
-                        "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, {kinds}"
+                        "unknown argument {other}; expected --seeds N, --start S, --threads T, --verbose, --until-failed, --scenario FILE, {kinds}"
                     )
                 })?;
             }
@@ -77,6 +91,9 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
+    if let Some(path) = &wanted.scenario {
+        return play_scenario(path);
+    }
     let (kind, run) = wanted.kind;
     let end = wanted.start.saturating_add(wanted.seeds);
     let (next, enough) = (AtomicU64::new(wanted.start), AtomicBool::new(false));
@@ -111,6 +128,9 @@ fn main() -> ExitCode {
                     failed.push(course.seed);
                     enough.store(wanted.until_failed, Ordering::Relaxed);
                 }
+                if tally.seeds.is_multiple_of(PROGRESS_EVERY) {
+                    eprintln!("sim: up to seed {}, {} failed", course.seed, failed.len());
+                }
             }
         }
     });
@@ -130,6 +150,21 @@ fn main() -> ExitCode {
     }
     println!("sim: {} seeds, {} failed", tally.seeds, failed.len());
     if failed.is_empty() && complaints.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the scenario with its new transcript, and its unmet expectations as errors.
+fn play_scenario(path: &str) -> ExitCode {
+    let text = std::fs::read_to_string(path).map_err(|error| error.to_string());
+    let failures = match text.and_then(|text| scenario::parse(&text)) {
+        Ok(script) => {
+            let played = scenario::play(&script);
+            print!("{}\n\ntranscript:\n{}", script.head, played.transcript);
+            played.failures
+        }
+        Err(why) => vec![why],
+    };
+    failures.iter().for_each(|why| eprintln!("sim: {path}: {why}"));
+    if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn tell(course: &RunResult, verbose: bool) {
