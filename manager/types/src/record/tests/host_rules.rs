@@ -57,6 +57,19 @@ fn a_label_applies_a_rule_which_is_suspended_if_no_member_could_lead() {
 }
 
 #[test]
+fn a_renamed_node_keeps_its_rule() {
+    let mut record = confirmed();
+    ask(&mut record, &["n3.leads=false", "n3.memory=1GB"]).unwrap();
+    let revision = record.clusters[&APP].revision;
+    let renamed = NodeRecord { name: "reports".to_string(), ..node(3) };
+    record.apply(&Command::UpdateNode { at: WallTime(0), node: renamed }).unwrap();
+    let cluster = &record.clusters[&APP];
+    assert_eq!(Vec::from_iter(cluster.spec.hosts.keys()), ["reports"]);
+    assert_eq!(cluster.rule_of(member(3)).in_words(), ["never leads", "memory 1GB"]);
+    assert!(cluster.revision > revision, "a change of the former spec is refused");
+}
+
+#[test]
 fn a_standby_that_serves_no_reads_is_not_readable() {
     let mut record = confirmed();
     ask(&mut record, &["n2.serves_reads=false"]).unwrap();

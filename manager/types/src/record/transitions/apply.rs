@@ -55,8 +55,9 @@ impl Record {
                 }
                 self.check_node_name(node)?;
                 // A node's own update must not undo an operator's cordon or drain.
-                let service = known.service;
+                let (service, former) = (known.service, known.name.clone());
                 self.nodes.insert(node.id, NodeRecord { service, ..node.clone() });
+                self.rename_host_rules(&former, &node.name);
                 self.resolve_host_rules_on(node.id);
                 self.note(*at, EventKind::NodeUpdated, format!("node {} updated", node.name), None, Some(node.id));
             }

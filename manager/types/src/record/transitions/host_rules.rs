@@ -61,6 +61,24 @@ impl Record {
         }
     }
 
+    /// A renamed node takes its rules along, unless a cluster has a rule for the new name.
+    pub(super) fn rename_host_rules(&mut self, former: &str, name: &str) {
+        if former == name {
+            return;
+        }
+        let ruled = self.clusters.values().filter(|cluster| !cluster.spec.hosts.contains_key(name));
+        for mut cluster in Vec::from_iter(ruled.filter(|cluster| cluster.spec.hosts.contains_key(former)).cloned()) {
+            let proven = cluster.differing.before.as_mut().map(|before| &mut before.hosts);
+            for rules in proven.into_iter().chain([&mut cluster.spec.hosts]) {
+                if let Some(rule) = rules.remove(former) {
+                    rules.insert(name.to_string(), rule);
+                }
+            }
+            cluster.revision += 1;
+            self.clusters.insert(cluster.id, cluster);
+        }
+    }
+
     /// Follows a change of the node's name or labels.
     pub(super) fn resolve_host_rules_on(&mut self, node: NodeId) {
         let ruled = self.clusters_on(node).filter(|(cluster, _)| !cluster.spec.hosts.is_empty());
