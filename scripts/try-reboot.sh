@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Reboots the leader's host under a writer, and measures the pause beside that of a switchover. Needs root, and systemd's programs.
 # Each of three hosts is a set of namespaces with systemd as pid 1, this machine's /usr read-only, and the unit from packaging/.
-# The hosts share a private loopback network, and run no other unit.
+# The hosts share a private loopback network, and run no other unit. ROUNDS says how often each action is measured.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/checks.bash
@@ -22,6 +22,7 @@ on() { nsenter --target "$(init_of "$1")" --all --root --wd env -i PATH=/usr/loc
 cluster() { pgstead cluster show app --output json | jq -r "$1"; }
 leader() { cluster '.members[] | select(.role == "leader") | .node.name'; }
 healthy() { same "the cluster" "healthy 2" "$(cluster '"\(.health) \([.members[] | select(.in_sync_set)] | length)"')"; }
+voting() { same "the voters" "$1" "$(pgstead node list --output json | jq '[.[] | select(.votes and .observed.reachable)] | length')"; }
 sql() { pgstead psql app -- -qAtc "$1"; }
 
 make_host() {
@@ -32,7 +33,8 @@ make_host() {
     grep -E '^(root|postgres):' /etc/passwd >"$root/etc/passwd"
     grep -E '^(root|postgres):' /etc/group >"$root/etc/group"
     cp /etc/{os-release,ld.so.cache} "$root/etc/"
-    for unit in {basic,final,multi-user,network-online,reboot,shutdown,sysinit,umount}.target systemd-reboot.service; do
+    # Without local-fs.target, a shutdown would unmount the program before the unit's ExecStop runs.
+    for unit in {basic,final,local-fs,multi-user,network-online,reboot,shutdown,sysinit,umount}.target systemd-reboot.service; do
         cp "/lib/systemd/system/$unit" "$root/units/"
     done
     cp packaging/systemd/pgstead.service "$root/units/"
@@ -97,25 +99,42 @@ switch_over() { pgstead cluster switchover app >/dev/null 2>>"$out/commands.log"
 restart_daemon() { on "$1" systemctl restart pgstead; }
 has_written() { [ "$(wc -l <"$work/acknowledged")" -gt "$1" ]; }
 
+# write URI: inserts rows through one session. An error ends the session, is counted, and a new session goes on.
+write() {
+    while [ -e "$work/writes" ]; do
+        while [ -e "$work/writes" ] && sleep 0.01; do echo 'INSERT INTO written DEFAULT VALUES RETURNING id;'; done |
+            psql -XqAt -v ON_ERROR_STOP=1 "$1" >>"$work/acknowledged" 2>>"$out/writer.log" || echo >>"$work/errors"
+    done
+}
+
 # measure ACTION: runs it for the leader's host, while one session writes through the gateway of another host.
 measure() {
-    local host gateway writer
+    local host gateway writer epoch pause errors lost
     host=$(leader)
-    gateway=$([ "$host" = db1 ] && address db2 || address db1)
+    epoch=$(cluster .epoch)
+    gateway=$(if [ "$host" = db1 ]; then address db2; else address db1; fi)
     sql 'TRUNCATE written'
-    touch "$work"/{writes,acknowledged}
-    while [ -e "$work/writes" ] && sleep 0.01; do echo 'INSERT INTO written DEFAULT VALUES RETURNING id;'; done |
-        psql -XqAt -v ON_ERROR_STOP=1 "$(cat "$work/app/read_write.uri")&host=$gateway&port=$(cluster .ports.read_write)" >"$work/acknowledged" &
+    truncate --size 0 "$work"/{writes,acknowledged,errors}
+    write "$(cat "$work/app/read_write.uri")&host=$gateway&port=$(cluster .ports.read_write)" &
     writer=$!
     wait_for 30 "the first writes" has_written 20
     "$1" "$host"
     wait_for 120 "a healthy cluster" healthy
     wait_for 30 "more writes" has_written "$(wc -l <"$work/acknowledged")"
     rm "$work/writes"
-    wait "$writer" || fail "the writer had an error during $1"
-    same "the rows after $1" "$(cat "$work/acknowledged")" "$(sql 'SELECT id FROM written ORDER BY id')"
-    rm "$work/acknowledged"
-    step "$1: no error, longest pause $(sql 'SELECT max(at - before) FROM (SELECT at, lag(at) OVER (ORDER BY id) AS before FROM written) AS t')"
+    wait "$writer"
+    pause=$(sql 'SELECT ceil(1000 * extract(epoch FROM max(gap))) FROM (SELECT at - lag(at) OVER (ORDER BY id) AS gap FROM written) AS t')
+    errors=$(wc -l <"$work/errors")
+    lost=$(sql 'SELECT id FROM written' | sort | comm -13 - <(sort "$work/acknowledged") | wc -l)
+    echo "$1 $pause $errors" >>"$out/results.txt"
+    step "$1 for $host: longest pause $pause ms, $errors errors"
+    same "the acknowledged rows that $1 has lost" 0 "$lost"
+    if [ "$1" = restart_daemon ]; then
+        same "the epoch after a restart of the daemon" "$epoch" "$(cluster .epoch)"
+    else
+        [ "$(leader)" != "$host" ] || fail "$host still leads after $1"
+        same "the epoch after $1" $((epoch + 1)) "$(cluster .epoch)"
+    fi
 }
 
 clean_up() {
@@ -144,19 +163,21 @@ for host in "${hosts[@]}"; do
     mkdir "$work/$host/units/multi-user.target.wants"
     ln -s ../pgstead.service "$work/$host/units/multi-user.target.wants/"
     on "$host" systemctl start pgstead
+    [ "$host" != db1 ] || wait_for 60 "the first node" voting 1
 done
+wait_for 120 "three voters" voting 3
 pgstead cluster create app >/dev/null 2>>"$out/commands.log"
 wait_for 120 "a healthy cluster" healthy
 pgstead cluster connection app --save "$work/app" >/dev/null
 sql 'CREATE TABLE written (id bigserial, at timestamptz DEFAULT clock_timestamp())'
 
-epoch=$(cluster .epoch)
-measure restart_daemon
-same "the epoch after a restart of the daemon" "$epoch" "$(cluster .epoch)"
-for action in switch_over reboot_host maintain_host; do
-    before=$(leader)
-    measure "$action"
-    [ "$(leader)" != "$before" ] || fail "$before still leads after $action"
+actions=(restart_daemon switch_over reboot_host maintain_host)
+for _ in $(seq "${ROUNDS:-3}"); do
+    for action in "${actions[@]}"; do measure "$action"; done
 done
-same "the changes of leader" $((epoch + 3)) "$(cluster .epoch)"
+for action in "${actions[@]}"; do
+    grep "^$action " "$out/results.txt" | sort -nk 2 | awk '{ ms[NR] = $2; errors += $3 }
+        END { printf "%-15s pause: median %d ms, longest %d ms; %d errors\n", $1, ms[int((NR + 1) / 2)], ms[NR], errors }'
+done
+same "the writer's errors" 0 "$(awk '{ errors += $3 } END { print errors }' "$out/results.txt")"
 step "passed"
