@@ -77,7 +77,7 @@ operator: ## Run random commands and faults on real nodes for MINUTES from SEED 
 	@$(if $(PGSTEAD_BIN),,$(BUILD_DEBUG))
 	@PGSTEAD_BIN=$(or $(PGSTEAD_BIN),target/debug/pgstead) target/python/bin/python -B tests/cluster/random_operator/main.py \
 		--postgres-bin target/postgres/15.18/bin --postgres-bin target/postgres/17.10/bin \
-		--seed $(SEED) --minutes $(MINUTES) $(if $(COURSE),--replay $(COURSE))
+		--seed $(SEED) --minutes $(MINUTES) --keep-going $(if $(COURSE),--replay $(COURSE))
 
 .PHONY: drill
 drill: ## Run the library of drills on this machine, as root, and print each write gap

@@ -50,6 +50,11 @@ def withdraw_orders(deployment: Deployment, rows: Rows) -> list[str]:
         ["node", "uncordon", node["name"]] for node in nodes if node["service"] != "open" and not node.get("locked_out")
     ]
     orders += [["node", "maintain", node["name"], "--cancel"] for node in nodes if node.get("maintenance")]
+    orders += [
+        ["project", "update", project["name"], "--clusters", "none"]
+        for project in deployment.get("projects")
+        if project["quotas"].get("clusters") is not None
+    ]
     recorded = {node["name"]: node for node in nodes + deployment.get("edges")}
     # A join whose answer was lost has left a node without a host.
     orders += [["node", "remove", name] for name, node in recorded.items() if name not in deployment.hosts]

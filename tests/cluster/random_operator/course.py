@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import random
 import re
 import shlex
 import threading
@@ -13,10 +14,11 @@ from functools import partial
 
 import aftermath
 import outside
+from advice import Advice
 from deployment import Deployment, Said, Unavailable
 from hosts import Defect, Host
 from rows import TABLE, Rows
-from vocabulary import NODES, Blanks, Card
+from vocabulary import ALONE, NODES, Blanks, Card
 
 WRITERS = 2
 # The next step begins when this one has ended, or after this time. So slow commands overlap with later ones.
@@ -29,12 +31,18 @@ NAME = (
     r"^\S+(?: (?!(?:app|near|far|pg|shop|hook|web|shared)\b)[a-z][a-z-]+(?= |$)){0,2}"
     r"|--(?:cancel|undo|logical|minor|compromised|finish|done|follow\S*)"
 )
+ADVISED = "advised: "
 DONE = Said(0, "", "")
 
 
 class Course:
-    def __init__(self, deployment: Deployment, counts: Counter[tuple[str, str]]) -> None:
-        self.deployment, self.counts = deployment, counts
+    def __init__(self, deployment: Deployment) -> None:
+        self.deployment = deployment
+        # By the name of a command or an action, and its verdict.
+        self.counts: Counter[tuple[str, str]] = Counter()
+        self.faults_begun = 0
+        self.seconds_played = 0.0
+        self.advice = Advice(deployment, self.note_advice)
         self.rows = Rows(deployment)
         self.played: list[list[Card]] = []
         self.defects: list[str] = []
@@ -43,6 +51,8 @@ class Course:
         self.source_ports = itertools.count(5500)
         self.stop = threading.Event()
         self.faults = threading.Lock()
+        # No step begins while a line holds this to follow advice.
+        self.floor = threading.Lock()
 
     def say(self, text: str) -> None:
         now = time.time()
@@ -92,55 +102,61 @@ class Course:
         )
 
         def no_table() -> list[str]:
-            return deployment.sql(deployment.gateways("app"), TABLE.replace("table", "table if not exists"))
+            return deployment.sql(deployment.gateways("app"), TABLE)
 
         aftermath.wait_until("the table is made", no_table)
 
     def run(self, steps: Iterable[list[Card]], seconds: float) -> None:
         self.set_up()
         writers = [self.spawn(partial(self.rows.keep_writing, writer, self.stop)) for writer in range(WRITERS)]
-        end = time.monotonic() + seconds
+        begun = time.monotonic()
         for step in steps:
-            if self.defects or time.monotonic() > end:
+            if self.defects or time.monotonic() > begun + seconds:
                 break
             self.play_step(step)
         self.wait_for_room(0)
+        self.seconds_played = time.monotonic() - begun
         if not self.defects:
             self.say("the course is over")
-            aftermath.judge(self.deployment, self.rows, writers, self.stop)
+            self.busy = [self.spawn(partial(aftermath.judge, self.deployment, self.rows, writers, self.stop))]
+            self.wait_for_room(0)
             self.supervise()
 
     def supervise(self) -> None:
         for host in list(self.deployment.hosts.values()):
             host.supervise()
 
-    def wait_for_room(self, cards: int) -> None:
-        def is_crowded() -> bool:
-            self.busy = [thread for thread in self.busy if thread.is_alive()]
-            return len(self.busy) > cards or (
-                cards == 0 and any(host.fault for host in list(self.deployment.hosts.values()))
-            )
+    def hit(self) -> list[Host]:
+        return [host for host in list(self.deployment.hosts.values()) if host.fault]
 
-        while is_crowded() and not self.defects:
+    def in_flight(self) -> list[threading.Thread]:
+        return [thread for thread in self.busy if thread.is_alive()]
+
+    def wait_for_room(self, cards: int) -> None:
+        while (len(self.in_flight()) > cards or (cards == 0 and self.hit())) and not self.defects:
             self.supervise()
             time.sleep(0.2)
 
     def play_step(self, step: list[Card]) -> None:
-        self.wait_for_room(CARDS_AT_ONCE - len(step))
+        is_alone = any(card.is_alone for card in step)
+        self.wait_for_room(0 if is_alone else CARDS_AT_ONCE - len(step))
         self.supervise()
-        self.played.append(step)
-        threads = [self.spawn(partial(self.play, card)) for card in step]
-        self.busy += threads
+        with self.floor:
+            self.played.append(step)
+            threads = [self.spawn(partial(self.play, card)) for card in step]
+            self.busy = self.in_flight() + threads
         end = time.monotonic() + STEP_S
         for thread in threads:
             thread.join(max(0, end - time.monotonic()))
+        if is_alone:
+            self.wait_for_room(0)
 
     def play(self, card: Card) -> None:
         """Runs the commands of a line, unless the first has nothing to work on."""
         if re.search(r"\{(new|room)\}", card.line):
             self.play(Card(card.dice, "!check {surplus} ; cluster delete {surplus} --purge --yes --no-wait"))
         blanks = Blanks(card, self.rows)
-        for number, chain in enumerate(card.line.split(" ; ")):
+        for number, chain in enumerate(card.line.removeprefix(f"{ALONE} && ").split(" ; ")):
             for place, command in enumerate(chain.split(" && ")):
                 try:
                     words = shlex.split(blanks.fill(command))
@@ -148,32 +164,44 @@ class Course:
                     if number == place == 0:
                         return
                     break
-                begun = time.monotonic()
-                said = self.act(*words) if words[0].startswith("!") else self.deployment.run(*words)
-                name = " ".join(
-                    re.findall(
-                        NAME,
-                        command,
-                    )
-                )
-                self.counts[name, "accepted" if said.accepted else "refused"] += 1
-                took, detail = time.monotonic() - begun, " ".join(said.detail.split())[:300]
-                self.say(f"[{card.dice}] {' '.join(words)} -> {said.exit} in {took:.1f} s {detail}")
-                if said.exit:
+                if self.play_command(card, words).exit:
                     break
         with contextlib.suppress(Unavailable):
             if re.search(r"\b(ca|node) |!add-host", card.line):
                 self.deployment.update_profile()
+        with contextlib.suppress(Unavailable):
             if re.search(r"\b(cluster|member|node) |!", card.line):
                 self.rows.look()
 
-    def act(self, action: str, *words: str) -> Said:
+    def play_command(self, card: Card, words: list[str]) -> Said:
+        begun, is_action = time.monotonic(), words[0].startswith("!")
+        said = self.act(card, *words) if is_action else self.deployment.run(*words)
+        self.note(str(card.dice), "", words, said, f" in {time.monotonic() - begun:.1f} s")
+        if said.refused and not is_action:
+            with self.floor:
+                if self.in_flight() == [threading.current_thread()] and not self.hit():
+                    said = self.advice.after_refusal(words, said, random.Random(card.dice))
+        if not said.refused and re.search("--durability (?!strict)", " ".join(words)):
+            self.rows.give_up_durability(words[2])
+        return said
+
+    def note(self, who: str, prefix: str, words: list[str], said: Said, took: str = "") -> None:
+        command = " ".join(words)
+        self.counts[prefix + " ".join(re.findall(NAME, command)), "accepted" if said.accepted else "refused"] += 1
+        self.say(f"[{who}] {command} -> {said.exit}{took} {' '.join(said.detail.split())[:400]}")
+
+    def note_advice(self, words: list[str], said: Said) -> None:
+        self.note("advice", ADVISED, words, said)
+
+    def act(self, card: Card, action: str, *words: str) -> Said:
         """The actions that are not commands. `commands.txt` explains them."""
         deployment, rows = self.deployment, self.rows
         try:
             match action, words:
                 case "!wait", [seconds]:
                     time.sleep(float(seconds))
+                case "!findings", []:
+                    self.advice.of_findings(random.Random(card.dice))
                 case "!add-host", [kind]:
                     with deployment.joining:
                         if len(deployment.running(kind)) >= (NODES if kind == "node" else 1):
@@ -181,7 +209,7 @@ class Course:
                         return deployment.add_host(kind)
                 case "!write", [cluster]:
                     target = deployment.gateways(cluster)
-                    deployment.sql(target, TABLE.replace("table", "table if not exists"))
+                    deployment.sql(target, TABLE)
                     rows.look_at(cluster)
                     self.spawn(lambda: self.write_a_few(target)).join(20)
                 case "!check", [cluster]:
@@ -191,6 +219,8 @@ class Course:
                     source = self.sources[name] = outside.Source(deployment, name, next(self.source_ports))
                     rows.members[name] = {name}
                     self.write_a_few(source.target)
+                case "!write-source" | "!stop-source", [name] if name not in self.sources:
+                    raise Unavailable("the source has not started")
                 case "!write-source", [name]:
                     self.write_a_few(self.sources[name].target)
                 case "!stop-source", [name]:
@@ -218,10 +248,11 @@ class Course:
 
     def inject(self, fault: str, host: Host | None, seconds: float) -> None:
         with self.faults:
-            hit = [other for other in list(self.deployment.hosts.values()) if other.fault]
+            hit = self.hit()
             if not host or not host.daemon or host in hit or len(hit) >= FAULTS_AT_ONCE:
                 raise Unavailable("there are enough faults")
             host.begin(fault)
+            self.faults_begun += 1
 
         def end_it() -> None:
             time.sleep(seconds)

@@ -24,6 +24,10 @@ class Unavailable(Exception):
     """No node has answered a read, or the thing does not exist now."""
 
 
+class WrongUsage(Defect):
+    """A command line is wrong in every state of the deployment."""
+
+
 @dataclass
 class Said:
     exit: int
@@ -34,6 +38,11 @@ class Said:
     def accepted(self) -> bool:
         """With 6, the work goes on."""
         return self.exit in (0, 6)
+
+    @property
+    def refused(self) -> bool:
+        """With the other exit codes, the command has failed or found no server."""
+        return self.exit in (2, 3, 4)
 
 
 class Deployment:
@@ -74,7 +83,11 @@ class Deployment:
         return joined
 
     def running(self, kind: str = "node") -> list[Host]:
-        return [host for host in list(self.hosts.values()) if host.kind == kind and host.daemon]
+        return [host for host in list(self.hosts.values()) if host.kind == kind and host.daemon and not host.is_removed]
+
+    def clusters(self) -> list[Json]:
+        """The whole view of each cluster, the oldest first."""
+        return [self.get(f"clusters/{key}") for key in sorted(listed["id"] for listed in self.get("clusters"))]
 
     def update_profile(self) -> None:
         """An operator keeps the profile's hosts and CAs current."""
@@ -105,19 +118,10 @@ class Deployment:
                 break
         raise Unavailable(f"GET /v1/{path}: {why}")
 
-    def export(self, cluster: str) -> str:
-        words = [str(self.binary), "export", cluster, "--profile", str(self.profile)]
-        done = subprocess.run(words, capture_output=True, text=True, timeout=HANG_S, cwd=self.files, **AS_USER)
-        if done.returncode:
-            raise Unavailable(done.stderr)
-        return str(done.stdout)
-
-    def run(self, *words: str) -> Said:
-        """Runs a command, and raises `Defect` unless it has succeeded or failed cleanly."""
-        shown = " ".join(words)
+    def execute(self, *words: str) -> subprocess.CompletedProcess[str]:
         try:
-            done = subprocess.run(
-                [self.binary, "--output", "json", *words],
+            return subprocess.run(
+                [self.binary, *words],
                 stdin=subprocess.DEVNULL,
                 capture_output=True,
                 text=True,
@@ -127,16 +131,31 @@ class Deployment:
                 **AS_USER,
             )
         except subprocess.TimeoutExpired as error:
-            raise Defect(f"`{shown}` hangs: {error.stderr!r}") from error
+            raise Defect(f"`{' '.join(words)}` hangs: {error.stderr!r}") from error
+
+    def export(self, cluster: str) -> str:
+        done = self.execute("export", cluster)
+        if done.returncode:
+            raise Unavailable(done.stderr)
+        return done.stdout
+
+    def run(self, *words: str) -> Said:
+        """Runs a command, and raises `Defect` unless it has succeeded or failed cleanly."""
+        done = self.execute("--output", "json", *words)
         if done.returncode == 0:
+            if words[:2] == ("node", "remove") and "--dry-run" not in words and words[2] in self.hosts:
+                self.hosts[words[2]].is_removed = True
             return Said(0, done.stdout, "")
+        ending = f"`{' '.join(words)}` ended with {done.returncode}: {done.stderr}"
         try:
             problem = json.loads(done.stderr.splitlines()[-1])["error"]
         except (ValueError, IndexError, KeyError) as error:
-            raise Defect(f"`{shown}` ended with {done.returncode}: {done.stderr}") from error
-        # The API calls a request invalid if it does not fit the present spec. No other wrong usage is expected.
-        if problem["code"] in NEVER_CLEAN or (done.returncode == 2 and problem["code"] != "invalid"):
-            raise Defect(f"`{shown}` ended with {done.returncode}: {problem}")
+            raise (WrongUsage if done.returncode == 2 else Defect)(ending) from error
+        if problem["code"] in NEVER_CLEAN:
+            raise Defect(ending)
+        # A change may not fit the present spec. The API calls that invalid, and `cluster update` checks it beforehand.
+        if done.returncode == 2 and problem["code"] != "invalid" and words[:2] != ("cluster", "update"):
+            raise WrongUsage(ending)
         return Said(done.returncode, done.stdout, problem["detail"])
 
     def must(self, *words: str) -> str:

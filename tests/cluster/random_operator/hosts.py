@@ -1,6 +1,7 @@
 """The hosts of a course: their disks, daemons and faults. Its namespaces hide all other processes."""
 
 import contextlib
+import math
 import os
 import pwd
 import shutil
@@ -18,6 +19,8 @@ PORT = 7480
 # A pool admits no new volume with less than 1 GiB free. The memory is only taken as it is used.
 DISK_BYTES = 4 << 30
 EXIT_REMOVED = 78
+# A daemon that has failed to write may take this long to end.
+ENDING_S = 15
 
 
 class Defect(Exception):
@@ -81,6 +84,9 @@ class Host:
         self.config, self.log = self.folder / "node.toml", self.folder / "daemon.log"
         self.daemon: subprocess.Popen[bytes] | None = None
         self.fault: str | None = None
+        self.full_until = -math.inf
+        # The host runs on after its removal, but the operator and the clients no longer use it.
+        self.is_removed = False
         for disk in ("d", "pool"):
             options = f"size={DISK_BYTES},mode=0711,uid={USER.pw_uid},gid={USER.pw_gid}"
             subprocess.run(["mount", "-t", "tmpfs", "-o", options, "disk", make_folder(self.folder / disk)], check=True)
@@ -108,7 +114,11 @@ class Host:
         if daemon is None or daemon.poll() is None or daemon is not self.daemon or self.fault:
             return
         self.daemon = None
-        if daemon.returncode != EXIT_REMOVED:
+        if daemon.returncode == EXIT_REMOVED:
+            return
+        if time.monotonic() < self.full_until + ENDING_S:
+            self.start()
+        else:
             raise Defect(f"the daemon of {self.name} ended with {daemon.returncode}: {self.log.read_text()[-1500:]}")
 
     def begin(self, fault: str) -> None:
@@ -139,9 +149,10 @@ class Host:
         if self.fault in ("fill-pool", "fill-disks"):
             self.resize("pool", DISK_BYTES)
             self.resize("d", DISK_BYTES)
+        if self.fault == "fill-disks":
+            self.full_until = time.monotonic()
         if self.daemon and self.fault in ("kill-host", "kill-daemon"):
             self.daemon.wait()
-        if self.daemon and self.daemon.poll() is not None and self.fault in ("kill-host", "kill-daemon", "fill-disks"):
             self.start()
         self.fault = None
 
@@ -154,11 +165,15 @@ class Host:
         words = ["mount", "-o", f"remount,size={size_bytes}", str(self.folder / disk)]
         return subprocess.run(words, capture_output=True).returncode == 0
 
-    def logs(self) -> list[Path]:
-        return [self.log, *self.folder.glob("d/gateway/*.log"), *self.folder.glob("d/run/*/*.log")]
+    def keep_logs(self) -> None:
+        """Copies the logs off the disks, which end with the course."""
+        for log in [*self.folder.glob("d/gateway/*.log"), *self.folder.glob("d/run/*/*.log")]:
+            with contextlib.suppress(FileNotFoundError):
+                shutil.copy(log, self.folder / "-".join(log.parts[-2:]))
 
     def discard(self) -> None:
         self.daemon = None
         kill_below(self.folder)
+        self.keep_logs()
         for disk in ("d", "pool"):
             subprocess.run(["umount", "--lazy", self.folder / disk], check=True)

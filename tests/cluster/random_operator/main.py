@@ -5,6 +5,7 @@ A seed fixes the order of the commands and their choices, but not the timing of 
 """
 
 import argparse
+import contextlib
 import io
 import json
 import math
@@ -17,10 +18,11 @@ import tempfile
 import time
 from collections import Counter
 from pathlib import Path
+from typing import TextIO
 
-from course import Course
-from deployment import Deployment
-from hosts import give
+from course import ADVISED, Course
+from deployment import Deployment, Unavailable
+from hosts import Defect, give
 from vocabulary import deal, read_course
 
 # The shell stays, as the process that reaps orphans.
@@ -29,6 +31,7 @@ NAMESPACES = [
     'ip link set lo up; mount -t tmpfs shm /dev/shm; "$@"; exit $?',
     "sh",
 ]
+KEPT_READS = ["nodes", "findings", "operations", "links", "volumes", "events?last=1000"]
 
 
 def arguments() -> argparse.Namespace:
@@ -42,6 +45,7 @@ def arguments() -> argparse.Namespace:
     parser.add_argument(
         "--postgres-bin", type=Path, action="append", help="oldest first; a second one allows major upgrades"
     )
+    parser.add_argument("--keep-going", action="store_true", help="go on to the next seed after a failed course")
     parser.add_argument("--hold", action="store_true", help="leave the nodes of a failed course running until Ctrl-C")
     parser.add_argument("--inside", type=Path, help=argparse.SUPPRESS)
     return parser.parse_args()
@@ -55,33 +59,50 @@ def play(args: argparse.Namespace) -> int:
     installed = sorted(Path("/usr/lib/postgresql").glob("*/bin"))[-1:]
     bins = [path.resolve() for path in args.postgres_bin or installed]
     deployment = Deployment(folder, Path(os.environ["PGSTEAD_BIN"]).resolve(), bins)
-    counts: Counter[tuple[str, str]] = Counter()
-    course = Course(deployment, counts)
+    course = Course(deployment)
     steps, seconds = (read_course(args.replay), math.inf) if args.replay else (deal(args.seed), 60 * args.minutes)
     course.guarded(lambda: course.run(steps, seconds))
-    logs = [log for host in deployment.hosts.values() for log in host.logs()]
-    for log in {*logs, *folder.glob("n*/daemon.log")}:
+    for host in list(deployment.hosts.values()):
+        host.keep_logs()
+    for log in folder.glob("n*/*.log"):
         if panic := re.search(r".*panicked.*\n.*", log.read_text(errors="replace")):
             course.defects.append(f"{log}: {panic[0]}")
-    (folder / "counts.json").write_text(json.dumps(list(counts.items())))
-    if not course.defects:
-        print(
-            f"seed {args.seed} passed: {len(course.played)} steps, {len(course.rows.acknowledged)} rows written,",
-            f"{course.rows.checked} checked",
-        )
+    totals = {
+        "faults": course.faults_begun,
+        "written": len(course.rows.acknowledged),
+        "checked": course.rows.checked,
+        "seconds": round(course.seconds_played),
+    }
+    (folder / "counts.json").write_text(json.dumps([list(course.counts.items()), totals]))
+    if not (defects := course.defects + course.advice.wrong):
+        print(f"seed {args.seed} passed: {len(course.played)} steps")
         return 0
-    for log in logs:
-        shutil.copy(log, folder / "-".join(log.relative_to(folder).parts))
-    (folder / "clusters.json").write_text(json.dumps(course.rows.views, indent=1))
+    for path in KEPT_READS:
+        with contextlib.suppress(Unavailable, Defect):
+            read = deployment.get(path)
+            (folder / f"{path.partition('?')[0]}.json").write_text(json.dumps(read, indent=1))
+    (folder / "clusters.json").write_text(json.dumps(dict(course.rows.views), indent=1))
     text = "".join(" || ".join(map(str, step)) + "\n" for step in course.played)
     (folder / "course.txt").write_text(text)
     print(
         f"--- the course, for --replay {folder}/course.txt\n{text}--- seed {args.seed} FAILED; the logs are in {folder}"
     )
-    print("\n".join(course.defects))
+    print("\n".join(defects))
     while args.hold:
         time.sleep(60)
     return 1
+
+
+def play_in_namespaces(folder: Path, seed: int, minutes: float, transcript: TextIO) -> bool:
+    """Whether the course has passed."""
+    one = ["--inside", str(folder), "--seed", str(seed), "--minutes", str(minutes)]
+    words = [*NAMESPACES, sys.executable, "-B", *sys.argv, *one]
+    with subprocess.Popen(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True) as course:
+        assert course.stdout
+        for line in course.stdout:
+            sys.stdout.write(line)
+            transcript.write(line)
+    return course.returncode == 0
 
 
 def main() -> int:
@@ -92,24 +113,36 @@ def main() -> int:
         return play(args)
     courses = 1 if args.replay else max(1, round(args.minutes / args.course_minutes))
     counts: Counter[tuple[str, str]] = Counter()
-    failed = []
+    totals: Counter[str] = Counter()
+    failed, begun = [], time.monotonic()
     for seed in range(args.seed, args.seed + courses):
         folder = give(Path(tempfile.mkdtemp(prefix="op")))
-        one = ["--inside", str(folder), "--seed", str(seed), "--minutes", str(args.minutes / courses)]
-        done = subprocess.run([*NAMESPACES, sys.executable, "-B", *sys.argv, *one])
+        with (folder / "transcript.txt").open("w", buffering=1) as transcript:
+            has_passed = play_in_namespaces(folder, seed, args.minutes / courses, transcript)
+        totals["courses"] += 1
         if (folder / "counts.json").exists():
-            counts.update({tuple(key): count for key, count in json.loads((folder / "counts.json").read_text())})
-        if done.returncode:
-            failed.append(seed)
-        else:
+            verdicts, figures = json.loads((folder / "counts.json").read_text())
+            counts.update({tuple(key): count for key, count in verdicts})
+            totals.update(figures)
+        if has_passed:
             shutil.rmtree(folder)
+            continue
+        failed.append(f"seed {seed} FAILED; the logs are in {folder}")
+        if not args.keep_going:
+            break
     print("accepted  refused  command")
     for name in sorted({name for name, _ in counts}):
         print(f"{counts[name, 'accepted']:8} {counts[name, 'refused']:8}  {name}")
     commands = Counter(verdict for name, verdict in counts.elements() if not name.startswith("!"))
+    advised = sum(name.startswith(ADVISED) for name, _ in counts.elements())
     print(
-        f"{courses} courses, {commands['accepted']} commands accepted, {commands['refused']} refused;",
-        f"failed seeds: {failed or 'none'}",
+        f"courses: {totals['courses']}, failed: {len(failed)}",
+        f"commands: {commands.total()}, accepted: {commands['accepted']}, run on advice: {advised}",
+        f"faults: {totals['faults']}",
+        f"rows written: {totals['written']}, checked: {totals['checked']}",
+        f"minutes: {(time.monotonic() - begun) / 60:.1f}, of commands and faults: {totals['seconds'] / 60:.1f}",
+        *failed,
+        sep="\n",
     )
     return 1 if failed or not commands["accepted"] else 0
 

@@ -19,7 +19,7 @@ from datetime import datetime
 from deployment import Deployment, Json, Unavailable
 from hosts import AS_USER, Defect
 
-TABLE = "create table written (id bigint primary key)"
+TABLE = "create table if not exists written (id bigint primary key)"
 TIMELINE = "substr(pg_walfile_name(pg_current_wal_lsn()), 1, 8)"
 PAUSE_S = 0.2
 
@@ -57,7 +57,7 @@ class Rows:
     def look(self) -> list[Json]:
         """Reads all clusters, the oldest first."""
         asked_at = time.time()
-        views = {key: self.look_at(key) for key in sorted(listed["id"] for listed in self.deployment.get("clusters"))}
+        views = {view["id"]: self.remember(view) for view in self.deployment.clusters()}
         for old in views.values():
             new = views.get((old.get("kept_aside_by") or {}).get("id"))
             if new and new["postgres_major"] > old["postgres_major"] and new["id"] not in self.sources:
@@ -67,7 +67,14 @@ class Rows:
         return list(views.values())
 
     def look_at(self, cluster: str) -> Json:
-        view = self.deployment.get(f"clusters/{cluster}")
+        return self.remember(self.deployment.get(f"clusters/{cluster}"))
+
+    def give_up_durability(self, name: str) -> None:
+        """The spec may be strict again at the next look."""
+        with self.lock:
+            self.may_lose |= {key for key, view in self.views.items() if view["name"] == name}
+
+    def remember(self, view: Json) -> Json:
         key = view["id"]
         with self.lock:
             if view["revision"] >= (self.views.get(key) or view)["revision"]:
@@ -155,4 +162,8 @@ class Rows:
     def keep_writing(self, writer: int, stop: threading.Event) -> None:
         while not stop.wait(1):
             with contextlib.suppress(Unavailable):
-                self.write(self.deployment.gateways("app", writer), writer, stop)
+                target = self.deployment.gateways("app", writer)
+                # A rollback may go back to before the table. If the table was lost, the check of the rows finds it.
+                if '"written" does not exist' in self.last_error:
+                    self.deployment.sql(target, TABLE)
+                self.write(target, writer, stop)

@@ -15,6 +15,18 @@ from rows import Rows
 CLUSTERS_MAX = 4
 SNAPSHOTS_MAX = 3
 NODES = 4
+ALONE = "!alone"
+# Most activities of a cluster block most of these.
+REQUESTS = [
+    "cluster switchover {cluster} --no-wait",
+    "cluster restart {cluster} --no-wait",
+    "cluster update {cluster} --members 2 --yes --no-wait",
+    "cluster upgrade {cluster} --to {newest} --rehearse --yes --no-wait",
+    "cluster upgrade {cluster} --minor --yes --no-wait",
+    "cluster sleep {cluster}",
+    "member move {standby} --yes --no-wait",
+    "member restart {member} --no-wait",
+]
 
 
 @dataclass(frozen=True)
@@ -26,6 +38,10 @@ class Card:
 
     def __str__(self) -> str:
         return f"{self.dice} {self.line}"
+
+    @property
+    def is_alone(self) -> bool:
+        return self.line.startswith(ALONE)
 
 
 def lines() -> list[str]:
@@ -40,8 +56,13 @@ def deal(seed: int) -> Iterator[list[Card]]:
     chance, deck = random.Random(seed), lines()
     while True:
         cards = [Card(chance.randrange(100_000), line) for line in chance.sample(deck, len(deck))]
+        alone, cards = [[card] for card in cards if card.is_alone], [card for card in cards if not card.is_alone]
+        steps = []
         while cards:
-            yield [cards.pop() for _ in range(min(len(cards), chance.choice([1, 2])))]
+            steps.append([cards.pop() for _ in range(min(len(cards), chance.choice([1, 2])))])
+        # Each of these waits for all other lines to end. In a row, they wait only once.
+        place = chance.randrange(len(steps))
+        yield from steps[:place] + alone + steps[place:]
 
 
 def read_course(path: Path) -> list[list[Card]]:
@@ -97,6 +118,8 @@ class Blanks:
             case "oldest" | "newest":
                 majors = sorted(get("nodes")[0]["postgres_majors"])
                 return [str(majors[0 if name == "oldest" else -1])]
+            case "request":
+                return [self.fill(self.chance.choice(REQUESTS))]
             case "app":
                 return ["app"]
             case "cluster":
@@ -143,7 +166,7 @@ class Blanks:
             case "closed_node":
                 return [one["name"] for one in get("nodes") if one["service"] != "open"]
             case "surplus_node" | "expendable_node":
-                nodes = [one["name"] for one in get("nodes")]
+                nodes = [one["name"] for one in get("nodes") if not one.get("locked_out")]
                 # A cluster rightly waits for ever for a locked-out host that may have its only copy of a commit.
                 frail = [one for one in self.rows.look() if one["health"] != "healthy" or one["spec"]["members"] < 3]
                 needed = {member["node"]["name"] for one in frail for member in one["members"]}
