@@ -1,6 +1,7 @@
 //! Typed ids. A UUID identifies an object permanently. Names and addresses can change, so they never serve as ids.
 
 use serde::{Deserialize, Serialize};
+use std::cmp::Ordering;
 use std::fmt;
 use std::str::FromStr;
 use uuid::Uuid;
@@ -16,10 +17,23 @@ pub struct BadId {
 macro_rules! id {
     ($(#[$doc:meta])* $name:ident, $kind:literal) => {
         $(#[$doc])*
-        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+        #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Serialize, Deserialize)]
         #[serde(transparent)]
         pub struct $name(Uuid);
 
+        /// The order of the UUID's bytes. Decisions look up ids all the time, and comparing two numbers needs no call of `memcmp`.
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                u128::from_be_bytes(*self.0.as_bytes()).cmp(&u128::from_be_bytes(*other.0.as_bytes()))
+            }
+        }
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
         impl $name {
             pub const fn from_uuid(uuid: Uuid) -> Self {
                 Self(uuid)
@@ -170,6 +184,12 @@ mod tests {
         let one = Incarnation { member: MemberId::from_u128(7), number: 3 };
         assert_eq!(one.to_string().parse::<Incarnation>().unwrap(), one);
         assert!(one.to_string().len() < 64, "application_name is cut at 63 bytes");
+    }
+
+    #[test]
+    fn ids_sort_like_their_texts() {
+        let ids = [1, 255, 256, 1 << 64, 1 << 127, u128::MAX].map(ClusterId::from_u128);
+        assert!(ids.is_sorted() && ids.map(|id| id.to_string()).is_sorted());
     }
 
     #[test]

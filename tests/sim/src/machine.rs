@@ -293,6 +293,8 @@ pub struct Sender {
     /// The epoch in which the connected standby streams.
     pub epoch: Epoch,
     pub incarnation: Incarnation,
+    /// Its `application_name`.
+    pub name: String,
     pub streaming: bool,
     pub sent: usize,
     pub flushed: Option<Lsn>,
@@ -486,7 +488,7 @@ impl Machine {
                     .senders
                     .values()
                     .map(|sender| SenderSeen {
-                        name: sender.incarnation.to_string(),
+                        name: sender.name.clone(),
                         incarnation: Some(sender.incarnation),
                         streaming: sender.streaming,
                         flushed: sender.flushed,

@@ -481,6 +481,7 @@ impl World {
             to: from,
             epoch,
             incarnation,
+            name: incarnation.to_string(),
             streaming: false,
             sent: have,
             flushed: None,
