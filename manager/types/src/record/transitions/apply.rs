@@ -312,6 +312,9 @@ impl Record {
         }
         self.note_change_for_home(&before, &mut cluster, change, &mut outcome);
         cluster.settle_extras(&mut outcome);
+        if self.has_format(OPERATOR) {
+            cluster.settle_unawaited();
+        }
         cluster.settle_by_hand(&mut outcome);
         cluster.drop_invalid_upstreams();
         cluster.drop_ended_stops();

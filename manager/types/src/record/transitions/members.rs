@@ -44,6 +44,16 @@ impl ClusterRecord {
         }
     }
 
+    /// Runs after every change. A new full member settles when its operation ends, so also if a deletion or a repair has dropped that.
+    pub(super) fn settle_unawaited(&mut self) {
+        let is_unawaited = |member: &&MemberRecord| {
+            member.standing == Standing::Joining && self.updating.is_none() && !self.is_moved(member.id)
+        };
+        for id in Vec::from_iter(self.full_members().filter(is_unawaited).map(|member| member.id)) {
+            self.members.entry(id).and_modify(|member| member.standing = Standing::Settled);
+        }
+    }
+
     /// Changes the number of members to `asked`: records the members in `added`, and keeps leaving members that are needed again.
     /// Call this before the new spec is stored.
     pub(crate) fn change_members(

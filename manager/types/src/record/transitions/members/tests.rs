@@ -70,6 +70,18 @@ fn new_members_are_recorded_with_the_spec_that_asks_for_them() {
 }
 
 #[test]
+fn a_new_member_settles_if_its_move_is_dropped() {
+    let mut record = Record { form: crate::record::OPERATOR, ..five_nodes() };
+    let [moving, operation, removal] = [70, 71, 72].map(OperationId::from_u128);
+    change(&mut record, ClusterChange::MoveMember { operation: moving, member: member(2), added: new(4) }).unwrap();
+    assert_eq!(record.clusters[&APP].members[&member(4)].standing, Standing::Joining);
+    record.clusters.get_mut(&APP).unwrap().fail_pending_requests("it is replaced", &mut Outcome::default());
+    let deleted = crate::record::Deleted::new(removal, WallTime(0), std::time::Duration::from_secs(60));
+    change(&mut record, ClusterChange::DeleteForNow { operation, deleted }).unwrap();
+    assert_eq!(record.clusters[&APP].members[&member(4)].standing, Standing::Settled);
+}
+
+#[test]
 fn a_change_with_a_wrongly_placed_member_is_refused() {
     let with = |change: fn(&mut MemberRecord)| {
         let mut record = five_nodes();
