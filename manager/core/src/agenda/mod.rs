@@ -139,12 +139,19 @@ impl Agenda {
 
     /// Notes that the controller's process did not run for a while. The silence of nodes in that time proves nothing.
     pub fn on_stall(&mut self, now: Tick) {
+        let nodes = self.record.nodes.keys().chain(self.observed.nodes.keys());
+        let before = BTreeMap::from_iter(nodes.map(|node| (*node, self.observed.presence(*node, &self.policy))));
         self.observed.since = now;
-        for node in self.record.nodes.keys().chain(self.observed.nodes.keys()) {
-            match self.observed.presence(*node, &self.policy) {
-                Presence::Fresh => self.silences.set(*node, now + self.policy.suspicion),
-                Presence::Doubtful { until } => self.silences.set(*node, until),
+        for (node, before) in before {
+            let presence = self.observed.presence(node, &self.policy);
+            match presence {
+                Presence::Fresh => self.silences.set(node, now + self.policy.suspicion),
+                Presence::Doubtful { until } => self.silences.set(node, until),
                 Presence::Gone | Presence::Silent { .. } => {}
+            }
+            // The last report of a node that was silent counts again.
+            if presence != before {
+                self.mark_clusters_on(node, now);
             }
         }
     }

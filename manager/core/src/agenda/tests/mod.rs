@@ -85,6 +85,17 @@ fn silence_is_noticed_at_its_time_and_counts_again_after_a_stall() {
 }
 
 #[test]
+fn a_stall_that_ends_a_silence_causes_decisions() {
+    let mut fleet = Fleet::of_nodes(3);
+    fleet.now = fleet.now + Policy::default().suspicion;
+    (1..3).for_each(|number| _ = fleet.report(number));
+    fleet.settle();
+    assert!(fleet.agenda.next_turn() > Some(fleet.now));
+    fleet.agenda.on_stall(fleet.now);
+    assert_eq!(fleet.agenda.next_turn(), Some(fleet.now));
+}
+
+#[test]
 fn a_refused_change_is_proposed_ever_more_seldom_but_another_one_at_once() {
     let (mut fleet, mut proposed) = (Fleet::of_nodes(3), 0);
     fleet.nodes[0].0.members[0].postgres = PostgresSeen::Down { clean: None };
