@@ -337,12 +337,31 @@ impl<'a> Members<'a> {
         }
     }
 
-    /// Swaps roles if a leaving member cannot be removed because a remaining one has been lost: the lost member leaves, and the healthy one
-    /// stays.
+    /// The standby that must leave instead of `stays`, because the rule for its host keeps it from taking over the role of `stays`.
+    fn ruled_out_for(&self, stays: &MemberRecord) -> Option<&'a MemberRecord> {
+        let cluster = self.cluster;
+        let lacking = |goes: &MemberRecord| {
+            let rest = cluster.lasting_members().chain([stays]).map(|member| member.id);
+            cluster.roles_lacking(&mut rest.filter(|id| *id != goes.id))
+        };
+        let helps = |goes: &&MemberRecord| {
+            lacking(goes) < lacking(stays)
+                && self.shortfall_without(goes, Some(stays)) <= self.shortfall_without(stays, None)
+                && !cluster.is_moved(goes.id)
+                && !cluster.is_moved(stays.id)
+        };
+        self.staying().filter(helps).min_by_key(|member| self.usefulness(member))
+    }
+
+    /// Swaps roles if a leaving member cannot be removed because a remaining one has been lost, or never acknowledges: that member leaves,
+    /// and the healthy one stays.
     fn swap_leaving_member(&self, memory: &Memory, plan: Plan) -> Plan {
         let stays = self.cluster.full_members().filter(|member| {
             member.standing == Standing::Leaving && self.is_usable(member) && streams(self.primary, member)
         });
+        if let Some((stays, goes)) = stays.clone().find_map(|stays| Some((stays, self.ruled_out_for(stays)?))) {
+            return Plan::change(ClusterChange::MarkLeaving { member: goes.id, instead_of: Some(stays.id) });
+        }
         let Some(stays) = stays.max_by_key(|member| self.usefulness(member)) else { return plan };
         let shortfall = self.shortfall_without(stays, None);
         let from = |member: &MemberRecord| {

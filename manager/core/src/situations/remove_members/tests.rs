@@ -5,7 +5,7 @@ use crate::observed::testing::*;
 use pgstead_types::Trouble;
 use pgstead_types::record::{ClusterChange, Departed, EpochReason, Lifecycle, Moving, Standing, SyncSet};
 use pgstead_types::report::{DataSeen, MemberReport, PostgresSeen};
-use pgstead_types::spec::Durability;
+use pgstead_types::spec::{Durability, HostRules, set_host_rule};
 use pgstead_types::{Epoch, OperationId};
 use std::time::Duration;
 
@@ -448,6 +448,20 @@ fn the_old_member_leaves_once_the_new_one_counts() {
     assert_eq!(lost.later(delay).decide().change, Some(stays));
     let mut done = counted(moving(), &["b", "d"]).recorded(|record| _ = record.members.remove(&member("c")));
     assert_eq!(done.decide().ended, Some((OperationId::from_u128(9), None)));
+}
+
+#[test]
+fn a_standby_that_never_acknowledges_leaves_instead_of_the_only_one_that_does() {
+    let mut rules = HostRules::new();
+    set_host_rule(&mut rules, "b.acknowledges=false").unwrap();
+    let three = world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+    let mut world = leaving(counted(three, &["c"]), "c").recorded(|record| {
+        (record.spec.members, record.spec.sync_replicas) = (2, None);
+        record.differing.members = rules.values().map(|rule| (member("b"), rule.clone())).collect();
+        record.spec.hosts = rules.clone();
+    });
+    let swap = ClusterChange::MarkLeaving { member: member("b"), instead_of: Some(member("c")) };
+    assert_eq!(world.decide().change, Some(swap));
 }
 
 #[test]
