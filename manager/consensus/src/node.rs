@@ -137,7 +137,11 @@ impl<R: AsyncRuntime> Consensus<R> {
         if let Err(refusal) = self.record().check_may_propose(&command) {
             return Ok(Err(refusal));
         }
-        let change = Change::Known(Arc::new(command));
+        let change = Change::stored_form_of(command);
+        if let Change::Unknown(unreadable) = &change {
+            let why = format!("the change cannot be stored, and nothing was changed: {}", unreadable.why);
+            return Ok(Err(Refusal::Conflict { why }));
+        }
         let attempts = async {
             match self.write(change.clone()).await {
                 Err(ProposeError::NoQuorum) if self.is_heard_after_all(limit).await => self.write(change).await,

@@ -182,6 +182,14 @@ impl Envelope {
     }
 }
 
+impl Change {
+    /// The command as the other nodes read it. The leader must apply this too: a value that loses a detail in its stored form would
+    /// otherwise give it another record than theirs.
+    pub(crate) fn stored_form_of(command: Command) -> Self {
+        Envelope::of_change(&Self::Known(Arc::new(command))).into_change()
+    }
+}
+
 fn to_value(of: &impl Serialize) -> Value {
     json::to_value(of).expect("our types have string keys and serializers that cannot fail")
 }

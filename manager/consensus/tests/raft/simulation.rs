@@ -4,7 +4,11 @@ use crate::support::medium::{Medium, Survives};
 use crate::support::{Wire, address, found, id, open, options, token};
 use openraft_rt_sim::SimRuntime;
 use pgstead_consensus::{AsyncRuntime, Consensus, Flush, Leadership, LogPolicy, OpenOptions, StoreAt, Timing};
+use pgstead_types::record::{ClusterChange, Command};
+use pgstead_types::replace_after::ReplaceAfter;
+use pgstead_types::spec::ClusterSpec;
 use pgstead_types::timing::TimingConfig;
+use pgstead_types::{ClusterId, OperationId, WallTime};
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -227,4 +231,22 @@ fn allowing_for_distance_does_not_slow_the_election_of_near_voters() {
         |timing| (1..=6).map(|seed| silent_leader(seed, timing, Duration::from_millis(2)).0).sum::<Duration>() / 6;
     let (with, without) = (mean(default_timing()), mean(Timing { round_trip_max: Duration::ZERO, ..default_timing() }));
     assert!(with <= without + without / 50, "{with:?} instead of {without:?}");
+}
+
+#[test]
+fn the_leader_reads_a_command_as_the_other_nodes_would() {
+    SimRuntime::with_seed(1).block_on(async move {
+        let wire = Wire::<SimRuntime>::new(Duration::from_millis(3));
+        let node = open(&wire, at(1, &wire, &Medium::default())).await.unwrap();
+        node.initialize(address(1)).await.unwrap();
+        let leader = leader_of(&[node]).await;
+        leader.propose(found(), LIMIT).await.unwrap().unwrap();
+        let too_short = ReplaceAfter(Some(Duration::from_secs(1)));
+        let spec = Box::new(ClusterSpec { replace_after: too_short, ..ClusterSpec::named("app") });
+        let change = ClusterChange::UpdateSpec { operation: OperationId::from_u128(1), spec, consumer_password: None };
+        let command = Command::ChangeCluster { at: WallTime(0), cluster: ClusterId::from_u128(1), revision: 1, change };
+        let refusal = leader.propose(command, LIMIT).await.unwrap().unwrap_err().to_string();
+        assert!(refusal.contains("cannot be stored"), "{refusal}");
+        leader.propose(token(1), LIMIT).await.unwrap().unwrap();
+    });
 }
