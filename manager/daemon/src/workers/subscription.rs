@@ -12,7 +12,8 @@ use crate::network::peers::{PeerAddress, Peers};
 use crate::tasks;
 use anyhow::{Context, bail, ensure};
 use bytes::Bytes;
-use futures::{FutureExt, StreamExt};
+use futures::stream::Peekable;
+use futures::{FutureExt, Stream, StreamExt};
 use pgstead_consensus::{Consensus, LogPosition, TokioRuntime};
 use pgstead_types::Tick;
 use pgstead_types::record::KEEPERS_MAX;
@@ -21,6 +22,7 @@ use pgstead_types::record::excerpt::{
 };
 use std::collections::BTreeSet;
 use std::io::Read;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -150,16 +152,14 @@ impl ExcerptTask {
 
     /// Returns `Ok` if this node has become a keeper, or should choose its keeper again.
     async fn follow(&mut self, keeper: &PeerAddress, leases: &Leases) -> anyhow::Result<()> {
-        let (mut body, released_at) = self.subscribe(keeper).await?;
+        let (body, released_at) = self.subscribe(keeper).await?;
+        let mut body = body.peekable();
         let (mut decoder, mut limit, granted) = (Decoder::default(), FIRST_BYTES_TIMEOUT, leases.watch());
         let (mut current_at, mut off_controller_at, mut wanted) = (Tick::now(), Tick::now(), 0);
         loop {
             let next = tokio::time::timeout(self.peers.with_round_trips(limit, 2, keeper.node), body.next()).await;
             decoder.frames.push(&next.ok().context("it is silent")?.context("it has ended the stream")??);
-            for _ in 0..CHUNKS_MAX {
-                let Some(Some(chunk)) = body.next().now_or_never() else { break };
-                decoder.frames.push(&chunk?);
-            }
+            decoder.take_arrived(&mut body);
             limit = SILENCE_MAX;
             let updates = decoder.updates()?;
             let Some(mark) = updates.last().map(|update| update.mark.clone()) else { continue };
@@ -243,6 +243,15 @@ struct Decoder {
 }
 
 impl Decoder {
+    /// Takes the chunks that have arrived already. An error stays in the stream, so that the updates before it are used: no other keeper
+    /// may be left to repeat them.
+    fn take_arrived<E>(&mut self, body: &mut Peekable<impl Stream<Item = Result<Bytes, E>> + Unpin>) {
+        for _ in 0..CHUNKS_MAX {
+            let Some(Some(Ok(chunk))) = Pin::new(&mut *body).next_if(Result::is_ok).now_or_never() else { break };
+            self.frames.push(&chunk);
+        }
+    }
+
     fn updates(&mut self) -> anyhow::Result<Vec<Update>> {
         let mut updates = Vec::new();
         while let Some((kind, payload)) = self.frames.next_frame()? {
@@ -270,4 +279,20 @@ fn parse<T: serde::de::DeserializeOwned>(json: &[u8]) -> anyhow::Result<T> {
     serde_json::from_slice(json)
         .ok()
         .context("a frame cannot be read; upgrade this host if the keeper runs a newer version")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_that_arrives_together_with_the_loss_of_its_keeper_is_used() {
+        let mark = excerpt::Feed::new(Arc::new(pgstead_api::fake::record())).mark(Default::default());
+        let sent = Bytes::from(excerpt::frame(FrameKind::Mark, &serde_json::to_vec(&mark).unwrap()));
+        let mut body = futures::stream::iter([Ok(sent), Err("closed")]).peekable();
+        let mut decoder = Decoder::default();
+        decoder.take_arrived(&mut body);
+        assert_eq!(decoder.updates().unwrap().len(), 1);
+        assert_eq!(body.next().now_or_never(), Some(Some(Err("closed"))));
+    }
 }
