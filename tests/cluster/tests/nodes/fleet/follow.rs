@@ -34,6 +34,18 @@ async fn wait_for_keepers(bed: &Bed, asked: usize, voters: &str, workers: usize)
     bed.wait_for("the keepers change", SOON, are_so).await
 }
 
+/// Waits until the leader's Postgres counts both standbys. The record names a standby first, and the leader's node learns of it from a
+/// keeper.
+async fn wait_until_both_standbys_count(bed: &Bed) -> anyhow::Result<()> {
+    let leader = bed.superuser("app", "app").await?;
+    let both_count = async || {
+        let sql = "select count(*) from pg_stat_replication where state = 'streaming' and sync_state = 'quorum'";
+        let count: i64 = leader.query_one(sql, &[]).await.map_err(|error| error.to_string())?.get(0);
+        if count == 2 { Ok(()) } else { Err(format!("it counts {count}")) }
+    };
+    bed.wait_for("the leader counts both standbys", SOON, both_count).await
+}
+
 /// Repeats a command that a change of the controller may interrupt.
 async fn insist(bed: &Bed, line: &str) -> anyhow::Result<String> {
     bed.wait_for(line, SOON, async || bed.run_command(line).await.map_err(|error| format!("{error:#}"))).await
@@ -79,6 +91,7 @@ async fn workers_fail_over_without_foreign_secrets_and_restart_without_a_quorum(
     }
     bed.start_daemon(first)?;
     bed.wait_healthy("app", LATER).await?;
+    wait_until_both_standbys_count(&bed).await?;
 
     // Only its saved excerpt tells the standby's node whom to follow, and each commit needs that standby.
     let third = (4..=6).find(|node| ![first, second].contains(node)).context("a third worker")?;
