@@ -29,7 +29,10 @@ TAKES_AWAY = (
     r"--accept-loss|--durability|--force|^cluster (demote|promote)|^cluster delete app( |$)"
     r"|^(node|backup|repository) remove"
 )
-READS = r"\b(show|list|status|explain|events|logs|network|top|queries(?! cancel)|sessions|clients|connection|wait)\b|--dry-run|--help"
+READS = (
+    r"\b(show|list|status|explain|events|logs|network|top|queries(?! cancel)|sessions|clients|connection|wait)\b"
+    r"|--dry-run|--help"
+)
 
 
 def commands_in(text: str) -> list[str]:

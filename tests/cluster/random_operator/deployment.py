@@ -17,6 +17,7 @@ from hosts import AS_USER, PORT, Defect, Host, make_folder, write_private
 Json = Any
 # No fault lasts a tenth as long, and no command is told to wait for more than a third.
 HANG_S = 360
+SOURCE_PASSWORD = "secret"
 NEVER_CLEAN = {"internal", "malformed", "not_json", "no_such_route", "method_not_allowed", "key_reused", "other"}
 
 
@@ -146,6 +147,8 @@ class Deployment:
             if words[:2] == ("node", "remove") and "--dry-run" not in words and words[2] in self.hosts:
                 self.hosts[words[2]].is_removed = True
             return Said(0, done.stdout, "")
+        if done.returncode == 4 and "--dry-run" in words and done.stdout and not done.stderr:
+            return Said(4, done.stdout, "the output lists the obstacles")
         ending = f"`{' '.join(words)}` ended with {done.returncode}: {done.stderr}"
         try:
             problem = json.loads(done.stderr.splitlines()[-1])["error"]
@@ -184,7 +187,9 @@ class Deployment:
         view = self.get(f"clusters/{cluster}/connection")
         hosts = [host.address for host in self.running()]
         hosts = hosts[first:] + hosts[:first]
-        login = f"user={view['user']} password={view['password']} dbname={view['database']} sslmode=require"
+        # pgstead does not know the password of an imported role.
+        password = view.get("password") or SOURCE_PASSWORD
+        login = f"user={view['user']} password={password} dbname={view['database']} sslmode=require"
         return f"host={','.join(hosts)} port={view['read_write']['port']} {login}"
 
     def socket(self, cluster: Json, member: Json) -> str:

@@ -6,7 +6,7 @@ import tarfile
 import threading
 from pathlib import Path
 
-from deployment import Deployment, Unavailable
+from deployment import SOURCE_PASSWORD, Deployment, Unavailable
 from hosts import AS_USER, give, kill_below, make_folder, write_private
 from rows import TABLE
 
@@ -51,14 +51,14 @@ class Source:
 
     def __init__(self, deployment: Deployment, name: str, port: int) -> None:
         self.deployment, self.folder = deployment, make_folder(deployment.folder / f"source-{name}")
-        self.target = f"host=127.0.0.1 port={port} dbname=app user=app password=secret"
+        self.target = f"host=127.0.0.1 port={port} dbname=app user=app password={SOURCE_PASSWORD}"
         self.superuser = f"host=127.0.0.1 port={port} dbname=postgres user=admin password=secret"
         self.program("initdb", "-U", "admin", "--locale=C.UTF-8", "--no-sync", "-A", "trust")
         with (self.folder / "data/postgresql.conf").open("a") as settings:
             settings.write(f"{SOURCE_SETTINGS}port = {port}\ncluster_name = '{name}_0'\n")
         (self.folder / "data/pg_hba.conf").write_text("host all,replication all 127.0.0.0/8 trust\n")
         self.program("pg_ctl", "start", "-l", "log")
-        deployment.sql(self.superuser, "create role app login password 'secret'")
+        deployment.sql(self.superuser, f"create role app login password '{SOURCE_PASSWORD}'")
         deployment.sql(self.superuser, "create database app owner app")
         deployment.sql(self.target, TABLE)
         write_private(deployment.files / f"{name}.uri", f"postgresql://admin:secret@127.0.0.1:{port}/app")

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 const VOCABULARY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/random_operator/commands.txt");
+const SHORT_COURSE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/random_operator/short.txt");
 
 #[test]
 fn every_route_that_changes_something_is_in_the_vocabulary() {
@@ -38,9 +39,10 @@ fn a_short_course_heals_with_every_row_and_leaks_nothing() -> anyhow::Result<()>
             let program = checkout.join("tests/cluster/random_operator/main.py").display().to_string();
             let binary = pgstead_binary()?.display().to_string();
             let python = checkout.join("target/python/bin/python");
-            let said = run(&python, &["-B", &program, "--minutes", "1"], &[("PGSTEAD_BIN", &binary)]).await;
+            let said = run(&python, &["-B", &program, "--replay", SHORT_COURSE], &[("PGSTEAD_BIN", &binary)]).await;
             let said = said.context("run scripts/setup.sh test")?;
             ensure!(said.succeeded(), "{}{}", said.stdout, said.stderr);
+            ensure!(said.stdout.contains("advised: "), "no advice was followed: {}", said.stdout);
             Ok(())
         },
     )
