@@ -33,7 +33,7 @@ pub use plain::one_line;
 pub use render::table;
 pub use screen::Screen;
 pub use spec_file::{decode, flatten_settings};
-pub use spellings::{is_rehearsed, with_first_screen, with_spellings};
+pub use spellings::{hint_for, is_rehearsed, with_first_screen, with_spellings};
 
 use pgstead_api::client::{Client, HeldRequest, KnownNodes, Profile};
 use std::path::Path;

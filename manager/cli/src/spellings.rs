@@ -112,3 +112,16 @@ pub fn is_rehearsed(matches: &ArgMatches) -> bool {
         None => matches!(matches.try_get_one::<bool>(REHEARSE), Ok(Some(true))),
     }
 }
+
+/// Advice for a command line that the parser has refused. `words` are those after the program's name.
+pub fn hint_for(words: &[String]) -> Option<&'static str> {
+    match (words.first()?.as_str(), words.get(1)?.as_str()) {
+        (_, second) if second.starts_with('-') => None,
+        ("pause", _) => Some("`pgstead cluster pause NAME` pauses one cluster"),
+        ("resume", _) => Some("`pgstead cluster resume NAME` resumes one cluster"),
+        ("operation", "cancel") => {
+            Some("give --cancel to the command that began the operation, if its help lists that")
+        }
+        _ => None,
+    }
+}

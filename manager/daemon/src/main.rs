@@ -239,7 +239,13 @@ fn profile_of_host() -> Option<PathBuf> {
 }
 
 fn run_command() -> ExitCode {
-    let matches = pgstead_cli::with_first_screen(command_line()).get_matches();
+    let matches = pgstead_cli::with_first_screen(command_line()).try_get_matches().unwrap_or_else(|error| {
+        let words = Vec::from_iter(std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()));
+        if let Some(hint) = pgstead_cli::hint_for(&words).filter(|_| error.use_stderr()) {
+            eprintln!("tip: {hint}");
+        }
+        error.exit()
+    });
     let mut cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     cli.global.rehearses = pgstead_cli::is_rehearsed(&matches);
     cli.global.profile = cli.global.profile.or_else(profile_of_host);

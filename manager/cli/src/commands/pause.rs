@@ -3,7 +3,7 @@
 use crate::args::PauseArgs;
 use crate::exit::Failure;
 use crate::screen::Screen;
-use pgstead_api::client::Client;
+use pgstead_api::client::{Client, FindingQuery};
 use pgstead_api::view::PauseBody;
 
 fn subject(cluster: Option<&str>) -> String {
@@ -24,6 +24,20 @@ pub(super) async fn pause(
 }
 
 pub(super) async fn resume(cluster: Option<&str>, client: &Client, screen: &mut Screen<'_>) -> Result<(), Failure> {
+    // The reads only choose the words, so their failure must not prevent the resume.
+    let had_no_pause = match cluster {
+        Some(name) => client.cluster(name).await.is_ok_and(|view| view.pause.is_none()),
+        None => client.status().await.is_ok_and(|view| view.pause.is_none()),
+    };
     client.resume(cluster).await?;
-    screen.show(&serde_json::json!({ "paused": false }), |_, _| format!("{} is resumed", subject(cluster)))
+    let state = if had_no_pause { "was not paused" } else { "is resumed" };
+    screen.show(&serde_json::json!({ "paused": false }), |_, _| format!("{} {state}", subject(cluster)))?;
+    if cluster.is_none()
+        && let Ok(paused) = client.findings(FindingQuery { code: Some("cluster_paused"), ..Default::default() }).await
+    {
+        for name in paused.items.iter().filter_map(|finding| finding.cluster.as_deref()) {
+            screen.warn(&format!("{name} has a pause of its own, which `pgstead cluster resume {name}` ends"))?;
+        }
+    }
+    Ok(())
 }

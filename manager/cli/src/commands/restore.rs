@@ -25,6 +25,7 @@ pub async fn to_new_cluster(args: &RestoreArgs, client: &Client, screen: &mut Sc
     let name = Some(name);
     let body =
         RestoreBody { name, repository, members, keep_passwords, dry_run, from_backup, spec, ..args.target.body() };
+    screen.note("checking the backups and the settings; on a busy host this can take minutes")?;
     match run(&args.source, &body, args.wait, &done, client, screen).await {
         Err(failure) if failure.code == Some(Code::Exists) => {
             Err(explain_taken_name(failure, &args.name, client).await)

@@ -31,3 +31,24 @@ async fn a_pause_shows_everywhere_until_it_is_resumed_and_bad_ones_change_nothin
     all.run("resume").await.result.unwrap();
     assert!(!all.run("status").await.out.contains("paused"));
 }
+
+#[tokio::test]
+async fn a_resume_says_what_was_not_paused_and_what_stays_paused() {
+    let all = deployment().await;
+    all.fake.apply(&Command::BeginOperator { at: WallTime(0) }).unwrap();
+    assert_eq!(all.run("cluster resume app").await.out, "cluster app was not paused\n");
+    all.run("cluster pause app").await.result.unwrap();
+    let said = all.run("resume").await;
+    assert_eq!(said.out, "the deployment was not paused\n");
+    assert!(said.err.contains("app has a pause of its own"), "{}", said.err);
+    assert_eq!(all.run("cluster resume app").await.out, "cluster app is resumed\n");
+}
+
+#[test]
+fn a_command_that_was_guessed_gets_a_hint() {
+    let hint = |line: &str| crate::hint_for(&Vec::from_iter(line.split(' ').map(String::from)));
+    assert!(hint("pause app").unwrap().contains("cluster pause"));
+    assert!(hint("resume app").unwrap().contains("cluster resume"));
+    assert!(hint("operation cancel 7").unwrap().contains("--cancel"));
+    assert_eq!(hint("pause --for never"), None);
+}

@@ -136,3 +136,18 @@ async fn the_log_for_auditors_changes_key_by_key_and_apply_does_not_end_it_unask
     all.run("cluster update app --log off --no-wait").await.result.unwrap();
     assert!(all.fake.record().clusters[&APP].spec.log.is_default());
 }
+
+#[tokio::test]
+async fn an_update_announces_the_check_of_settings_and_warns_of_useless_or_harmful_rules() {
+    let all = deployment().await;
+    for (options, expected) in [
+        ("--set work_mem=77MB", "checking the settings"),
+        ("--host-rule label:nope.settings.jit=off", "checking the settings"),
+        ("--host-rule label:nope.leads=false", "no host has the label nope"),
+        ("--host-rule n2.leads=false --host-rule n3.leads=false", "only one member may lead"),
+        ("--host-rule n2.acknowledges=false", "only two members acknowledge"),
+    ] {
+        let said = all.run(&format!("cluster update app {options} --dry-run")).await;
+        assert!(said.err.contains(expected), "{options}: {}{:?}", said.err, said.result);
+    }
+}
