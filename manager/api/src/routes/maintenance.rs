@@ -10,7 +10,7 @@ use crate::view::{ActionCheckView, DrainCheckView, DrainedMemberView, NodeRef, R
 use axum::Json;
 use axum::extract::State;
 use http::StatusCode;
-use pgstead_types::record::{ClusterChange, Command, MaintenanceStep, NodeService, OPERATOR, Record};
+use pgstead_types::record::{ClusterChange, Command, Leadership, MaintenanceStep, NodeService, OPERATOR, Record};
 use pgstead_types::{OperationId, WallTime};
 
 /// Each member costs one placement on the controller.
@@ -127,7 +127,18 @@ async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Actio
     let leaders = record.clusters_on(node).filter(|(cluster, member)| {
         cluster.check_active().is_ok() && cluster.members.len() > 1 && cluster.leadership.leader() == Some(member.id)
     });
-    warnings.extend(leaders.map(|(_, member)| format!("{} leads, and hands over first", member.name)));
+    warnings.extend(leaders.map(|(cluster, member)| {
+        let has_successor = cluster
+            .full_members()
+            .any(|other| other.id != member.id && !cluster.never_leads(other.id) && !cluster.withdraws(other.id));
+        let then = if has_successor { "hands over first" } else { "no other member can take over now" };
+        format!("{} leads, and {then}", member.name)
+    }));
+    for (cluster, _) in record.clusters_on(node) {
+        if cluster.check_active().is_ok() && matches!(cluster.leadership, Leadership::Electing { .. }) {
+            warnings.push(format!("{} has no leader, which can keep the maintenance waiting", cluster.spec.name));
+        }
+    }
     let left_out = warnings.len().saturating_sub(MEMBERS_MAX);
     warnings.truncate(MEMBERS_MAX);
     warnings.extend((left_out > 0).then(|| format!("and {left_out} more")));

@@ -3,7 +3,8 @@
 use super::{get, post, router};
 use crate::Backend;
 use crate::fake::{Fake, member};
-use pgstead_types::{Finding, FindingCode};
+use pgstead_types::record::{ClusterChange, EpochReason};
+use pgstead_types::{Epoch, Finding, FindingCode};
 use serde_json::{Value, json};
 
 #[tokio::test]
@@ -69,4 +70,19 @@ async fn a_host_may_go_only_when_the_controller_has_found_nothing_to_wait_for() 
     assert_eq!(answers, [false, true, false]);
     let other = get(&api, "/v1/nodes/n3/maintenance/check").await.json();
     assert!(other["refused"].as_str().unwrap().contains("n2 is in maintenance"), "{other}");
+}
+
+#[tokio::test]
+async fn a_cluster_without_a_leader_refuses_a_rebuild_and_is_named_by_the_check_of_a_maintenance() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    let led = get(&api, "/v1/nodes/n1/maintenance/check").await;
+    assert!(led.text.contains("app-1 leads, and hands over first"), "{}", led.text);
+    let reason = EpochReason::NodeLost;
+    let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None };
+    fake.change(begin).unwrap();
+    let rebuild = post(&api, "/v1/clusters/app/members/app-2/rebuild", "").await;
+    assert!(rebuild.text.contains("app has no leader"), "{}", rebuild.text);
+    let check = get(&api, "/v1/nodes/n2/maintenance/check").await;
+    assert!(check.text.contains("app has no leader"), "{}", check.text);
 }

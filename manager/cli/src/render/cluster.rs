@@ -334,6 +334,7 @@ fn state(seen: &MemberObserved) -> String {
         (MemberState::Down, DataState::Lost) => "data lost".to_string(),
         (_, DataState::Foreign) => "foreign data".to_string(),
         (MemberState::Primary, _) if seen.access == Some(Access::Holding) => "primary, holding clients".to_string(),
+        (MemberState::StrayPrimary, _) if seen.stale => "was primary".to_string(),
         (state, _) => words(&state),
     };
     if let Some(why) = &seen.why {

@@ -33,4 +33,5 @@ async fn a_second_host_is_refused_until_the_first_is_healthy_or_given_up() {
     assert_eq!(all.run("node maintain n3").await.exit(), Exit::Refused);
     all.run("node maintain n2 --cancel").await.result.unwrap();
     all.run("node maintain n3 --no-wait").await.result.unwrap();
+    assert!(all.run("node maintain n2 --done").await.out.contains("n2 is not in maintenance, but n3 is"));
 }
