@@ -54,16 +54,19 @@ class Deployment:
         self.hosts: dict[str, Host] = {}
         self.numbers = itertools.count(1)
         self.joining = threading.Lock()
-        self.token = ""
         # These reads stay in the course's own network, and must outlast every rotation of the CA.
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         self.tls.check_hostname, self.tls.verify_mode = False, ssl.CERT_NONE
+
+    @property
+    def token(self) -> str:
+        """`access rotate` writes the new secret into the profile."""
+        return str(json.loads(self.profile.read_text())["token"])
 
     def found(self) -> None:
         host = self.new_host("node")
         self.must("init", "--config", str(host.config))
         write_private(self.profile, (host.folder / "d/secrets/admin.json").read_text())
-        self.token = json.loads(self.profile.read_text())["token"]
         host.start()
         self.hosts[host.name] = host
 
