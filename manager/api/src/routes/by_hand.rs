@@ -11,7 +11,7 @@ use crate::view::ActionCheckView;
 use axum::Json;
 use axum::extract::State;
 use axum::response::Response;
-use pgstead_types::record::{ActionCheck, Cancellable, Leadership, MemberAction, OPERATOR};
+use pgstead_types::record::{ActionCheck, Cancellable, MemberAction, OPERATOR};
 use pgstead_types::{MemberId, OperationId};
 use serde::{Deserialize, Serialize};
 
@@ -103,21 +103,12 @@ async fn forecast(app: &App, asked: &AskedBoth, action: MemberAction) -> Result<
     let cluster = find_cluster(&record, &asked.0)?;
     let member = find_member(cluster, &asked.1)?.id;
     let change = cluster.by_hand(OperationId::from_uuid(uuid::Uuid::now_v7()), member, action);
-    // Without a leader the controller cannot judge the action, and would begin it right after the outage.
-    let lacks_leader = matches!(cluster.leadership, Leadership::Electing { .. });
     let check = match record.try_change(cluster, &change) {
         Err(refusal) => {
             ActionCheck { refused: Some(Problem::from(Rejected::from(refusal)).detail), warnings: Vec::new() }
         }
         Ok(()) if cluster.sleeps() => {
             ActionCheck { refused: None, warnings: vec!["the cluster sleeps, and is woken first".into()] }
-        }
-        Ok(()) if lacks_leader && matches!(action, MemberAction::Stop | MemberAction::Rebuild) => {
-            let why = format!(
-                "{0} has no leader, so it can spare no member; try again when `pgstead cluster show {0}` shows a leader",
-                cluster.spec.name
-            );
-            ActionCheck { refused: Some(why), warnings: Vec::new() }
         }
         Ok(()) => app.check_by_hand(cluster.id, member, action).await?,
     };

@@ -82,7 +82,7 @@ async fn a_cluster_without_a_leader_refuses_a_rebuild_and_is_named_by_the_check_
     let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None };
     fake.change(begin).unwrap();
     let rebuild = post(&api, "/v1/clusters/app/members/app-2/rebuild", "").await;
-    assert!(rebuild.text.contains("app has no leader"), "{}", rebuild.text);
+    assert!(rebuild.text.contains("no confirmed leader"), "{}", rebuild.text);
     let check = get(&api, "/v1/nodes/n2/maintenance/check").await;
     assert!(check.text.contains("app has no leader"), "{}", check.text);
 }
