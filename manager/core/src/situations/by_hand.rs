@@ -46,6 +46,12 @@ pub fn check_by_hand(
         _ if cluster.members.len() == 1 => return warn(format!("the cluster serves no queries while {name} is down")),
         _ => {}
     }
+    // In a pause the record keeps a lost leader. The action would wait for it, and begin right after the outage.
+    if action != MemberAction::Restart && observed.fresh(cluster, leader, policy).is_none() {
+        return refuse(format!(
+            "the leader's node is unreachable, so the cluster cannot spare {name}; wait for a leader"
+        ));
+    }
     if leader == id {
         match hand_over_target(cluster, observed, policy) {
             Ok(to) => leader = to,
@@ -345,6 +351,13 @@ mod tests {
     }
 
     #[test]
+    fn a_stop_or_a_rebuild_is_refused_while_the_leader_is_lost() {
+        for action in [MemberAction::Stop, MemberAction::Rebuild] {
+            assert!(refused(&three().gone("a"), "b", action).contains("the leader's node is unreachable"));
+        }
+    }
+
+    #[test]
     fn no_member_is_rebuilt_from_a_leader_that_a_backup_has_found_damaged() {
         let mut world = three();
         let damage = Finding::error(FindingCode::MemberDamaged, "block 10").on_member(member("a"));
@@ -374,7 +387,10 @@ mod tests {
     #[test]
     fn a_stopped_member_is_not_replaced_and_is_named_when_the_cluster_needs_it() {
         let stopped = || {
-            outside_the_set(three()).down("c", None).recorded(|it| _ = it.planned.by_hand.stopped.insert(member("c")))
+            outside_the_set(three())
+                .down("c", None)
+                .with_primary(|it| it.senders.retain(|it| it.incarnation.is_none_or(|it| it.member != member("c"))))
+                .recorded(|it| _ = it.planned.by_hand.stopped.insert(member("c")))
         };
         let gone = lost(stopped(), "c").later(Duration::from_secs(3600));
         let why = crate::Evacuation::Lost { silent: Duration::from_secs(3600) };

@@ -23,7 +23,9 @@ fn commands_in(text: &str) -> Vec<String> {
     for line in joined.lines().map(str::trim_start).filter(|line| !line.starts_with("//!")) {
         in_block ^= line.starts_with("```");
         let quoted = line.split("`pgstead ").skip(1).filter_map(|rest| Some(rest.split_once('`')?.0));
-        found.extend(quoted.chain(line.strip_prefix("pgstead ").filter(|_| in_block)).map(String::from));
+        found.extend(
+            quoted.chain(line.trim_start_matches("$ ").strip_prefix("pgstead ").filter(|_| in_block)).map(String::from),
+        );
     }
     found
 }
