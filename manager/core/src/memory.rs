@@ -104,6 +104,8 @@ pub struct Memory {
     pub(crate) phase: Option<(u64, Tick)>,
     /// The time since which the election has had enough promises.
     pub(crate) electable: Option<Tick>,
+    /// The epoch in which the last switchover was asked for, and the reason to give if its target does not lead.
+    pub(crate) target_missed: Option<(Epoch, &'static str)>,
     /// The start of the member that an election, a promotion or a restart waits for.
     pub(crate) starts: Starts,
     /// The time since which too few standbys can reach the running leader.

@@ -2,7 +2,7 @@
 //! members.
 
 use super::new_epoch::{begin, hold};
-use super::{change_leader, fetch_wal, forced_failover, never_leads};
+use super::{change_leader, fetch_wal, forced_failover, never_leads, switchover};
 use crate::assessments::candidate_ranking::{choice, rank};
 use crate::assessments::needed_leader::{Need, is_starting, need_of};
 use crate::assessments::pause;
@@ -19,6 +19,8 @@ use std::collections::BTreeSet;
 
 /// A leader that is to lead again after its restart gets this many times `preferred_patience` to promise.
 const RESTART_PATIENCE: u32 = 5;
+/// The same for the target of a switchover, if the old leader would otherwise lead again.
+const TARGET_PATIENCE: u32 = 5;
 /// The same for a leader without which no client can be served. It counts from the last time at which that leader was seen to start.
 const NEEDED_PATIENCE: u32 = 60;
 
@@ -165,6 +167,10 @@ pub(crate) fn plan(
     if let Some(plan) = fetch_wal::order(cluster, observed, &promises, chosen) {
         return plan;
     }
+    if let Some(asked) = cluster.switchover.as_ref().filter(|asked| preferred == Some(asked.to)) {
+        let why = switchover::why_missed(cluster, observed, policy, &promises, asked.to, chosen);
+        memory.target_missed = Some((asked.epoch, why));
+    }
     let rebuild = must_rebuild(cluster, observed, policy, &promises, chosen.incarnation.member);
     let loss = lease::possible_loss(cluster, memory, &promises, chosen);
     let neighbours = observed.neighbours(cluster, chosen.incarnation.member);
@@ -270,8 +276,13 @@ fn worth_waiting(
     };
     let is_preferred =
         |incarnation: &Incarnation| Some(incarnation.member) == preferred && !promises.contains_key(incarnation);
+    // A switchover that ends with its old leader has interrupted the clients for nothing.
+    let target = preferred.filter(|target| {
+        reason == EpochReason::Switchover && Some(chosen.member) == suspect && *target != chosen.member
+    });
+    let target_until = target.and_then(|target| await_target(cluster, observed, policy, promises, target, since));
     let same_again = Some(chosen.member) == suspect
-        && !reason.is_planned()
+        && (!reason.is_planned() || target.is_some())
         && preferred != suspect
         && lease::asynchronous_config(cluster).is_none();
     // The election also waits briefly for a member whose node has only just become unreachable, if it is the preferred leader or an
@@ -297,6 +308,8 @@ fn worth_waiting(
     } else if is_restarting && matches!(reason, EpochReason::Restart | EpochReason::Woken) {
         // The leader's Postgres is stopped and started twice before it can promise.
         since + policy.preferred_patience * RESTART_PATIENCE
+    } else if let Some(until) = target_until {
+        until
     } else if reachable.iter().any(|incarnation| is_preferred(incarnation) || (same_again && awaited(incarnation))) {
         since + policy.preferred_patience
     } else if let Some(until) = doubtful.min() {
@@ -307,6 +320,25 @@ fn worth_waiting(
         return None;
     };
     (observed.now < until.min(since + policy.recovery_patience)).then_some(until)
+}
+
+/// Until when the promise of a switchover's target may still come. A busy host is slow to promise, and sometimes silent for seconds.
+fn await_target(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    promises: &Promises,
+    target: MemberId,
+    since: Tick,
+) -> Option<Tick> {
+    let target = cluster.members.get(&target).filter(|member| !promises.contains_key(&member.current()))?;
+    let limit = since + policy.preferred_patience * TARGET_PATIENCE;
+    let until = match observed.presence(target.node, policy) {
+        Presence::Fresh if could_promise(cluster, observed, policy).contains(&target.current()) => limit,
+        Presence::Silent { since: heard } => limit.min(heard + policy.report_patience),
+        Presence::Fresh | Presence::Doubtful { .. } | Presence::Gone => return None,
+    };
+    (observed.now < until).then_some(until)
 }
 
 /// The members that can join the new sync set only after a rebuild: their data is gone or unusable, or the chosen leader has removed WAL

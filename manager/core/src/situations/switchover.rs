@@ -3,13 +3,14 @@
 
 use super::{move_sessions, new_epoch, pre_stop};
 use crate::assessments::planned_stop::{AfterSwitchover, after_switchover};
+use crate::assessments::promises::Promises;
 use crate::assessments::streaming::streams;
 use crate::memory::Memory;
 use crate::observed::{Observed, Presence};
 use crate::plan::Plan;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, StandbyStep, Switchover};
-use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen};
+use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, PromiseAnswer};
 use pgstead_types::{Bytes, Finding, FindingCode, MemberId, Position};
 
 /// The largest lag at which a switchover proceeds. A target that is further behind must catch up first, or clients would wait for it.
@@ -29,8 +30,10 @@ pub(crate) fn plan(
     if cluster.epoch != switchover.epoch {
         // The switchover ends because a newer epoch has a leader, from the switchover's own election or another. If that leader is not the
         // target, the switchover fails, and the operator decides whether to try again.
-        let failure =
-            (leader != switchover.to).then(|| format!("{} leads instead of {}", name(leader), name(switchover.to)));
+        let noted = memory.target_missed.filter(|(epoch, _)| *epoch == switchover.epoch);
+        let why = noted.map_or_else(String::new, |(_, why)| format!(", {why}"));
+        let failure = (leader != switchover.to)
+            .then(|| format!("{} leads instead of {}{why}", name(leader), name(switchover.to)));
         // The switchover ends only when the new leader admits clients, because the operator may connect right away.
         let until = began + policy.open_patience;
         let opens = failure.is_none()
@@ -97,6 +100,24 @@ pub(crate) fn plan(
             let text = format!("switchover to {} waits: {why}", target.name);
             Plan::wait(Finding::info(FindingCode::SwitchoverWaits, text).on_cluster(cluster.id)).until(deadline)
         }
+    }
+}
+
+/// The reason to give if the target does not lead after the election that chooses `chosen`. It follows the target's name.
+pub(super) fn why_missed(
+    cluster: &ClusterRecord,
+    observed: &Observed,
+    policy: &Policy,
+    promises: &Promises,
+    target: MemberId,
+    chosen: PromiseAnswer,
+) -> &'static str {
+    match promises.values().find(|answer| answer.incarnation.member == target) {
+        None if observed.fresh(cluster, target, policy).is_none() => "whose node did not answer during the election",
+        None => "which did not promise in time; the log of its node says what it was doing",
+        Some(answer) if answer.incarnation == chosen.incarnation => "which was chosen but failed to take over",
+        Some(answer) if answer.position < chosen.position => "which had not received all the WAL in time",
+        Some(_) => "which was not fit to lead, or is about to stop or leave",
     }
 }
 

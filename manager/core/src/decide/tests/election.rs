@@ -118,3 +118,45 @@ fn a_standby_that_is_about_to_answer_is_waited_for_and_not_for_long() {
     assert!(plan.change.is_none() && plan.wake_at.is_some());
     assert!(world.later(Duration::from_millis(200)).decide().change.is_some());
 }
+
+/// A switchover from `a` to `c`, in which only the old leader has promised.
+fn only_the_old_leader_has_promised() -> World {
+    three().switchover("a", "c", true).electing(EpochReason::Switchover, Some("c")).promised("a", 2, at(2, END))
+}
+
+#[test]
+fn a_switchover_waits_for_a_slow_or_silent_target_before_its_old_leader_leads_again() {
+    let mut slow = only_the_old_leader_has_promised().gone("b");
+    slow.decide();
+    let mut slow = slow.later(Duration::from_secs(9));
+    assert_eq!(slow.decide().change, None);
+    assert_eq!(choice(&slow.promised("c", 2, at(2, END)).decide()).0, incarnation("c", 1));
+    let plan = only_the_old_leader_has_promised().gone("b").silent("c", Duration::from_secs(2)).decide();
+    assert_eq!((plan.change, plan.wake_at), (None, Some(pgstead_types::Tick::from_millis(108_000))));
+}
+
+#[test]
+fn a_switchover_whose_target_is_behind_waits_for_the_standby_that_can_outvote_the_old_leader() {
+    let mut world = only_the_old_leader_has_promised().promised("c", 2, at(2, END - 10));
+    world.decide();
+    let mut world = world.later(Duration::from_secs(1));
+    assert_eq!(world.decide().change, None);
+    assert_eq!(choice(&world.promised("b", 2, at(2, END - 10)).decide()).0, incarnation("c", 1));
+}
+
+#[test]
+fn a_switchover_that_misses_its_target_says_why() {
+    let fails_with = |mut world: World, why: &str| {
+        assert_eq!(choice(&world.decide()).0, incarnation("a", 1));
+        world.record.leadership = Leadership::Confirmed { leader: member("a") };
+        let failure = Some(format!("a leads instead of c, {why}"));
+        assert_eq!(world.decide().change, Some(ClusterChange::EndSwitchover { failure }));
+    };
+    let electing = || only_the_old_leader_has_promised().gone("b");
+    fails_with(electing().silent("c", Duration::from_secs(10)), "whose node did not answer during the election");
+    fails_with(electing().promised("c", 2, at(2, END - 10)), "which had not received all the WAL in time");
+    let mut slow = electing();
+    slow.decide();
+    let why = "which did not promise in time; the log of its node says what it was doing";
+    fails_with(slow.later(Duration::from_secs(10)), why);
+}
