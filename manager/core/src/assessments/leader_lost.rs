@@ -190,6 +190,14 @@ fn check_isolation<'a>(
     if observed.now >= until && !leader_isolation::another_could_lead(cluster, observed, policy, leader) {
         return LeaderSeen::Runs(primary);
     }
+    // Reports of different nodes are not from the same instant. The leader's may confirm the epoch before a standby's shows its new
+    // connection, and a standby's may show a crash before the leader's does. The error waits until each node has reported again.
+    let shown = until.min(since + policy.suspicion);
+    if observed.now < shown {
+        let text = "the standbys have reported no connection to the leader for a moment";
+        let finding = Finding::info(FindingCode::LeaderDoubtful, text).on_cluster(cluster.id).on_member(leader);
+        return LeaderSeen::Unsure { until: Some(shown), finding };
+    }
     let finding = leader_isolation::finding(cluster, leader);
     if observed.now >= until {
         LeaderSeen::Lost { reason: EpochReason::CutFromStandbys, finding }

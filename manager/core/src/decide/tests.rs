@@ -81,10 +81,23 @@ fn without_a_witness_the_leader_does_not_count_as_lost() {
 
 #[test]
 fn a_leader_that_its_standbys_cannot_reach_is_replaced_after_a_while() {
-    let mut world = three().disconnected("b").disconnected("c");
+    let mut world = lasting(three().disconnected("b").disconnected("c"));
     assert_eq!(world.findings()[0], "cut_from_standbys");
-    let mut world = world.later(Duration::from_secs(6));
+    let mut world = world.later(Duration::from_secs(3));
     assert_eq!(begins(&world.decide()), Some(EpochReason::CutFromStandbys));
+}
+
+/// The controller has seen this state for 2 s, in which every node has reported again.
+fn lasting(mut world: World) -> World {
+    world.decide();
+    world.later(Duration::from_secs(2))
+}
+
+#[test]
+fn reports_that_may_predate_the_standbys_connections_are_no_error() {
+    let mut world = three().disconnected("b").disconnected("c");
+    assert_eq!(world.findings(), ["leader_doubtful"]);
+    assert_eq!(world.decide().wake_at, Some(world.observed.now + world.policy.suspicion));
 }
 
 #[test]
@@ -105,7 +118,7 @@ fn a_receiver_that_is_still_connecting_counts_as_disconnected() {
             standby.receiver = Some(pgstead_types::report::ReceiverSeen { streaming: false, silent_ms: 0 });
         })
     };
-    let mut world = connecting(connecting(three(), "b"), "c");
+    let mut world = lasting(connecting(connecting(three(), "b"), "c"));
     assert_eq!(world.findings()[0], "cut_from_standbys");
 }
 
@@ -114,7 +127,7 @@ fn disconnected_standbys_are_counted_in_the_set_that_postgres_has_loaded() {
     // Standby `d` is in the recorded sync set, but not in the one that Postgres has loaded. Both standbys of the loaded set are
     // disconnected, so the leader counts as isolated.
     let world = three().standby("d", lag(0)).disconnected("b").disconnected("c");
-    let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c"], 1)));
+    let mut world = lasting(world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c"], 1))));
     assert_eq!(world.findings()[0], "cut_from_standbys");
     let mut world = world.with_primary(|primary| primary.sync_set = Some(set(&["b", "c", "d"], 1)));
     assert!(!world.findings().contains(&"cut_from_standbys".to_string()));

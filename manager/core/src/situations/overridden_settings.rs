@@ -114,7 +114,7 @@ mod tests {
     fn standbys_that_reconnect_after_the_repair_are_not_reported_as_cut_off() {
         let mut world = recorded(overridden(true).disconnected("b").disconnected("c"));
         assert_eq!(world.decide().change, None);
-        let codes = world.findings();
+        let codes = world.later(std::time::Duration::from_secs(2)).findings();
         assert!(codes.contains(&"commits_at_risk".to_string()), "{codes:?}");
         assert!(!codes.contains(&"cut_from_standbys".to_string()), "{codes:?}");
     }
