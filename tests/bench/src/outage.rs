@@ -8,6 +8,7 @@ use pgstead_cluster_tests::Testbed;
 use pgstead_cluster_tests::{Load, Writers, Written, check};
 use pgstead_drills::load::Target;
 use pgstead_types::Tick;
+use pgstead_types::spec::ClusterSpec;
 use serde::Serialize;
 use std::fmt;
 use std::time::Duration;
@@ -19,9 +20,11 @@ pub const BEFORE: Duration = Duration::from_millis(1000);
 const AFTER: Duration = Duration::from_millis(300);
 /// Number of acknowledged writes that shows that clients have resumed after a fault.
 const ENOUGH: usize = 100;
-/// How many times the benchmark tries to inject a fault while the controller runs on the leader's node. One try may not suffice, because
-/// the controller moves away from that node automatically.
+/// How many times the benchmark tries to inject a fault with the controller on the right node. Raft may elect another one at any time.
 pub const ATTEMPTS: usize = 10;
+/// Idle clusters that are led from the other two nodes while the controller is to stay with the leader. The controller leaves a leader's
+/// node within 2 s, unless every voter leads a cluster.
+const ANCHORS: [&str; 2] = ["anchor1", "anchor2"];
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -82,25 +85,55 @@ async fn leader_and_controller(bed: &Testbed) -> anyhow::Result<(usize, bool)> {
     Ok((leader, bed.client()?.nodes().await?.iter().any(|node| node.controller && node.name == *name)))
 }
 
+/// Makes the cluster's member on `node` its leader.
+async fn lead_from(bed: &Testbed, cluster: &str, node: &str) -> anyhow::Result<()> {
+    bed.wait_healthy(cluster, PATIENCE).await?;
+    let leader = bed.leader_node(cluster).await?;
+    if bed.node(leader).name != node {
+        let members = bed.client()?.cluster_members(cluster).await?;
+        let target = members.iter().find(|member| member.node.name == node).context("no member there")?;
+        let body = SwitchoverBody { to: Some(target.name.clone()), ..Default::default() };
+        bed.client()?.switchover(cluster, &body, None).await?;
+        bed.wait_for_another_leader(cluster, leader, PATIENCE).await?;
+        bed.wait_healthy(cluster, PATIENCE).await?;
+    }
+    Ok(())
+}
+
+/// Deletes the clusters that were added beside the measured one, and waits until they are gone.
+pub async fn delete_others(bed: &Testbed, others: &[impl AsRef<str>]) -> anyhow::Result<()> {
+    let client = bed.client()?;
+    for name in others {
+        client.delete_cluster(name.as_ref(), None).await?;
+    }
+    let gone = async || match client.clusters().await {
+        Ok(clusters) if clusters.len() == 1 => Ok(()),
+        Ok(clusters) => Err(format!("{} clusters are there", clusters.len())),
+        Err(error) => Err(error.to_string()),
+    };
+    bed.wait_for("the other clusters are gone", PATIENCE, gone).await
+}
+
 /// Prepares a fault. If the fault is to kill both the leader and the controller, moves the leader to the controller's node. For any other
 /// fault, waits until the controller has left the leader's node.
 async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
     bed.wait_healthy(CLUSTER, PATIENCE).await?;
     match fault {
         Fault::ControllerNodeKilled => {
-            let controller = bed.client()?.nodes().await?.into_iter().find(|node| node.controller);
-            let controller = controller.context("no node is the controller")?.name;
-            let (leader, there) = leader_and_controller(bed).await?;
-            if !there {
-                let members = bed.client()?.cluster_members(CLUSTER).await?;
-                let target = members.iter().find(|member| member.node.name == controller).context("no member there")?;
-                bed.client()?
-                    .switchover(CLUSTER, &SwitchoverBody { to: Some(target.name.clone()), ..Default::default() }, None)
-                    .await?;
-                bed.wait_for_another_leader(CLUSTER, leader, PATIENCE).await?;
-                bed.wait_healthy(CLUSTER, PATIENCE).await?;
+            let leader = &bed.node(bed.leader_node(CLUSTER).await?).name;
+            let nodes = bed.client()?.nodes().await?;
+            let seat = nodes.iter().find(|node| node.name != *leader).context("there is only one node")?;
+            for (anchor, node) in ANCHORS.into_iter().zip(nodes.iter().filter(|node| node.name != seat.name)) {
+                lead_from(bed, anchor, &node.name).await?;
             }
-            Ok(())
+            let client = bed.client()?;
+            let seated = async || match client.nodes().await {
+                Ok(now) if now.iter().any(|node| node.controller && node.name == seat.name) => Ok(()),
+                Ok(_) => Err("it is on another node".to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+            bed.wait_for("the controller moves to the node that leads no cluster", PATIENCE, seated).await?;
+            lead_from(bed, CLUSTER, &seat.name).await
         }
         _ => {
             let away = async || match leader_and_controller(bed).await {
@@ -114,13 +147,27 @@ async fn arrange(bed: &Testbed, fault: Fault) -> anyhow::Result<()> {
 }
 
 /// Injects one fault into the pgstead cluster and measures the outage. Returns `None` if the controller was on the wrong node for this
-/// fault in every attempt. That can happen because the controller moves away from a leader's node as soon as it can.
+/// fault in every attempt.
 pub async fn measure_pgstead(
     bed: &mut Testbed,
     fault: Fault,
     load: Load,
     first_id: i64,
 ) -> anyhow::Result<Option<Outage>> {
+    if fault != Fault::ControllerNodeKilled {
+        return inject(bed, fault, load, first_id).await;
+    }
+    bed.wait_healthy(CLUSTER, PATIENCE).await?;
+    for anchor in ANCHORS {
+        bed.create_cluster(&ClusterSpec::named(anchor)).await?;
+    }
+    let outage = inject(bed, fault, load, first_id).await?;
+    bed.wait_healthy(CLUSTER, PATIENCE).await?;
+    delete_others(bed, &ANCHORS).await?;
+    Ok(outage)
+}
+
+async fn inject(bed: &mut Testbed, fault: Fault, load: Load, first_id: i64) -> anyhow::Result<Option<Outage>> {
     for attempt in 0..ATTEMPTS {
         arrange(bed, fault).await?;
         let target = bed.read_write(CLUSTER).await?;

@@ -7,7 +7,7 @@ mod report;
 use crate::figures::{binaries, rounds_or};
 use crate::idle_usage::{self, start_idle_cluster};
 use crate::outage::{
-    ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, measure_pgstead, measure_reference, warm_up, wind_down,
+    ATTEMPTS, BEFORE, CLUSTER, Fault, PATIENCE, delete_others, measure_pgstead, measure_reference, warm_up, wind_down,
 };
 use anyhow::bail;
 use pgstead_cluster_tests::{Load, Reference, Testbed, check, pgstead_binary};
@@ -97,9 +97,11 @@ async fn bench(rounds: usize, faults: &[Fault]) -> anyhow::Result<()> {
     if report.proof.lost == 0 {
         bail!("the check found no loss where one was made on purpose, so it proves nothing");
     }
-    match report.lost(Subject::Pgstead) {
-        0 => Ok(()),
-        lost => bail!("{lost} acknowledged rows were lost"),
+    let unmeasured = faults.iter().find(|fault| report.results.iter().all(|round| round.fault != **fault));
+    match (report.lost(Subject::Pgstead), unmeasured) {
+        (0, None) => Ok(()),
+        (0, Some(fault)) => bail!("the fault \"{fault}\" was left out in every round"),
+        (lost, _) => bail!("{lost} acknowledged rows were lost"),
     }
 }
 
@@ -111,16 +113,7 @@ async fn with_many(bed: &mut Testbed) -> anyhow::Result<Vec<idle_usage::Usage>> 
         bed.create_cluster(&ClusterSpec::named(name)).await?;
     }
     let usages = idle_usage::measure(bed, IDLE).await?;
-    let client = bed.client()?;
-    for name in &others {
-        client.delete_cluster(name, None).await?;
-    }
-    let gone = async || match client.clusters().await {
-        Ok(clusters) if clusters.len() == 1 => Ok(()),
-        Ok(clusters) => Err(format!("{} clusters are there", clusters.len())),
-        Err(error) => Err(error.to_string()),
-    };
-    bed.wait_for("the other clusters are gone", PATIENCE, gone).await?;
+    delete_others(bed, &others).await?;
     Ok(usages)
 }
 
