@@ -83,6 +83,7 @@ impl Instance {
             if forget_seen {
                 applied.seen = None;
                 applied.set_overridden = false;
+                applied.end_slow_retries();
                 // A stopped Postgres has no sessions, and may start from another build, which accepts other lines.
                 applied.clients = ClientRulesState { written: config.clients.clone(), ..ClientRulesState::default() };
             }

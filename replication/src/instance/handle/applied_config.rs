@@ -10,7 +10,7 @@ use pgstead_types::record::SyncSet;
 use pgstead_types::report::{ClientAccess, Unfinished, Upstream};
 use pgstead_types::settings::Overrides;
 use pgstead_types::spec::clients::ClientRules;
-use pgstead_types::{Epoch, Incarnation};
+use pgstead_types::{Epoch, Incarnation, Lsn, Tick};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -146,6 +146,12 @@ pub struct Applied {
     /// True while a standby creates WAL segments without zeroing them. See `wal::sparse_segments`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub sparse_segments: bool,
+    /// True while a standby that gets no WAL looks for it less often. See `retry_pace`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub retries_slowly: bool,
+    /// Since when a standby without a stream has been seen at this position of replay.
+    #[serde(skip)]
+    pub starved: Option<(Tick, Lsn)>,
     /// True while a leader that is about to stop for an upgrade restarts no subscription's worker.
     #[serde(skip)]
     pub workers_held: bool,
@@ -208,6 +214,8 @@ impl Applied {
             slots_settled: false,
             leads: false,
             sparse_segments: false,
+            retries_slowly: false,
+            starved: None,
             workers_held: false,
             set_overridden: false,
             overrides: None,
@@ -216,7 +224,7 @@ impl Applied {
     }
     /// Builds an `Applied` for tests from the wanted and the verified configuration, with defaults for all other fields.
     #[cfg(test)]
-    fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
+    pub(super) fn fresh(wanted: &DynamicConfig, seen: Option<&DynamicConfig>) -> Self {
         let (wanted, seen) = (wanted.clone(), seen.cloned());
         let floors = BTreeMap::new();
         Self {
@@ -231,6 +239,8 @@ impl Applied {
             slots_settled: false,
             leads: false,
             sparse_segments: false,
+            retries_slowly: false,
+            starved: None,
             workers_held: false,
             set_overridden: false,
             overrides: None,
@@ -279,7 +289,15 @@ impl Applied {
         self.senders_pending |= for_senders(&wanted) != before || self.seen.as_ref().map(for_senders) != Some(before);
         self.sparse_segments &= wanted.upstream.is_some();
         self.workers_held &= wanted.access == ClientAccess::Holding && wanted.admitted == self.wanted.admitted;
+        if wanted != self.wanted {
+            self.end_slow_retries();
+        }
         self.wanted = wanted;
+    }
+    /// Returns whether the retries were slow.
+    pub fn end_slow_retries(&mut self) -> bool {
+        self.starved = None;
+        std::mem::take(&mut self.retries_slowly)
     }
     /// Records that Postgres was verified to use the whole configuration that pgstead wrote last.
     pub fn note_seen(&mut self) {

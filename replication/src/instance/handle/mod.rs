@@ -11,6 +11,7 @@ pub mod kept_connection;
 pub mod processes;
 pub mod program_versions;
 pub mod refused_links;
+pub mod retry_pace;
 pub mod sender_replies;
 pub mod silent_streams;
 pub mod upstream_source;

@@ -177,6 +177,7 @@ impl Instance {
         if self.applied().upstream().is_some() || self.position().await? != Some(from) {
             return Err(refused("the standby's WAL has changed since it asked"));
         }
+        self.retry_quickly().await?;
         let count = u32::try_from(start.histories.len()).ok().filter(|count| *count <= HISTORIES_MAX);
         let timeline = count.and_then(|count| from.timeline.0.checked_add(count)).map(Timeline);
         let fork = start.histories.last().and_then(|text| timelines::parse_history(text));

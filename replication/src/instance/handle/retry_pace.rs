@@ -1,0 +1,79 @@
+//! Lets a standby that has had no WAL for a minute look for it less often, because Postgres logs two records for each attempt.
+//!
+//! No failover waits for the slow pace. A promise, a promotion, a new upstream and a start each bring the quick pace back in the
+//! configuration that they write anyway, and its reload ends Postgres' wait.
+
+use super::applied_config::Applied;
+use crate::instance::{Instance, InstanceError};
+use pgstead_types::report::StandbySeen;
+use pgstead_types::{Lsn, Tick};
+use std::sync::PoisonError;
+use std::time::Duration;
+
+/// Longer than an ordinary failover or restart, which thus never meet the slow pace.
+const SLOW_AFTER: Duration = Duration::from_secs(60);
+
+impl Applied {
+    /// `stands_at` is the position of replay if the standby has no stream. Returns whether the pace has changed.
+    fn note_wal(&mut self, now: Tick, stands_at: Option<Lsn>) -> bool {
+        let since = self.starved.filter(|(_, at)| Some(*at) == stands_at).map_or(now, |(since, _)| since);
+        self.starved = stands_at.map(|at| (since, at));
+        let slowly = now.since(since) >= SLOW_AFTER;
+        std::mem::replace(&mut self.retries_slowly, slowly) != slowly
+    }
+}
+
+impl Instance {
+    pub(crate) async fn fit_retry_pace(&self, seen: &StandbySeen) -> Result<(), InstanceError> {
+        // A change that is in progress decides about the upstream itself.
+        let Ok(_changing) = self.changing.try_lock() else { return Ok(()) };
+        let has_changed = {
+            let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
+            // A head has a slower pace already, and its WAL may come in files.
+            let is_head = applied.wanted.upstream.as_ref().is_some_and(|follow| follow.source.is_some());
+            let is_fed = is_head || seen.receiver.is_some_and(|receiver| receiver.streaming);
+            applied.seen.as_ref() == Some(&applied.wanted)
+                && applied.note_wal(Tick::now(), (!is_fed).then_some(seen.replayed))
+        };
+        if has_changed { self.load_pace().await } else { Ok(()) }
+    }
+
+    /// Call it before you give Postgres files of WAL to find. The caller holds `changing`.
+    pub(crate) async fn retry_quickly(&self) -> Result<(), InstanceError> {
+        let was_slow = self.applied.lock().unwrap_or_else(PoisonError::into_inner).end_slow_retries();
+        if was_slow { self.load_pace().await } else { Ok(()) }
+    }
+
+    async fn load_pace(&self) -> Result<(), InstanceError> {
+        self.write_config(self.wanted(), false).await?;
+        self.signal_reload().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::instance::handle::applied_config::DynamicConfig;
+    use pgstead_types::report::ClientAccess;
+
+    fn slowed() -> (Applied, Tick) {
+        let (wanted, start) = (DynamicConfig::at_start(ClientAccess::Open), Tick::default());
+        let mut applied = Applied::fresh(&wanted, Some(&wanted));
+        let changes = [0, 59, 60, 61].map(|s| applied.note_wal(start + Duration::from_secs(s), Some(Lsn(7))));
+        assert_eq!((changes, applied.retries_slowly), ([false, false, true, false], true));
+        (applied, start + SLOW_AFTER * 2)
+    }
+
+    #[test]
+    fn retries_are_slow_only_until_wal_arrives_or_the_role_changes() {
+        for stands_at in [None, Some(Lsn(8))] {
+            let (mut applied, now) = slowed();
+            assert!(applied.note_wal(now, stands_at) && !applied.retries_slowly);
+        }
+        let (mut applied, now) = slowed();
+        applied.want(DynamicConfig::at_start(ClientAccess::Open));
+        assert!(applied.retries_slowly);
+        applied.want(DynamicConfig::at_start(ClientAccess::Holding));
+        assert!(!applied.retries_slowly && !applied.note_wal(now, Some(Lsn(7))));
+    }
+}
