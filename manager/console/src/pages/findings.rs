@@ -41,6 +41,10 @@ async fn show(visit: Visit, asked: Asked) -> Response {
             @if subject.is_some() { (more("/ui/findings", "All findings")) }
         }
         (Card::new(&title).hint("most severe first").body(list))
+        (Card::new("Report a bug").body(empty(
+            "This command writes an archive without secrets for a bug report. Run it on a host. It needs no quorum.",
+            Some("pgstead report"),
+        )))
     };
     visit.show(Page::live("Findings", Section::Overview, body))
 }

@@ -148,7 +148,7 @@ async fn a_host_shows_its_clusters_its_pool_and_the_effect_of_its_loss() {
 #[tokio::test]
 async fn the_findings_of_one_cluster_leave_out_the_others() {
     let browser = Browser::admin(&invent(5, 6, FleetState::Trouble)).await;
-    assert_says(&read(&browser, "/ui/findings").await, &["backup drill analytics"]);
+    assert_says(&read(&browser, "/ui/findings").await, &["backup drill analytics", "pgstead report"]);
     let page = words(&read(&browser, "/ui/findings?cluster=orders").await);
     assert!(page.contains("Findings of orders") && !page.contains("backup drill analytics"), "{page}");
 }
