@@ -16,6 +16,12 @@ pub fn shell_word(text: &str) -> String {
     }
 }
 
+/// Such as `1 standby hears` or `2 standbys hear`.
+pub fn counted(count: impl std::fmt::Display, one: &str, several: &str) -> String {
+    let count = count.to_string();
+    format!("{count} {}", if count == "1" { one } else { several })
+}
+
 /// Leaves out the middle of each very long line.
 pub fn shortened(text: &str) -> String {
     let shorten = |line: &str| match line.chars().count() {

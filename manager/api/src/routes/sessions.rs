@@ -11,6 +11,7 @@ use axum::Json;
 use axum::extract::State;
 use pgstead_types::MemberId;
 use pgstead_types::record::ClusterRecord;
+use pgstead_types::text::counted;
 use pgstead_types::trust::cluster::TrustStage;
 use serde::Deserialize;
 use std::collections::BTreeSet;
@@ -69,7 +70,8 @@ async fn of_direct(app: &App, cluster: &ClusterRecord, stopping: Option<&BTreeSe
     let count = lists.flatten().filter(|session| session.gateway.is_none()).count();
     let name = &cluster.spec.name;
     (count > 0).then(|| {
-        format!("{count} sessions on the members' port cannot move either; `pgstead cluster clients {name}` lists them")
+        let sessions = counted(count, "session", "sessions");
+        format!("{sessions} on the members' port cannot move either; `pgstead cluster clients {name}` lists them")
     })
 }
 

@@ -10,6 +10,7 @@ use pgstead_types::FindingCode;
 use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle};
 use pgstead_types::report::ClientAccess;
 use pgstead_types::spec::Cascade;
+use pgstead_types::text::counted;
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -106,7 +107,7 @@ pub(super) fn judge(world: &World<'_>, cluster: &ClusterRecord, members: &[Membe
 
 fn judge_members(world: &World<'_>, cluster: &ClusterRecord, members: &[MemberView]) -> (Health, String) {
     if let Lifecycle::Deleting { .. } = cluster.lifecycle {
-        return (Health::Deleting, format!("{} members still have a volume", members.len()));
+        return (Health::Deleting, counted(members.len(), "member still has a volume", "members still have a volume"));
     }
     if let Some(deleted) = cluster.deleted() {
         let state = if cluster.is_kept_by_upgrade() { "stopped by an upgrade or its undo" } else { "deleted" };

@@ -8,6 +8,7 @@ use crate::screen::Screen;
 use pgstead_api::client::Client;
 use pgstead_api::view::ClusterView;
 use pgstead_types::EventKind;
+use pgstead_types::text::counted;
 use std::time::Duration;
 
 /// Deletes a cluster. With `keep`, it can be undeleted for that time. Without it, the volumes are deleted at once.
@@ -84,14 +85,14 @@ fn in_words(time: Duration) -> String {
 
 /// Makes the user type the cluster's name, so that the wrong terminal or a typing error deletes nothing.
 fn confirm(cluster: &ClusterView, keep: Option<Duration>, screen: &mut Screen<'_>) -> Result<(), Failure> {
-    let (name, count) = (&cluster.name, cluster.members.len());
+    let (name, members) = (&cluster.name, counted(cluster.members.len(), "member", "members"));
     let text = match keep {
         Some(keep) => format!(
-            "This stops cluster {name} and its {count} members. `pgstead cluster undelete {name}` can bring it back \
+            "This stops cluster {name} and its {members}. `pgstead cluster undelete {name}` can bring it back \
              for {}; then all its data is removed.",
             in_words(keep)
         ),
-        None => format!("This permanently deletes cluster {name}, its {count} members and all their data."),
+        None => format!("This permanently deletes cluster {name}, its {members} and all their data."),
     };
     let reaches = cluster.backups.iter().filter(|_| cluster.deleted_until.is_none());
     let reaches = reaches.map(|one| render::reach_before_deletion(one, cluster.mode));

@@ -165,3 +165,15 @@ fn empty_lists_say_so() {
     assert_eq!((members(&[], WIDTH), volumes(&[], WIDTH)), ("no members".into(), "no volumes".into()));
     assert_eq!((operations(&[], WIDTH), events(&[], WIDTH)), ("no operations".into(), "no events".into()));
 }
+
+#[test]
+fn a_former_leader_is_a_stray_primary_only_while_it_is_seen_running() {
+    let record = record();
+    let mut view = ClusterView::new(&world(&record, Some(&observations(&record))), &record.clusters[&APP]);
+    for (stale, word) in [(false, "stray primary"), (true, "was primary")] {
+        let seen = view.members[0].observed.as_mut().unwrap();
+        (seen.state, seen.stale) = (pgstead_api::view::MemberState::StrayPrimary, stale);
+        let shown = cluster(&view, 200);
+        assert!(shown.contains(word), "{shown}");
+    }
+}

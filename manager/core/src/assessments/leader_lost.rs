@@ -7,6 +7,7 @@ use crate::observed::{Observed, Presence, witnesses};
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, EpochReason};
 use pgstead_types::report::{PostgresSeen, PrimarySeen};
+use pgstead_types::text::counted;
 use pgstead_types::{Finding, FindingCode, MemberId, Tick};
 
 /// The controller's conclusion about the leader of a promoted or confirmed epoch.
@@ -92,8 +93,8 @@ pub(crate) fn leader_seen<'a>(
                 };
             }
             let text = format!(
-                "the node of leader {name} {what}, and {} standbys hear nothing of its Postgres",
-                standbys.disconnected
+                "the node of leader {name} {what}, and {} nothing of its Postgres",
+                counted(standbys.disconnected, "standby hears", "standbys hear")
             );
             return LeaderSeen::Lost { reason, finding: about(Finding::error(FindingCode::LeaderLost, text)) };
         }

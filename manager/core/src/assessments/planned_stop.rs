@@ -7,6 +7,7 @@ use crate::quorum::electable;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterRecord, MemberRecord, NodeService, Record, Request};
 use pgstead_types::report::{MemberReport, PrimarySeen};
+use pgstead_types::text::counted;
 use pgstead_types::{MemberId, Trouble};
 
 /// One failed step can have a passing cause, such as a port that is still in use.
@@ -115,9 +116,10 @@ pub(crate) fn after_switchover<'a>(
     match short.missing - usize::from(returns) {
         0 => short.down.map_or(AfterSwitchover::GoOn, AfterSwitchover::NeedOldLeader),
         missing => AfterSwitchover::Wait(format!(
-            "with {} as leader, a commit needs {needed} standbys, but only {} are reachable: writes would wait",
+            "with {} as leader, a commit needs {}, but only {} reachable: writes would wait",
             to.name,
-            needed - missing
+            counted(needed, "standby", "standbys"),
+            counted(needed - missing, "is", "are")
         )),
     }
 }

@@ -2,6 +2,7 @@
 
 use pgstead_types::record::{ClusterRecord, NodeRecord, Record};
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::text::counted;
 use std::collections::BTreeSet;
 
 /// Checks the spec of a new cluster, or the keys that `spec` changes in `cluster`. The error is meant for the operator.
@@ -21,8 +22,9 @@ pub fn check_regions(record: &Record, cluster: Option<&ClusterRecord>, spec: &Cl
         let usable = nodes().filter(|node| node.service.is_open() || has_member(node)).count();
         if usable < usize::from(*count) {
             return Err(format!(
-                "members_in asks for {count} members in {region}, but only {usable} nodes there accept members; add nodes, \
-                 uncordon some, or ask for fewer members"
+                "members_in asks for {} in {region}, but only {} members; add nodes, uncordon some, or ask for fewer members",
+                counted(count, "member", "members"),
+                counted(usable, "node there accepts", "nodes there accept")
             ));
         }
         // A cluster's only member leads, and a leader cannot move.

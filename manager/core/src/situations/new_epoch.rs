@@ -9,6 +9,7 @@ use crate::quorum::Missing;
 use crate::timeouts::Policy;
 use pgstead_types::record::{ClusterChange, ClusterRecord, EpochReason, MemberRecord};
 use pgstead_types::report::PrimarySeen;
+use pgstead_types::text::counted;
 use pgstead_types::{Finding, FindingCode, MemberId};
 
 /// Opens the next epoch if the reachable members could elect a leader, and otherwise reports the missing promises.
@@ -71,7 +72,9 @@ pub(crate) fn switch_sync_mode(
     let needed = if cluster.spec.is_asynchronous() { 0 } else { usize::from(cluster.spec.needed()) };
     if reachable < needed {
         let text = format!(
-            "commits still wait for nobody: they are to wait for {needed} standbys, and {reachable} stream and have caught up"
+            "commits still wait for nobody: they are to wait for {}, and {} caught up",
+            counted(needed, "standby", "standbys"),
+            counted(reachable, "streams and has", "stream and have")
         );
         return Some(Plan::wait(Finding::warning(FindingCode::ShortOfCopies, text).on_cluster(cluster.id)));
     }

@@ -7,6 +7,7 @@ use crate::timeouts::Policy;
 use pgstead_types::record::{Aside, ClusterChange, ClusterRecord, Leadership, Record};
 use pgstead_types::report::{ClientAccess, PostgresSeen, PrimarySeen, SetBy};
 use pgstead_types::sleep::SleepStep;
+use pgstead_types::text::counted;
 use pgstead_types::{ClusterId, Finding, FindingCode};
 use std::time::Duration;
 
@@ -91,7 +92,10 @@ pub(super) fn is_complete(cluster: &ClusterRecord, observed: &Observed, policy: 
     let Some(config) = cluster.config() else { return Err("it has no leader".into()) };
     let needed = cluster.spec.needed();
     if config.target.is_some() || config.sync_set.needed < needed {
-        return Err(format!("its commits need {} standbys now, and {needed} by the spec", config.sync_set.needed));
+        return Err(format!(
+            "its commits need {} now, and {needed} by the spec",
+            counted(config.sync_set.needed, "standby", "standbys")
+        ));
     }
     let streaming = crate::assessments::streaming::acknowledging(primary, config);
     if !lease::is_asynchronous(cluster) && streaming < usize::from(needed) {

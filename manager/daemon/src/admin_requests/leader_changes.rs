@@ -6,6 +6,7 @@ use pgstead_api::backend::{Accepted, FailoverChecked, Rejected, SwitchoverAsked,
 use pgstead_core::{Overrule, SwitchoverCheck, check_forced, check_switchover, slots_just_made};
 use pgstead_types::record::{ClusterChange, ClusterRecord, MemberRecord, ScheduledSwitchover};
 use pgstead_types::sessions::{LONG_TRANSACTION_MS, SessionsSeen};
+use pgstead_types::text::counted;
 use pgstead_types::{ClusterId, Finding, FindingCode, MemberId, OperationId, Severity, Tick, WallTime};
 use std::time::Duration;
 use uuid::Uuid;
@@ -166,9 +167,9 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     let mut findings = Vec::new();
     if seen.long_transactions > 0 {
         let text = format!(
-            "{} transactions on the leader have been open for more than {} s, the oldest for {} s; they would be \
+            "{} been open for more than {} s, the oldest for {} s; they would be \
              aborted, unless they end within gateway.switchover_patience",
-            seen.long_transactions,
+            counted(seen.long_transactions, "transaction on the leader has", "transactions on the leader have"),
             LONG_TRANSACTION_MS / 1000,
             seen.oldest_ms / 1000
         );
@@ -192,8 +193,8 @@ fn session_findings(seen: Result<SessionsSeen, String>) -> Vec<Finding> {
     }
     if seen.unchecked_databases > 0 {
         let text = format!(
-            "{} databases could not be checked for unlogged tables in time; any such table will be empty afterwards",
-            seen.unchecked_databases
+            "{} could not be checked for unlogged tables in time; any such table will be empty afterwards",
+            counted(seen.unchecked_databases, "database", "databases")
         );
         findings.push(Finding::info(FindingCode::UnloggedUnknown, text));
     }

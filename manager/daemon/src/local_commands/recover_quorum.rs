@@ -10,6 +10,7 @@ use anyhow::{Context, bail};
 use clap::Args;
 use pgstead_consensus::{RaftAddress, StoreAt, StoreSeen, check_lost, inspect, recover_quorum, start_anew};
 use pgstead_types::record::{Command, Record};
+use pgstead_types::text::counted;
 use pgstead_types::{NodeId, RecoveryId, WallTime};
 use std::collections::BTreeSet;
 use std::io::{BufRead, IsTerminal, Write};
@@ -199,9 +200,9 @@ fn describe(config: &NodeConfig, seen: &StoreSeen, me: NodeId, lost: &BTreeSet<N
             .filter(|member| lost.contains(&member.node))
             .map(|member| member.name.as_str())
             .collect();
-        let here = cluster.members.len() - gone.len();
+        let here = counted(cluster.members.len() - gone.len(), "member is", "members are");
         text.push_str(&format!(
-            "  cluster {}: epoch {}, leader {}; {here} members are left, lost: {}\n",
+            "  cluster {}: epoch {}, leader {}; {here} left, lost: {}\n",
             cluster.spec.name,
             cluster.epoch,
             cluster.leader().map_or("none", |leader| leader.name.as_str()),

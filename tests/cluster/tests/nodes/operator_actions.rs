@@ -70,7 +70,7 @@ async fn the_last_of_three_nodes_recovers_the_quorum_and_a_new_host_replaces_a_l
         bed.pgstead(&["node", "recover-quorum", "--config", &config, "--lost", &names[0], "--yes"]).await?.output();
     ensure!(one.is_err_and(|why| format!("{why:#}").contains("still a majority")), "a majority was left out");
     let shown = bed.pgstead(&[&args[..], &["--dry-run"]].concat()).await?.output()?;
-    ensure!(shown.contains("Nothing was changed") && shown.contains("1 members are left"), "{shown}");
+    ensure!(shown.contains("Nothing was changed") && shown.contains("1 member is left"), "{shown}");
     bed.pgstead(&[&args[..], &["--yes"]].concat()).await?.output()?;
     bed.start_daemon(survivor)?;
 

@@ -36,7 +36,7 @@ fn regions_that_the_nodes_cannot_fill_are_refused_when_they_are_asked_for() {
     all.node(1).service = NodeService::Cordoned;
     let check = |spec: ClusterSpec| check_regions(&all.record, Some(&all.record.clusters[&cluster]), &spec);
     assert_eq!((check(counted("eu=3,us=2")), check(counted("eu=1"))), (Ok(()), Ok(())));
-    assert!(check(counted("ap=2")).unwrap_err().contains("only 1 nodes there"));
+    assert!(check(counted("ap=2")).unwrap_err().contains("only 1 node there"));
     assert!(check(counted("us=1")).unwrap_err().contains("first add a member there"));
     let misspelled = ClusterSpec { leader_regions: vec!["ue".into()], ..spec(2) };
     assert_eq!(check(misspelled), Err("no node is in region ue; expected one of ap, eu, us".into()));

@@ -29,8 +29,9 @@ fn rules_that_leave_no_leader_or_too_few_standbys_are_refused() {
     let mut record = confirmed();
     for (texts, why) in [
         (&["n1.leads=false", "n2.leads=false", "n3.acknowledges=false"][..], "no member could lead"),
-        (&["n2.acknowledges=false", "n3.acknowledges=false"], "needs 1 standbys that acknowledge, but only 0"),
+        (&["n2.acknowledges=false", "n3.acknowledges=false"], "needs 1 standby that acknowledges, but only 0"),
         (&["n9.leads=false"], "there is no node n9"),
+        (&["app-3.leads=false"], "that member is on n3"),
     ] {
         assert!(ask(&mut record, texts).unwrap_err().contains(why), "{texts:?}");
         assert_eq!(record, confirmed());

@@ -109,9 +109,12 @@ impl Record {
         let is_new = |name: &&String| before.is_none_or(|before| !before.spec.hosts.contains_key(*name));
         let mut nodes = spec.hosts.keys().filter(is_new).filter(|name| !name.starts_with(LABEL_PREFIX));
         if let Some(name) = nodes.find(|name| self.node_named(name).is_none()) {
-            return Err(conflict(format!(
-                "hosts: there is no node {name}; expected a name from `pgstead node list`, or {LABEL_PREFIX}{name}"
-            )));
+            let member = cluster.members.values().find(|member| member.name == *name);
+            let expected = match member.and_then(|member| self.nodes.get(&member.node)) {
+                Some(host) => format!("a rule names a host, and that member is on {}", host.name),
+                None => format!("expected a name from `pgstead node list`, or {LABEL_PREFIX}{name}"),
+            };
+            return Err(conflict(format!("hosts: there is no node {name}; {expected}")));
         }
         let lacking = |cluster: &ClusterRecord| cluster.roles_lacking(&mut cluster.lasting_members().map(|one| one.id));
         if lacking(cluster) <= before.map_or(0, lacking) {
@@ -122,9 +125,9 @@ impl Record {
             false => "hosts: no member could lead; remove leads = false and acknowledges = false from the rule of one"
                 .to_string(),
             true => format!(
-                "hosts: a commit needs {} standbys that acknowledge, but only {} would; add a member, lower sync_replicas, or \
+                "hosts: a commit needs {}, but only {} would; add a member, lower sync_replicas, or \
                  remove acknowledges = false",
-                spec.needed(),
+                crate::text::counted(spec.needed(), "standby that acknowledges", "standbys that acknowledge"),
                 copies - 1
             ),
         }))

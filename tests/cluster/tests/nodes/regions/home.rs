@@ -93,7 +93,7 @@ fn members_move_to_their_regions_and_forks_stay_there() -> anyhow::Result<()> {
         run(&bed, "cluster create app --members-in a=1,b=1 --leader-regions a").await?;
         let writers = bed.writers().await?;
         refuses(&bed, "cluster update app --members 3", "--members-in").await?;
-        refuses(&bed, "cluster update app --members-in a=2", "only 1 nodes there").await?;
+        refuses(&bed, "cluster update app --members-in a=2", "only 1 node there").await?;
 
         // The leader is in the region that loses its member, so it must hand over first.
         run(&bed, "cluster update app --members-in b=2 --leader-regions none").await?;

@@ -152,7 +152,7 @@ fn judge(ages: &Ages, seen: LimitsSeen, cluster: &str, member: &dyn Fn(&str) -> 
     let is_old = |holder: &Holder| holder.age >= HELD_BACK_AGE && holder.kind != HolderKind::Slot;
     if found.is_empty() && ages.holders.iter().any(is_old) {
         let text = format!(
-            "tables bloat, and their rows cannot be frozen. {}",
+            "vacuum is held back, so tables bloat and their rows cannot be frozen. {}",
             holders(&|holder| holder.age >= HELD_BACK_AGE)
         );
         found.push(Finding::warning(FindingCode::VacuumHeldBack, text));

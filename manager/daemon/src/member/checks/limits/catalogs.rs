@@ -109,7 +109,9 @@ impl CatalogWatch {
         if fullest >= WARNING_PERCENT {
             let near = sequences.iter().filter(|(_, one)| one.percent >= WARNING_PERCENT);
             let named = Vec::from_iter(near.map(|(name, one)| describe(name, one))).join(". ");
-            let text = format!("inserts fail when a sequence or its column has no value left. {named}");
+            let text = format!(
+                "a sequence is near its end, and inserts fail when it or its column has no value left. {named}"
+            );
             findings.push(match fullest >= ERROR_PERCENT {
                 true => Finding::error(FindingCode::SequenceNearEnd, text),
                 false => Finding::warning(FindingCode::SequenceNearEnd, text),
@@ -120,8 +122,9 @@ impl CatalogWatch {
                 found.invalid_indexes.iter().map(move |index| format!("{} in database {}", plain(index), plain(name)))
             });
             let text = format!(
-                "no query uses an invalid index, but writes still update it. Invalid indexes ({invalid}): {}. Rebuild each with \
-                 `REINDEX INDEX CONCURRENTLY`. Drop one whose name ends in _ccnew or _ccold with `DROP INDEX CONCURRENTLY`",
+                "there are invalid indexes ({invalid}): {}. No query uses them, but writes still update them. Rebuild each with \
+                 `REINDEX INDEX CONCURRENTLY`. If a unique index failed on duplicates, remove them first, or it fails again. \
+                 Drop one whose name ends in _ccnew or _ccold with `DROP INDEX CONCURRENTLY`",
                 Vec::from_iter(each.take(NAMED_MAX)).join(", ")
             );
             findings.push(Finding::warning(FindingCode::InvalidIndexes, text));
@@ -193,6 +196,15 @@ mod tests {
         watch.left = vec!["b".into()];
         watch.note(page(74, None));
         assert_eq!((watch.findings.len(), watch.totals), (0, Some((74, 0))));
+    }
+
+    #[test]
+    fn a_finding_begins_with_its_subject_and_warns_of_duplicates() {
+        let mut watch = CatalogWatch { left: vec!["a".into()], ..CatalogWatch::default() };
+        watch.note(page(96, None).map(|page| CatalogPage { invalid_count: 1, ..page }));
+        let (sequence, index) = (&watch.findings[0].message, &watch.findings[1].message);
+        assert!(sequence.starts_with("a sequence is near its end"), "{sequence}");
+        assert!(index.starts_with("there are invalid indexes") && index.contains("duplicates"), "{index}");
     }
 
     #[test]
