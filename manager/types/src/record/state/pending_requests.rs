@@ -67,6 +67,10 @@ pub struct Planned {
     /// The deployment's pause holds for this cluster. The mark is here, so that a decision needs only the cluster's record.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub paused_with_deployment: bool,
+    /// The running changes of the spec, oldest first, each with the keys that it has changed. No key occurs twice. It needs the format
+    /// version [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub updates: Vec<(OperationId, Vec<String>)>,
 }
 
 /// A switchover that begins automatically at a given time. The clock decides only when it begins, never whether it is safe.

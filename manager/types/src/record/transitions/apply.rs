@@ -314,6 +314,7 @@ impl Record {
         cluster.settle_extras(&mut outcome);
         if self.has_format(OPERATOR) {
             cluster.settle_unawaited();
+            cluster.join_updates(&before.spec, &mut outcome);
         }
         cluster.settle_by_hand(&mut outcome);
         cluster.drop_invalid_upstreams();
@@ -372,11 +373,13 @@ impl Record {
     pub(crate) fn end_operation(&mut self, at: WallTime, id: OperationId, failure: Option<String>) -> bool {
         match self.operations.get_mut(&id) {
             Some(held) if held.state == OperationState::Running => {
-                held.state = match failure {
+                held.state = match failure.clone() {
                     Some(why) => OperationState::Failed { at, why },
                     None => OperationState::Succeeded { at },
                 };
+                let mut joined = Vec::new();
                 if let Some(cluster) = self.clusters.get_mut(&held.cluster) {
+                    joined = cluster.take_updates_ending_with(id);
                     cluster.creating.take_if(|creating| *creating == id);
                     if let Lifecycle::Deleted(deleted) = &mut cluster.lifecycle {
                         deleted.operation.take_if(|stops| *stops == id);
@@ -389,6 +392,11 @@ impl Record {
                             held.standing = Standing::Settled;
                         }
                     }
+                }
+                let failure =
+                    failure.map(|why| format!("it waited for a later change of the spec, which failed: {why}"));
+                for earlier in joined {
+                    self.end_operation(at, earlier, failure.clone());
                 }
                 true
             }

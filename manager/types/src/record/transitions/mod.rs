@@ -22,6 +22,7 @@ mod formats;
 mod handover;
 mod home;
 mod host_rules;
+mod joined_updates;
 mod keepers;
 mod links;
 mod local_source;

@@ -126,6 +126,7 @@ impl ClusterRecord {
     }
 
     /// Starts the operation that waits for the cluster to match its spec, and fails an earlier such operation.
+    /// From the format version [`OPERATOR`] on, `joined_updates.rs` lets that one go on.
     pub(crate) fn supersede_update(&mut self, operation: OperationId, outcome: &mut Outcome) {
         if let Some(older) = self.updating.replace(operation) {
             outcome.end = Some((older, Some("another change of the spec has taken its place".to_string())));
