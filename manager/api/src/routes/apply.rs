@@ -1,7 +1,7 @@
 //! Whole specs: `GET /v1/specs` for an export, `PUT /v1/clusters/{cluster}` to create or replace one, and its plan.
 
+use super::client_warnings;
 use super::spec_checks::{self, DifferenceView, UpdateCheckView};
-use super::{client_warnings, gateway_warnings};
 use crate::app::App;
 use crate::apply::kept::{drifted, kept};
 use crate::apply::losses::{losses, of_existing};
@@ -204,7 +204,7 @@ impl Checked {
     }
 
     fn warnings(&self, record: &Record) -> Vec<String> {
-        gateway_warnings::of_change(record, self.held.as_ref().map(|held| &held.spec), &self.spec)
+        spec_checks::warnings(record, self.held.as_ref(), &self.spec)
     }
 }
 

@@ -54,7 +54,7 @@ async fn create(
     check_spec_size(&spec).map_err(|why| Problem::new(Code::Invalid, why))?;
     spec_checks::check(&caller, None, &spec)?;
     let mut warnings = super::client_warnings::of_table(&spec.clients);
-    warnings.extend(super::gateway_warnings::of_change(&app.record(), None, &spec));
+    warnings.extend(spec_checks::warnings(&app.record(), None, &spec));
     let begun = app.create_cluster(spec).await?;
     Ok(super::room_warnings::accepted(&*app, begun, warnings))
 }
@@ -190,7 +190,7 @@ async fn update(
                 let operation = cluster.updating.or(cluster.creating);
                 return Ok(Json(UnchangedView { changed: false, cluster: cluster.id, operation }).into_response());
             }
-            let warnings = super::gateway_warnings::of_change(&record, Some(&cluster.spec), &spec);
+            let warnings = spec_checks::warnings(&record, Some(cluster), &spec);
             (cluster.id, spec, change, cluster.revision, resumes, warnings)
         };
         warnings.extend(change.clients.iter().flat_map(super::client_warnings::of_table));

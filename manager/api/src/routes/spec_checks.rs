@@ -9,9 +9,9 @@ use crate::problem::{Code, Problem};
 use crate::schema::ToSchema;
 use crate::view::SessionView;
 use pgstead_types::access::privileged;
-use pgstead_types::record::ClusterRecord;
+use pgstead_types::record::{ClusterRecord, Record};
 use pgstead_types::settings::ENVIRONMENT;
-use pgstead_types::spec::ClusterSpec;
+use pgstead_types::spec::{ClusterSpec, Durability, HostRule, LABEL_PREFIX};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -79,6 +79,43 @@ fn is_same_spec(one: &ClusterSpec, other: &ClusterSpec) -> bool {
     in_lower_case(one) == in_lower_case(other)
 }
 
+/// The warnings that follow from the record, for the spec of a new cluster or the changed spec of `held`.
+pub(super) fn warnings(record: &Record, held: Option<&ClusterRecord>, spec: &ClusterSpec) -> Vec<String> {
+    let before = held.map(|held| &held.spec);
+    let mut all = gateway_warnings::of_change(record, before, spec);
+    let has_same_roles = |before: &ClusterSpec| {
+        (&before.hosts, before.members, before.durability) == (&spec.hosts, spec.members, spec.durability)
+    };
+    if spec.hosts.is_empty() || before.is_some_and(has_same_roles) {
+        return all;
+    }
+    for label in spec.hosts.keys().filter_map(|name| name.strip_prefix(LABEL_PREFIX)) {
+        if !record.nodes.values().any(|node| node.labels.contains(label)) {
+            all.push(format!("no host has the label {label}, so its rule has no effect yet"));
+        }
+    }
+    // The hosts of new members are not known yet, so every host counts then.
+    let placed = held.filter(|held| held.spec.members == spec.members);
+    let (mut leading, mut acknowledging) = (0, 0);
+    for node in record.nodes.values() {
+        if placed.is_none_or(|held| held.full_members().any(|member| member.node == node.id)) {
+            let rule = HostRule::of(&spec.hosts, &node.name, &node.labels);
+            leading += usize::from(rule.may_lead());
+            acknowledging += usize::from(rule.may_acknowledge());
+        }
+    }
+    if spec.members > 1 && leading == 1 {
+        all.push("only one member may lead with these rules, so there is no failover if its host is lost".to_string());
+    } else if spec.members > 2 && acknowledging == 2 && spec.durability == Durability::Strict {
+        all.push(
+            "only two members acknowledge with these rules, which is too few for a failover: the new leader would \
+             have no standby. Add a member, or use leads=false instead"
+                .to_string(),
+        );
+    }
+    all
+}
+
 /// The effects of a checked change.
 pub(super) async fn effects(
     app: &App,
@@ -87,7 +124,7 @@ pub(super) async fn effects(
     at_start: &BTreeSet<String>,
 ) -> Result<UpdateCheckView, Problem> {
     let (ended_sessions, mut warnings) = client_warnings::of_change(app, held.id, &held.spec, spec).await?;
-    warnings.extend(gateway_warnings::of_change(&app.record(), Some(&held.spec), spec));
+    warnings.extend(self::warnings(&app.record(), Some(held), spec));
     Ok(UpdateCheckView { differences: differences(&held.spec, spec, at_start), ended_sessions, warnings })
 }
 

@@ -217,3 +217,22 @@ async fn an_update_its_dry_run_and_a_plan_agree() {
         assert!(said[0].1.contains(refusal) && said[0] == said[1] && said[1] == said[2], "{said:?}");
     }
 }
+
+#[tokio::test]
+async fn a_plan_a_creation_and_an_update_give_the_same_warnings_of_rules_for_hosts() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    let hosts = json!({ "label:nope": { "leads": false }, "n2": { "acknowledges": false } });
+    let (new, mut changed) = (json!({ "name": "shop", "hosts": hosts }), json!(fake.record().clusters[&APP].spec));
+    changed["hosts"] = hosts.clone();
+    for answer in [
+        plan(&api, &new).await,
+        plan(&api, &changed).await,
+        put(&api, &new, "").await,
+        send_as(&api, TOKEN, "PATCH", "/v1/clusters/app", &json!({ "hosts": hosts })).await,
+    ] {
+        for expected in ["no host has the label nope", "only two members acknowledge"] {
+            assert!(answer.text.contains(expected), "{}", answer.text);
+        }
+    }
+}

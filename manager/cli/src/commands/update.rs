@@ -11,8 +11,7 @@ use crate::{spec, spec_file};
 use pgstead_api::client::{Client, ClientError, Updated};
 use pgstead_api::view::ClusterView;
 use pgstead_api::{Code, DifferenceView, PlanAction, SpecChange, UpdateCheckView};
-use pgstead_types::spec::{ClusterSpec, HostRule, LABEL_PREFIX};
-use std::collections::BTreeSet;
+use pgstead_types::spec::{ClusterSpec, HostRule};
 
 /// More than the controller takes steps in a row.
 const TRIES_MAX: usize = 10;
@@ -42,9 +41,6 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
         check => check?,
     };
     check.warnings.iter().try_for_each(|warning| screen.warn(warning))?;
-    if wanted.hosts != cluster.spec.hosts {
-        warn_of_rules(&cluster, &wanted, client, screen).await?;
-    }
     if args.dry_run {
         return screen.show(&check, effects);
     }
@@ -72,40 +68,6 @@ pub(super) async fn run(args: &UpdateArgs, client: &Client, screen: &mut Screen<
     }
     let done = summary(&cluster.name, &check.differences, args.restart);
     finish_update(client, &updated, args.wait, screen, &done).await
-}
-
-/// Warns of rules for hosts that match no host, or that end failover. A token that cannot list the nodes gets no warning.
-async fn warn_of_rules(
-    cluster: &ClusterView,
-    wanted: &ClusterSpec,
-    client: &Client,
-    screen: &mut Screen<'_>,
-) -> Result<(), Failure> {
-    let Ok(nodes) = client.nodes().await else { return Ok(()) };
-    for label in wanted.hosts.keys().filter_map(|name| name.strip_prefix(LABEL_PREFIX)) {
-        if !nodes.iter().flat_map(|node| &node.labels).any(|held| held == label) {
-            screen.warn(&format!("no host has the label {label}, so its rule has no effect yet"))?;
-        }
-    }
-    // The hosts of new members are not known yet.
-    if wanted.members != cluster.spec.members {
-        return Ok(());
-    }
-    let hosts = cluster.members.iter().filter_map(|member| nodes.iter().find(|node| node.id == member.node.id));
-    let rules = Vec::from_iter(
-        hosts.map(|node| HostRule::of(&wanted.hosts, &node.name, &BTreeSet::from_iter(node.labels.iter().cloned()))),
-    );
-    let leading = rules.iter().filter(|rule| rule.may_lead()).count();
-    let acknowledging = rules.iter().filter(|rule| rule.may_acknowledge()).count();
-    if rules.len() > 1 && leading == 1 {
-        screen.warn("only one member may lead with these rules, so there is no failover if its host is lost")?;
-    } else if rules.len() > 2 && acknowledging == 2 && wanted.durability.as_str() == "strict" {
-        screen.warn(
-            "only two members acknowledge with these rules, which is too few for a failover: the new leader would \
-             have no standby. Add a member, or use leads=false instead",
-        )?;
-    }
-    Ok(())
 }
 
 /// `--create`, for a cluster that does not exist.
