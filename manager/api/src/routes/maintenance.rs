@@ -124,16 +124,6 @@ async fn check(State(app): State<App>, Asked(asked): Asked) -> Result<Json<Actio
     let refused =
         refusal_of(&record, &Command::Maintenance { at: WallTime::now(), node, step: MaintenanceStep::Begin });
     let mut warnings = app.check_maintenance(node)?;
-    let leaders = record.clusters_on(node).filter(|(cluster, member)| {
-        cluster.check_active().is_ok() && cluster.members.len() > 1 && cluster.leadership.leader() == Some(member.id)
-    });
-    warnings.extend(leaders.map(|(cluster, member)| {
-        let has_successor = cluster
-            .full_members()
-            .any(|other| other.id != member.id && !cluster.never_leads(other.id) && !cluster.withdraws(other.id));
-        let then = if has_successor { "hands over first" } else { "no other member can take over now" };
-        format!("{} leads, and {then}", member.name)
-    }));
     for (cluster, _) in record.clusters_on(node) {
         if cluster.check_active().is_ok() && matches!(cluster.leadership, Leadership::Electing { .. }) {
             warnings.push(format!("{} has no leader, which can keep the maintenance waiting", cluster.spec.name));

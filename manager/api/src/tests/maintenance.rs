@@ -76,8 +76,6 @@ async fn a_host_may_go_only_when_the_controller_has_found_nothing_to_wait_for() 
 async fn a_cluster_without_a_leader_refuses_a_rebuild_and_is_named_by_the_check_of_a_maintenance() {
     let fake = Fake::new(1);
     let api = router(&fake);
-    let led = get(&api, "/v1/nodes/n1/maintenance/check").await;
-    assert!(led.text.contains("app-1 leads, and hands over first"), "{}", led.text);
     let reason = EpochReason::NodeLost;
     let begin = ClusterChange::BeginEpoch { epoch: Epoch(2), reason, preferred: None, shutdown_checkpoint: None };
     fake.change(begin).unwrap();

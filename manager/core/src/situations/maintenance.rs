@@ -1,7 +1,7 @@
 //! Says which leaders must leave a host that is in maintenance or shuts down, when the host may go, and when it is healthy again
 //! (`docs/decisions/0140-hosts-hand-over-before-they-go.md`).
 
-use super::switchover_check::closest_standby;
+use super::switchover_check::{Overrule, check_switchover, closest_standby};
 use crate::assessments::planned_stop::{Shortage, shortage};
 use crate::assessments::streaming::{is_streaming, streams};
 use crate::assessments::{lease, zone_survival};
@@ -118,6 +118,26 @@ impl<'a> Hosts<'a> {
                 }
                 () if can_leave && Self::is_in_set(cluster, member) => format!("{own} must leave the sync set"),
                 () => return None,
+            })
+        };
+        self.members(node).filter_map(of).collect()
+    }
+
+    /// For a dry run: which leaders would hand over, and what would keep the host waiting now.
+    pub fn forecast(&self, node: NodeId) -> Vec<String> {
+        let of = |(cluster, member): (&'a ClusterRecord, &'a MemberRecord)| {
+            let own = &member.name;
+            if cluster.leadership.leader() != Some(member.id) {
+                let down = self.shortage(cluster, member)?.down?;
+                return Some(format!("{} does not count in the sync set, so commits need {own}", down.name));
+            }
+            // Without a successor the host does not wait, and the cluster is among the interruptions.
+            successors(cluster, node).next()?;
+            let check = check_switchover(cluster, self.observed, self.policy, None);
+            let obstacle = check.blockers(Overrule::Nothing).next().map(|finding| finding.message.clone());
+            Some(match obstacle {
+                None => format!("{own} leads, and hands over first"),
+                Some(why) => format!("{own} leads, and cannot hand over now: {why}"),
             })
         };
         self.members(node).filter_map(of).collect()
@@ -277,5 +297,15 @@ mod tests {
             [is_back(&three()), is_back(&three().gone("c")), is_back(&with_set(three(), &["b"]))],
             [true, false, false]
         );
+    }
+
+    #[test]
+    fn the_forecast_of_a_maintenance_sees_a_crashed_standby() {
+        let forecast = |world: &World, name: &str| ask(world, |hosts| hosts.forecast(node(name))).join("; ");
+        assert_eq!([forecast(&three(), "a"), forecast(&three(), "b")], ["a leads, and hands over first", ""]);
+        let crashed = |world: World| world.down("c", None).with_primary(|primary| primary.senders.truncate(1));
+        assert_eq!(forecast(&crashed(three()), "b"), "c does not count in the sync set, so commits need b");
+        let said = forecast(&crashed(away(three(), "b")), "a");
+        assert!(said.starts_with("a leads, and cannot hand over now: no standby streams"), "{said}");
     }
 }

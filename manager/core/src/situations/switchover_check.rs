@@ -34,7 +34,7 @@ impl SwitchoverCheck {
         self.blockers(overrule).all(|finding| TRANSIENT_CODES.contains(&finding.code))
     }
 
-    fn blockers(&self, overrule: Overrule) -> impl Iterator<Item = &Finding> {
+    pub(super) fn blockers(&self, overrule: Overrule) -> impl Iterator<Item = &Finding> {
         let gravest = match overrule {
             Overrule::Nothing => Severity::Warning,
             Overrule::Warnings => Severity::Error,

@@ -51,7 +51,7 @@ impl NodeBackend {
         let (record, observed) = (self.consensus.record(), self.observed_now()?);
         let hosts = Hosts { record: &record, observed: &observed, policy: &self.policy };
         let quorum = hosts.judge_quorum(node, &self.consensus.membership().voters).unwrap_or_else(Some);
-        Ok(quorum.into_iter().chain(hosts.interruptions(node)).collect())
+        Ok(quorum.into_iter().chain(hosts.interruptions(node)).chain(hosts.forecast(node)).collect())
     }
 
     /// Answers [`SHUT_DOWN`]. The host's own daemon notes it, and passes it on to the controller.
