@@ -119,9 +119,11 @@ pub fn hint_for(words: &[String]) -> Option<&'static str> {
         (_, second) if second.starts_with('-') => None,
         ("pause", _) => Some("`pgstead cluster pause NAME` pauses one cluster"),
         ("resume", _) => Some("`pgstead cluster resume NAME` resumes one cluster"),
-        ("operation", "cancel") => {
-            Some("give --cancel to the command that began the operation, if its help lists that")
-        }
+        ("operation", "cancel") => Some(
+            "`pgstead operation list` shows the operation's kind and cluster. Its own command cancels it, as in \
+             `pgstead cluster restart NAME --cancel`. The same works for cluster switchover, failover, promote, rollback \
+             and upgrade, and for member move, restart, stop, start and rebuild",
+        ),
         _ => None,
     }
 }

@@ -49,6 +49,6 @@ fn a_command_that_was_guessed_gets_a_hint() {
     let hint = |line: &str| crate::hint_for(&Vec::from_iter(line.split(' ').map(String::from)));
     assert!(hint("pause app").unwrap().contains("cluster pause"));
     assert!(hint("resume app").unwrap().contains("cluster resume"));
-    assert!(hint("operation cancel 7").unwrap().contains("--cancel"));
+    assert!(hint("operation cancel 7").unwrap().contains("`pgstead cluster restart NAME --cancel`"));
     assert_eq!(hint("pause --for never"), None);
 }

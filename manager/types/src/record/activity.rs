@@ -219,7 +219,15 @@ impl Activity {
             Self::Update | Self::UnprovenSettings | Self::Surplus | Self::UnsettledMembers => {
                 cancel(format!("by asking for the earlier values with `pgstead cluster update {name}`"))
             }
-            Self::Rollback | Self::Conversion => cancel("with `--cancel` of the command that began it".to_string()),
+            // The command names the cluster that is to be replaced. Its replacement knows only its id.
+            Self::Rollback => {
+                let of = cluster.takes_place.as_ref().map_or(cluster.id, |place| place.of);
+                cancel(format!("with `pgstead cluster rollback {of} --cancel`"))
+            }
+            Self::Conversion => {
+                let of = cluster.conversion.as_ref().map_or(cluster.id, |conversion| conversion.of);
+                cancel(format!("with `pgstead cluster upgrade {of} --cancel`"))
+            }
             Self::ByHand => match cluster.planned.by_hand.running.first_key_value() {
                 Some((member, task)) => {
                     let member = cluster.member_name(*member);
@@ -304,5 +312,18 @@ mod tests {
             std::fs::write(path, &table).unwrap();
         }
         assert_eq!(table, std::fs::read_to_string(path).unwrap(), "a changed cell needs a format version");
+    }
+
+    #[test]
+    fn the_way_out_of_a_rollback_or_an_upgrade_is_a_whole_command() {
+        use crate::ids::{ClusterId, OperationId};
+        use crate::record::TakesPlace;
+        use crate::record::tests::{APP, confirmed};
+
+        let (mut cluster, of) = (confirmed().clusters[&APP].clone(), ClusterId::from_u128(77));
+        cluster.takes_place = Some(TakesPlace { operation: OperationId::from_u128(8), of, kept_as: "kept".into() });
+        let refusal = Activity::Rollback.way_out(&cluster);
+        assert!(refusal.ends_with(&format!("`pgstead cluster rollback {of} --cancel`")), "{refusal}");
+        assert!(Activity::Conversion.way_out(&cluster).contains("`pgstead cluster upgrade "));
     }
 }
