@@ -64,10 +64,16 @@ async fn resume_all(State(app): State<App>) -> Result<StatusCode, Problem> {
 
 async fn begin(app: &App, cluster: Option<ClusterId>, body: PauseBody) -> Result<Json<PauseView>, Problem> {
     let (at, invalid) = (WallTime::now(), |why: &str| Problem::new(Code::Invalid, why));
+    let record = app.record();
+    let before = cluster.map_or(record.pause.as_ref(), |id| record.clusters.get(&id)?.planned.pause.as_ref());
     let until = match (body.indefinitely, body.for_seconds) {
         (true, None) => None,
         (true, Some(_)) => return Err(invalid("a pause has a length or is indefinite; give only one of the two")),
-        (false, None) => Some(at.plus(Duration::from_secs(SECONDS_DEFAULT))),
+        // Somebody may rely on the present end, so only a given length shortens a pause.
+        (false, None) => {
+            let usual = at.plus(Duration::from_secs(SECONDS_DEFAULT));
+            before.map_or(Some(usual), |before| before.until.map(|until| until.max(usual)))
+        }
         (false, Some(seconds @ 1..=SECONDS_MAX)) => Some(at.plus(Duration::from_secs(seconds))),
         (false, Some(_)) => {
             return Err(invalid("a pause lasts from 1 s to 30 days; for a longer one, pause indefinitely"));
@@ -79,8 +85,6 @@ async fn begin(app: &App, cluster: Option<ClusterId>, body: PauseBody) -> Result
     if reason.as_ref().is_some_and(is_bad) {
         return Err(invalid(&format!("the reason must be one line of at most {} characters", Pause::REASON_CHARS_MAX)));
     }
-    let record = app.record();
-    let before = cluster.map_or(record.pause.as_ref(), |id| record.clusters.get(&id)?.planned.pause.as_ref());
     let view = PauseView::new(&Pause::begun(before, at, until, reason.clone()), cluster.is_none());
     will_answer(200, &view);
     app.record_command(Command::Pause { at, cluster, change: PauseChange::Begin { until, reason } }).await?;

@@ -147,6 +147,9 @@ pub struct ClusterSummary {
     /// The codes of its findings of severity `error`. A cluster that serves its clients can have some, such as failing backups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub errors: Vec<String>,
+    /// An operator has paused it, alone or with the deployment, so no failover begins.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub paused: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -252,6 +255,7 @@ impl ClusterSummary {
             members_well: world.observed.map(|_| count(members.iter().filter(|member| member.is_well()))),
             members: count(members.iter()),
             errors: finding::error_codes(world, cluster),
+            paused: world.record.pause_of(cluster).is_some(),
             rpo: RpoView::new(world, cluster),
         }
     }

@@ -20,6 +20,9 @@ pub(super) async fn pause(
     let body = PauseBody { for_seconds, indefinitely: args.indefinitely, reason: args.reason.clone() };
     let pause = client.pause(cluster, &body).await?;
     screen.show(&pause, |pause, _| format!("{} is paused {}", subject(cluster), pause.in_words()))?;
+    if args.reason.is_none() && pause.reason.is_some() {
+        screen.warn("it was paused already, and keeps that reason; --reason gives another")?;
+    }
     screen.note("A leader that reaches neither the controller nor its standbys still stops. It comes back in place.")
 }
 

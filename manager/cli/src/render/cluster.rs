@@ -10,6 +10,9 @@ use pgstead_types::FindingCode;
 use pgstead_types::record::Standing;
 use pgstead_types::spec::{Cascade, ClusterSpec, DEFAULT_PROJECT};
 
+/// A paused cluster has no failover, however healthy it is.
+const PAUSED: &str = ", PAUSED";
+
 pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
     if all.is_empty() {
         return "no clusters; make one with `pgstead cluster create NAME`".to_string();
@@ -24,7 +27,7 @@ pub fn clusters(all: &[ClusterSummary], width: u16) -> String {
         };
         let mut cells = vec![
             one.name.clone(),
-            format!("{}{errors}", words(&one.health)),
+            format!("{}{}{errors}", words(&one.health), if one.paused { PAUSED } else { "" }),
             or_dash(
                 one.leader
                     .as_ref()
@@ -85,9 +88,10 @@ pub fn cluster(view: &ClusterView, width: u16) -> String {
         }
     };
     let timeline = view.timeline.map_or_else(String::new, |timeline| format!(", timeline {timeline}"));
+    let paused = if view.pause.is_some() { PAUSED } else { "" };
     let mut facts = vec![
         ("cluster", format!("{} ({})", view.name, view.id)),
-        ("health", format!("{}: {}", words(&view.health), view.why)),
+        ("health", format!("{}{paused}: {}", words(&view.health), view.why)),
         ("leader", format!("{leader}, epoch {}{timeline}", view.epoch)),
         ("sync set", sync),
         ("rpo now", view.rpo.text.clone()),

@@ -22,11 +22,16 @@ async fn a_pause_shows_everywhere_until_it_is_resumed_and_bad_ones_change_nothin
         let said = all.run(line).await.out;
         assert!(said.contains("cluster_paused") && said.contains("(firmware)"), "{line}: {said}");
     }
+    for line in ["status", "cluster list", "cluster show app"] {
+        let said = all.run(line).await.out;
+        assert!(said.contains("PAUSED"), "{line}: {said}");
+    }
 
     assert!(all.run("pause --indefinitely").await.out.contains("the deployment is paused until it is resumed"));
     assert!(all.run("cluster show app").await.out.contains("with the deployment, until it is resumed"));
     all.run("cluster resume app").await.result.unwrap();
     assert!(!all.run("cluster show app").await.out.contains("paused"));
+    assert!(!all.run("cluster list").await.out.contains("PAUSED"));
     assert!(all.run("status").await.out.contains("deployment_paused"));
     all.run("resume").await.result.unwrap();
     assert!(!all.run("status").await.out.contains("paused"));
@@ -42,6 +47,24 @@ async fn a_resume_says_what_was_not_paused_and_what_stays_paused() {
     assert_eq!(said.out, "the deployment was not paused\n");
     assert!(said.err.contains("app has a pause of its own"), "{}", said.err);
     assert_eq!(all.run("cluster resume app").await.out, "cluster app is resumed\n");
+}
+
+#[tokio::test]
+async fn only_a_given_length_shortens_a_pause() {
+    let all = deployment().await;
+    all.fake.apply(&Command::BeginOperator { at: WallTime(0) }).unwrap();
+    let until = || all.fake.record().pause.as_ref().unwrap().until;
+    for options in ["--for 2h", "--indefinitely"] {
+        all.run(&format!("pause {options} --reason firmware")).await.result.unwrap();
+        let before = until();
+        let said = all.run("pause").await;
+        assert!(said.err.contains("keeps that reason"), "{}", said.err);
+        assert_eq!(until(), before, "{options}");
+    }
+    all.run("pause --for 1m").await.result.unwrap();
+    let short = until().unwrap();
+    all.run("pause").await.result.unwrap();
+    assert!(until().unwrap().0 > short.0 + 3_000_000);
 }
 
 #[test]

@@ -59,6 +59,14 @@ pub(crate) fn no_failover(cluster: &ClusterRecord, kept: MemberId) -> Finding {
     Finding::error(FindingCode::FailoverPaused, text).on_cluster(cluster.id).on_member(kept)
 }
 
+/// The end of a refusal that a lost leader causes. It is empty unless a pause keeps that leader.
+pub(crate) fn resume_hint(cluster: &ClusterRecord, observed: &Observed) -> String {
+    let name = &cluster.spec.name;
+    kept_leader(cluster, observed).filter(|_| !cluster.sleeps()).map_or_else(String::new, |_| {
+        format!(". The cluster is paused; `pgstead cluster resume {name}` allows a failover")
+    })
+}
+
 /// The finding for a standby whose rebuild waits. None waits that is part of an operator's request.
 pub(crate) fn no_rebuild(cluster: &ClusterRecord, member: &MemberRecord, why: &str) -> Option<Finding> {
     let is_asked = cluster.creating.is_some()

@@ -6,6 +6,7 @@
 use super::switchover_check::{Overrule, check_switchover};
 use crate::assessments::by_hand::Spared;
 use crate::assessments::needed_leader::is_starting;
+use crate::assessments::pause::resume_hint;
 use crate::assessments::planned_stop::{awaited_standby, is_expected, shortage};
 use crate::assessments::rebuild::why_rebuild;
 use crate::assessments::streaming::is_streaming;
@@ -49,7 +50,8 @@ pub fn check_by_hand(
     // In a pause the record keeps a lost leader. The action would wait for it, and begin right after the outage.
     if action != MemberAction::Restart && observed.fresh(cluster, leader, policy).is_none() {
         return refuse(format!(
-            "the leader's node is unreachable, so the cluster cannot spare {name}; wait for a leader"
+            "the leader's node is unreachable, so the cluster cannot spare {name}; wait for a leader{}",
+            resume_hint(cluster, observed)
         ));
     }
     if leader == id {
@@ -354,6 +356,8 @@ mod tests {
     fn a_stop_or_a_rebuild_is_refused_while_the_leader_is_lost() {
         for action in [MemberAction::Stop, MemberAction::Rebuild] {
             assert!(refused(&three().gone("a"), "b", action).contains("the leader's node is unreachable"));
+            let paused = three().gone("a").recorded(|it| it.planned.paused_with_deployment = true);
+            assert!(refused(&paused, "b", action).contains("paused; `pgstead cluster resume app`"));
         }
     }
 

@@ -1,6 +1,7 @@
 //! Lists everything that blocks a switchover, as findings. The operator can overrule warnings but not errors. Other findings only inform.
 
 use super::switchover::LAG_MAX;
+use crate::assessments::pause::resume_hint;
 use crate::assessments::planned_stop::{AfterSwitchover, after_switchover};
 use crate::assessments::promises::could_promise;
 use crate::assessments::streaming::streams;
@@ -154,7 +155,10 @@ pub fn check_switchover(
         }
         _ => block(
             FindingCode::NoLeader,
-            "the cluster has no confirmed leader now; it is already changing its leader".into(),
+            format!(
+                "the cluster has no confirmed leader now; it is already changing its leader{}",
+                resume_hint(cluster, observed)
+            ),
         ),
     }
     let primary = leading(cluster, observed, policy);
@@ -162,7 +166,10 @@ pub fn check_switchover(
         let name = name(cluster, leader);
         block(
             FindingCode::LeaderNotSeen,
-            format!("the leader {name} is not known to be running, so it cannot be stopped cleanly"),
+            format!(
+                "the leader {name} is not known to be running, so it cannot be stopped cleanly{}",
+                resume_hint(cluster, observed)
+            ),
         );
     }
     if let (1, Some(leader)) = (cluster.members.len(), check.from) {
@@ -199,8 +206,12 @@ pub fn check_switchover(
         );
     }
     if cluster.withdraws(member.id) {
-        let text = format!("{} is stopped, is to be, or has a host that may go down; choose another one", member.name);
-        block(FindingCode::TargetLeaves, text);
+        let why = match cluster.member_operation(member.id) {
+            _ if cluster.is_stopped(member.id) => "is stopped".to_string(),
+            Some(task) if !cluster.is_away(member.id) => format!("has a {} under way", task.action.as_str()),
+            _ => "is on a host that is in maintenance or shuts down".to_string(),
+        };
+        block(FindingCode::TargetLeaves, format!("{} {why}; choose another one", member.name));
     }
     if member.standing == Standing::Leaving {
         block(FindingCode::TargetLeaves, format!("{} is leaving the cluster; choose another one", member.name));
@@ -373,6 +384,20 @@ mod tests {
         let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
         assert_eq!(codes(&check), ["other_operation", "target_away"]);
         assert!(!check.is_clear(Overrule::Warnings) && !check.may_pass(Overrule::Warnings));
+    }
+
+    #[test]
+    fn a_refusal_names_the_pause_and_why_the_target_withdraws() {
+        let three = || world().leader("a").standby("b", lag(0)).standby("c", lag(0));
+        let says = |world: World, text: &str| {
+            let check = check_switchover(&world.record, &world.observed, &world.policy, Some(member("b")));
+            check.findings.iter().any(|finding| finding.message.contains(text))
+        };
+        let resume = "paused; `pgstead cluster resume app`";
+        assert!(says(three().gone("a").recorded(|it| it.planned.paused_with_deployment = true), resume));
+        assert!(!says(three().gone("a"), resume));
+        assert!(says(three().recorded(|it| _ = it.planned.by_hand.stopped.insert(member("b"))), "b is stopped;"));
+        assert!(says(three().recorded(|it| _ = it.planned.by_hand.away.insert(member("b"))), "in maintenance"));
     }
 
     #[test]

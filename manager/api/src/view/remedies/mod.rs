@@ -151,6 +151,7 @@ mod tests {
         assert_eq!(title("gateway_down", None, of_cluster), "The gateway of a node is down");
         assert_eq!(command("crash_loop", ALL).unwrap(), "pgstead logs app --member app-2");
         assert_eq!(command("crash_loop", of_cluster).unwrap(), "pgstead logs app");
+        assert_eq!(command("failover_paused", of_cluster).unwrap(), "pgstead cluster resume app");
         assert_eq!(command("member_damaged", of_cluster), None);
         assert_eq!(
             (title("of_a_newer_node", None, ALL).as_str(), remedy("of_a_newer_node", None, ALL)),
