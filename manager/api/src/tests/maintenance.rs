@@ -53,6 +53,8 @@ async fn an_action_on_a_member_is_refused_as_its_check_says_and_shows_a_kind_tha
     assert_eq!((&shown["kind"], &shown["member_action"]), (&json!("move_member"), &json!("rebuild")));
     let second = post(&api, "/v1/clusters/app/members/app-3/restart", "").await;
     assert!(second.detail().contains("`pgstead member rebuild app-2 --cancel`"), "{}", second.text);
+    let wait = format!("`pgstead operation wait {}`", begun["operation"].as_str().unwrap());
+    assert!(second.detail().contains(wait.as_str()), "{}", second.text);
 }
 
 #[tokio::test]

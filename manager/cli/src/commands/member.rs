@@ -62,6 +62,17 @@ async fn act(
         let ended = client.cancel_member_operation(&cluster, &id).await?;
         return screen.show(&ended, |_, _| format!("the {verb} of {name} is cancelled{rest}"));
     }
+    let already = match (action, member.stopped, member.action) {
+        (MemberAction::Stop, true, None) => Some(format!("{name} is stopped already")),
+        (MemberAction::Start, false, None) => Some(format!(
+            "{name} is not stopped; if it is down, `pgstead cluster show {}` says why",
+            member.cluster.name
+        )),
+        _ => None,
+    };
+    if let Some(text) = already {
+        return screen.show(&serde_json::json!({ "changed": false }), |_, _| format!("nothing changed: {text}"));
+    }
     if action == MemberAction::Rebuild {
         Leaving { members: vec![member.id], name, is_confirmed: yes || args.dry_run }.confirm(client, screen).await?;
     }

@@ -12,7 +12,10 @@ async fn a_dry_run_changes_nothing_and_a_cancel_ends_only_its_own_action() {
     for line in ["member restart app-2", "member stop app-2", "member rebuild app-2", "node maintain n2"] {
         assert!(all.run(&format!("{line} --dry-run")).await.out.contains("would begin"), "{line}");
     }
-    assert_eq!(all.run("member start app-2 --dry-run").await.exit(), Exit::Refused);
+    for line in ["member start app-2", "member start app-2 --dry-run"] {
+        let said = all.run(line).await;
+        assert!(said.result.is_ok() && said.out.contains("nothing changed: app-2 is not stopped"), "{}", said.err);
+    }
     assert_eq!(all.run("member stop app-9").await.exit(), Exit::NotFound);
     assert_eq!(all.fake.record(), before);
 

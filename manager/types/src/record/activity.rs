@@ -231,12 +231,13 @@ impl Activity {
             Self::ByHand => match cluster.planned.by_hand.running.first_key_value() {
                 Some((member, task)) => {
                     let member = cluster.member_name(*member);
-                    cancel(match task.action {
+                    let how = match task.action {
                         MemberAction::Restart => format!("with `pgstead member restart {member} --cancel`"),
                         MemberAction::Stop => format!("with `pgstead member stop {member} --cancel`"),
                         MemberAction::Start => format!("with `pgstead member start {member} --cancel`"),
                         MemberAction::Rebuild => format!("with `pgstead member rebuild {member} --cancel`"),
-                    })
+                    };
+                    format!("wait for it with `pgstead operation wait {}`, or cancel it {how}", task.operation)
                 }
                 None => "it has ended".to_string(),
             },

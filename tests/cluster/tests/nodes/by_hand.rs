@@ -38,6 +38,7 @@ async fn a_stopped_member_stays_down_and_is_named_when_a_failover_needs_it() -> 
     let last = *standbys.iter().find(|node| **node != leader).context("a third node")?;
     bed.expect_refusal(&format!("member stop {}", bed.member_on("app", last).await?.name), "commits would wait")
         .await?;
+    bed.expect_output(&format!("member stop {name}"), &["is stopped already"]).await?;
     bed.expect_refusal("cluster restart app", &format!("pgstead member start {name}")).await?;
     let slots = "select count(*) || ' ' || (current_setting('max_slot_wal_keep_size') <> '-1') from pg_replication_slots where not active";
     ensure!(bed.sql("app", slots).await? == "1 true", "the stopped member has no slot with a limit");
