@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 
 pub type Result<T> = std::result::Result<T, Error>;
 
-/// In the text of every error that blames the member that was read. Errors reach the leader's node as text.
-pub const DAMAGED_MEMBER: &str = "this member's data is damaged";
+/// In the text of every error that blames the member that was read. The leader's node looks for it if it runs an older build.
+const DAMAGED_MEMBER: &str = "this member's data is damaged";
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
@@ -59,6 +59,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the data of the member that was read is damaged.
+    pub fn blames_member(&self) -> bool {
+        matches!(self, Self::Corrupt { .. } | Self::Lost { .. })
+    }
+
     /// Whether the same call may succeed later without anybody's decision.
     pub fn may_pass(&self) -> bool {
         matches!(

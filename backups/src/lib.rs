@@ -40,7 +40,7 @@ pub use base_format::manifest::{Contents, Manifest};
 pub use catalog::{Backup, Catalog};
 pub use delta::Origin;
 pub use ending::{Ending, checkpoint_end};
-pub use error::{DAMAGED_MEMBER, Error, Result};
+pub use error::{Error, Result};
 pub use lineage::plan_across;
 pub use merge_wal::merge;
 pub use plan::{Plan, plan};

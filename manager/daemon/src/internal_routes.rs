@@ -134,7 +134,7 @@ fn among_nodes(handlers: Handlers<Internal>) -> Handlers<Internal> {
             Ok(node.backend.ask_wake(asked).await.map_err(|why| why.to_string())?)
         })
         .on(peer_requests::ASK, |node, _, asked| async move {
-            Ok(Raw(backups::serve(&node.backend.backups, asked).await.map_err(|why| format!("{why:#}"))?))
+            Ok(Raw(backups::serve(&node.backend.backups, asked).await.map_err(peer_requests::declined)?))
         })
 }
 
@@ -212,7 +212,7 @@ fn for_operators(handlers: Handlers<Internal>) -> Handlers<Internal> {
                 _ => Declined::from(chain(&why)),
             })
         })
-        .on(CHECK_SETTINGS, |node, _, asked| async move { Ok(node.backend.settings.check(&asked).await?) })
+        .on(CHECK_SETTINGS, |node, _, asked| async move { node.backend.settings.check(&asked).await })
         .on(CHECK_SOURCE, |node, _, asked| async move { Ok(node.backend.settings.check_source(&asked).await?) })
         .on(minor_upgrade::hosts::ASK, |node, _, asked| async move { Ok(node.backend.answer_minor(asked).await?) })
         .on(runtime_change::ASK, |node, _, asked| async move { Ok(node.backend.answer_about_runtime(asked).await?) })

@@ -29,11 +29,14 @@ pub struct Finding {
     pub member: Option<MemberId>,
     #[serde(default)]
     pub node: Option<NodeId>,
+    /// The port of a finding `port_taken`. Older builds do not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
 }
 
 impl Finding {
     pub fn new(severity: Severity, code: FindingCode, message: impl Into<String>) -> Self {
-        Self { severity, code, message: message.into(), cluster: None, member: None, node: None }
+        Self { severity, code, message: message.into(), cluster: None, member: None, node: None, port: None }
     }
     pub fn info(code: FindingCode, message: impl Into<String>) -> Self {
         Self::new(Severity::Info, code, message)

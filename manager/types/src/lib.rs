@@ -18,6 +18,7 @@ mod leader_changes;
 pub mod lease;
 pub mod links;
 pub mod network;
+pub mod older_messages;
 pub mod placement;
 pub mod position;
 pub mod projects;

@@ -11,7 +11,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use http::{HeaderValue, StatusCode, header};
-use pgstead_types::access::audit::DeferredEvent;
+use pgstead_types::access::audit::{Action, DeferredEvent};
 use pgstead_types::record::ACCESS;
 use pgstead_types::{EventKind, WallTime};
 
@@ -31,6 +31,7 @@ pub(crate) async fn observe(State(app): State<App>, mut request: Request, next: 
             let cluster = cluster_in(uri.path(), &record);
             let event = DeferredEvent {
                 exposes: None,
+                action: Some(Action::refused(with_names(&line, cluster, &record))),
                 at: WallTime::now(),
                 kind: EventKind::RequestRefused,
                 message: with_names(&format!("{line} was refused: {}", printable(&why)), cluster, &record),

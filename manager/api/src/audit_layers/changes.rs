@@ -23,10 +23,10 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use http::request::Parts;
-use pgstead_types::access::audit::{AuditChange, DeferredEvent};
+use pgstead_types::access::audit::{Action, AuditChange, DeferredEvent};
 use pgstead_types::access::retries::{Progress, RetryKey};
-use pgstead_types::record::ACCESS;
-use pgstead_types::{ClusterId, EventKind, WallTime};
+use pgstead_types::record::{ACCESS, EventRecord};
+use pgstead_types::{ClusterId, EventKind, WallTime, older_messages};
 use serde_json::Value;
 use std::sync::Arc;
 use tracing::Instrument;
@@ -80,9 +80,11 @@ pub(crate) async fn run(
         let answer = match route.effect {
             Effect::Outside(action) | Effect::Job(action) if is_audited => {
                 let given = fields["id"].as_str().and_then(|id| id.parse::<Uuid>().ok());
-                let job = matches!(route.effect, Effect::Job(_)).then(|| given.unwrap_or(attempt));
+                let job = matches!(route.effect, Effect::Job(_)).then(|| given.unwrap_or(attempt).to_string());
                 let text = subject::describe(action, route.path, &parts.uri, &fields);
-                run.act_outside(text, job, parts, body, next).await
+                let object = subject::object(route.path, &parts.uri, &fields);
+                let action = Action { name: action.to_string(), object, job, result: "requested".to_string() };
+                run.act_outside(text, action, parts, body, next).await
             }
             _ => run.change_record(parts, body, next).await,
         };
@@ -125,24 +127,30 @@ impl Run {
         if has_proposed && !has_event {
             let cluster = subject::cluster_in(&path, &record);
             let text = subject::with_names(&text, cluster, &record);
-            self.note_result(EventKind::ActionDone, format!("{text}: done"), cluster).await;
+            self.note_result(EventKind::ActionDone, format!("{text}: done"), cluster, None).await;
         } else if !is_kept && let Err(why) = self.record(AuditChange::KeepAnswer).await {
             tracing::info!(%why, "the answer is not recorded for a repetition of the request");
         }
         answer
     }
 
-    async fn act_outside(&self, text: String, job: Option<Uuid>, parts: Parts, body: Bytes, next: Next) -> Response {
+    async fn act_outside(&self, text: String, mut action: Action, parts: Parts, body: Bytes, next: Next) -> Response {
         let cluster = subject::cluster_of(parts.uri.path(), &*self.app).await;
         if let Some(refusal) = cluster.and_then(|cluster| self.refuse_foreign_snapshot(&parts, cluster)) {
             return refusal;
         }
         let text = subject::with_names(&text, cluster, &self.app.record());
-        let text = job.map_or_else(|| text.clone(), |id| format!("{text}, id {id}"));
-        let intent = format!("{text}: requested");
+        action.object = action.object.map(|object| subject::with_names(&object, cluster, &self.app.record()));
+        let text = action.job.as_ref().map_or_else(|| text.clone(), |id| format!("{text}, id {id}"));
+        let intent = format!("{text}: {}", action.result);
         self.context.state().progress = Progress::Begun;
-        if job.is_none() || !self.is_running(&text, &intent) {
-            let note = AuditChange::Note { kind: EventKind::ActionBegan, message: intent, cluster };
+        if !self.is_running(&action, cluster, &intent) {
+            let note = AuditChange::Note {
+                kind: EventKind::ActionBegan,
+                message: intent,
+                cluster,
+                action: Some(action.clone()),
+            };
             match self.record(note).await {
                 Ok(()) => {}
                 // The intent may be recorded, but the action has certainly not begun.
@@ -159,8 +167,11 @@ impl Run {
             status if status.is_success() => {
                 let kept = keepable(status.as_u16(), &body);
                 // A job's answer may be too long to keep. A repeated request then asks the job again, by its id.
-                let progress =
-                    if kept.is_none() && job.is_some() { Progress::Begun } else { Progress::Done { answer: kept } };
+                let progress = if kept.is_none() && action.job.is_some() {
+                    Progress::Begun
+                } else {
+                    Progress::Done { answer: kept }
+                };
                 let (kind, result) = match () {
                     () if fields["delivered"] == false => (EventKind::ActionFailed, "failed (not delivered)"),
                     () if fields["changed"] == false => (EventKind::ActionDone, "nothing to do"),
@@ -179,7 +190,7 @@ impl Run {
             ),
         };
         self.context.state().progress = progress;
-        self.note_result(kind, format!("{text}: {result}"), cluster).await;
+        self.note_result(kind, format!("{text}: {result}"), cluster, Some(Action { result, ..action })).await;
         answer
     }
 
@@ -194,10 +205,15 @@ impl Run {
     }
 
     /// Whether this token's last event about a job is its intent. The request then only asks for the job's progress.
-    fn is_running(&self, job: &str, intent: &str) -> bool {
+    fn is_running(&self, action: &Action, cluster: Option<ClusterId>, intent: &str) -> bool {
+        let Some(job) = &action.job else { return false };
+        let is_about_it = |event: &EventRecord| match event.data.as_ref().and_then(|data| data.action.as_ref()) {
+            Some(held) => held.name == action.name && held.job == action.job,
+            None => older_messages::is_about_job(&event.message, &action.name, job),
+        };
         let (record, token) = (self.app.record(), self.context.by.token);
         let mut own = record.events.iter().rev().filter(|event| event.by.as_ref().is_some_and(|by| by.token == token));
-        own.find(|event| event.message.starts_with(job)).is_some_and(|event| event.message == intent)
+        own.find(|event| event.cluster == cluster && is_about_it(event)).is_some_and(|event| event.message == intent)
     }
 
     /// Runs the route. Returns its answer, and the answer's body.
@@ -214,11 +230,11 @@ impl Run {
     }
 
     /// The action has happened, so its result waits on this node's disk if the quorum is lost meanwhile.
-    async fn note_result(&self, kind: EventKind, message: String, cluster: Option<ClusterId>) {
-        let note = AuditChange::Note { kind: kind.clone(), message: message.clone(), cluster };
+    async fn note_result(&self, kind: EventKind, message: String, cluster: Option<ClusterId>, action: Option<Action>) {
+        let note = AuditChange::Note { kind: kind.clone(), message: message.clone(), cluster, action: action.clone() };
         if self.record(note).await.is_err() {
             let (at, by) = (WallTime::now(), self.context.by.clone());
-            self.app.audit().defer_event(DeferredEvent { at, kind, message, cluster, by, exposes: None }).await;
+            self.app.audit().defer_event(DeferredEvent { at, kind, message, cluster, by, exposes: None, action }).await;
         }
     }
 

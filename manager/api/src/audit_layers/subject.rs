@@ -77,25 +77,26 @@ pub(super) async fn cluster_of(path: &str, app: &dyn Backend) -> Option<ClusterI
     observed.storage.values().flat_map(|seen| &seen.snapshots).find(|seen| seen.id == snapshot).map(|seen| seen.cluster)
 }
 
+/// The names and ids by which a request chooses its object, apart from the cluster.
+pub(super) fn object(route: &str, uri: &Uri, body: &Value) -> Option<String> {
+    let segments = route.split('/').zip(uri.path().split('/'));
+    let named = segments.filter(|(pattern, _)| pattern.starts_with('{') && *pattern != "{cluster}");
+    let words =
+        Vec::from_iter(named.map(|(_, segment)| decoded(segment)).chain(body["name"].as_str().map(String::from)));
+    (!words.is_empty()).then(|| printable(&words.join(" ")))
+}
+
 /// Such as `drop database shop in app (force=true)`.
 pub(super) fn describe(action: &str, route: &str, uri: &Uri, body: &Value) -> String {
-    let (mut text, mut cluster) = (action.to_string(), String::new());
-    for (pattern, segment) in route.split('/').zip(uri.path().split('/')) {
-        match pattern {
-            "{cluster}" => cluster = format!(" in {}", decoded(segment)),
-            _ if pattern.starts_with('{') => text = format!("{text} {}", decoded(segment)),
-            _ => {}
-        }
-    }
-    if let Some(name) = body["name"].as_str() {
-        text = format!("{text} {name}");
-    }
+    let object = object(route, uri, body).map(|object| format!(" {object}")).unwrap_or_default();
+    let cluster = route.split('/').zip(uri.path().split('/')).find(|(pattern, _)| *pattern == "{cluster}");
+    let cluster = cluster.map(|(_, segment)| format!(" in {}", decoded(segment))).unwrap_or_default();
     let parameters = uri.query().into_iter().flat_map(|query| query.split('&')).map(decoded);
     let is_set = |value: &Value| !value.is_null() && *value != false && !value.as_array().is_some_and(Vec::is_empty);
     let fields = QUOTED.into_iter().filter(|name| is_set(&body[*name])).map(|name| format!("{name}={}", body[name]));
     let details: Vec<String> = parameters.chain(fields).filter(|detail| !detail.is_empty()).collect();
     let details = if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
-    printable(&format!("{text}{cluster}{details}"))
+    printable(&format!("{action}{object}{cluster}{details}"))
 }
 
 #[cfg(test)]

@@ -309,13 +309,15 @@ async fn put_cluster(
             return Ok(Json(unchanged).into_response());
         }
         if params.spec_sha256.as_ref().is_some_and(|planned| *planned != spec_sha256(held, caller.role)) {
-            let why =
-                format!("cluster {} has changed since the plan was made; nothing was done. Plan again", spec.name);
+            let why = format!(
+                "cluster {} has changed since the plan was made; this change was not made. Plan again",
+                spec.name
+            );
             return Err(Problem::new(Code::RevisionChanged, why));
         }
         let lost = checked.losses(&app).await;
         if !lost.is_empty() && !params.allow_loss {
-            let why = format!("the change of {} needs allow_loss; nothing was done. {}", spec.name, lost.join("; "));
+            let why = format!("the change of {} needs allow_loss, and was not made. {}", spec.name, lost.join("; "));
             return Err(Problem::new(Code::Conflict, why));
         }
         let mut warnings = checked.warnings(&record);

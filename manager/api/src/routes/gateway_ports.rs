@@ -2,8 +2,8 @@
 
 use crate::backend::Observations;
 use crate::problem::{Code, Problem};
-use pgstead_types::FindingCode;
 use pgstead_types::record::Record;
+use pgstead_types::{FindingCode, older_messages};
 
 /// Refuses the port of a node's DNS server, which only that node's `node.toml` has.
 pub(super) fn check_not_dns(record: &Record, observed: Option<&Observations>, port: u16) -> Result<(), Problem> {
@@ -16,8 +16,10 @@ pub(super) fn check_not_dns(record: &Record, observed: Option<&Observations>, po
 /// One warning for each gateway that cannot listen on the port.
 pub(super) fn taken(record: &Record, observed: Option<&Observations>, port: u16) -> Vec<String> {
     let findings = observed.into_iter().flat_map(|observed| &observed.findings);
-    let about = findings
-        .filter(|finding| finding.code == FindingCode::PortTaken && finding.message.contains(&format!(":{port}: ")));
+    let about = findings.filter(|finding| {
+        finding.code == FindingCode::PortTaken
+            && finding.port.map_or_else(|| older_messages::names_port(&finding.message, port), |own| own == port)
+    });
     about
         .filter_map(|finding| Some(format!("{}: {}", record.nodes.get(&finding.node?)?.name, finding.message)))
         .collect()
@@ -43,5 +45,10 @@ mod tests {
         observed.findings.push(Finding::error(FindingCode::PortTaken, text).on_node(node(3)));
         assert_eq!(taken(&record, Some(&observed), 5432), [format!("n3: {text}")]);
         assert!(taken(&record, Some(&observed), 432).is_empty());
+
+        let with_field = Finding { port: Some(432), ..Finding::error(FindingCode::PortTaken, text) };
+        observed.findings.push(with_field.on_node(node(2)));
+        assert_eq!(taken(&record, Some(&observed), 432), [format!("n2: {text}")]);
+        assert_eq!(taken(&record, Some(&observed), 5432).len(), 1);
     }
 }

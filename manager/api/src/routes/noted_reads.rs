@@ -21,7 +21,7 @@ pub(super) async fn note_read(app: &App, parts: &Parts, cluster: ClusterId, read
         Read::TopStatements => (EventKind::QueriesRead, "the top statements were read"),
     };
     let (at, by, cluster) = (WallTime::now(), requester(parts), Some(cluster));
-    let event = DeferredEvent { at, kind, message: message.into(), cluster, by, exposes: None };
+    let event = DeferredEvent { at, kind, message: message.into(), cluster, by, exposes: None, action: None };
     let is_new = {
         let record = app.record();
         let says_it = |held: &EventRecord| {

@@ -18,7 +18,7 @@ pub(super) fn with_history() -> Arc<Fake> {
     let mut journal: Vec<EventRecord> = fake.record().events.iter().map(|event| EventRecord::clone(event)).collect();
     for second in 0..1500 {
         let (name, cluster) = if second % 100 == 0 { ("ann", Some(APP)) } else { ("bob", None) };
-        let change = AuditChange::Note { kind: "noted".into(), message: second.to_string(), cluster };
+        let change = AuditChange::Note { kind: "noted".into(), message: second.to_string(), cluster, action: None };
         let by = Requester { name: name.into(), token: None, address: None, request_id: String::new() };
         let command = Box::new(Command::Audit { at: WallTime(second * 1000), change });
         fake.apply(&Command::Requested { by, retry: None, command }).unwrap();

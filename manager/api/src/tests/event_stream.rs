@@ -76,7 +76,7 @@ impl Reader {
 }
 
 fn note(fake: &Fake, kind: &str, message: &str, cluster: Option<ClusterId>) {
-    let change = AuditChange::Note { kind: kind.into(), message: message.into(), cluster };
+    let change = AuditChange::Note { kind: kind.into(), message: message.into(), cluster, action: None };
     fake.apply(&Command::Audit { at: WallTime::now(), change }).unwrap();
 }
 

@@ -82,6 +82,24 @@ async fn an_action_with_an_unknown_outcome_is_continued_under_the_same_id() {
 #[tokio::test]
 async fn a_request_that_follows_a_running_job_records_no_second_intent() {
     let (fake, token) = audited();
+    follow_a_running_job(fake, token).await;
+}
+
+#[tokio::test]
+async fn the_events_of_a_job_have_its_action_and_id_as_fields() {
+    let (fake, token) = audited();
+    fake.apply(&pgstead_types::record::Command::BeginOperator { at: pgstead_types::WallTime(0) }).unwrap();
+    follow_a_running_job(fake.clone(), token).await;
+    let record = fake.record();
+    let began = record.events.iter().find(|event| event.kind == "action_began").unwrap();
+    let data = crate::view::EventView::new(&record, began).data.unwrap();
+    assert_eq!(
+        [data.action.as_deref(), data.object.as_deref(), data.job.as_deref(), data.result.as_deref()],
+        [Some("take snapshot"), None, Some("01930000-0000-7000-8000-000000000000"), Some("requested")]
+    );
+}
+
+async fn follow_a_running_job(fake: Arc<Fake>, token: String) {
     fake.state().late.push(Duration::from_secs(3600));
     let (api, line) = (router(&fake), "POST /v1/clusters/app/snapshots");
     let body = json!({ "id": "01930000-0000-7000-8000-000000000000" });

@@ -75,7 +75,7 @@ fn bounded(text: &str) -> String {
 /// A copy of a finding that the edge's daemon has made.
 fn own_finding(finding: &Finding) -> Finding {
     let (code, message) = (bounded(finding.code.as_str()).as_str().into(), bounded(&finding.message));
-    Finding { severity: finding.severity, code, message, cluster: None, member: None, node: None }
+    Finding::new(finding.severity, code, message)
 }
 
 fn silent(world: &World<'_>, edge: &EdgeRecord) -> Finding {

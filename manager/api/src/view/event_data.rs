@@ -112,6 +112,18 @@ pub struct EventDataView {
     /// The project whose tokens or quotas the event is about.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
+    /// The action of an event of the audit, such as `drop database`. A refused request has its method and path here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub action: Option<String>,
+    /// The name or id of that action's object, or the object that was created again.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<String>,
+    /// The id by which a repeated request follows that action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// That action's result, such as `requested`, `done` or `failed (invalid)`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result: Option<String>,
 }
 
 /// One value before and after an event.
@@ -155,6 +167,10 @@ impl EventDataView {
                 .and_then(|chosen| chosen.lsn.0.checked_sub(position.lsn.0)),
         };
         let changed = |ChangedValue { name, before, after }| ChangedValueView { name, before, after };
+        let (action, object, job, result) = match data.action {
+            Some(action) => (Some(action.name), action.object, action.job, Some(action.result)),
+            None => (None, data.object, None, None),
+        };
         Some(Self {
             member,
             member_name,
@@ -189,6 +205,10 @@ impl EventDataView {
             token: data.token,
             descendants: data.descendants,
             project: data.project,
+            action,
+            object,
+            job,
+            result,
         })
     }
 }

@@ -44,12 +44,9 @@ pub(super) async fn run(args: &ApplyArgs, client: &Client, screen: &mut Screen<'
         confirm(args, screen)?;
     }
     carry_out(&file, &plan, args, client, screen).await.map_err(|failure| {
-        // The server speaks of its one request.
-        let why = failure.message.replace("nothing was done", "this change was not made");
-        Failure {
-            message: format!("{why}. Any earlier changes stay; run the command again to plan the rest"),
-            ..failure
-        }
+        // The server speaks of its one request, and may say that nothing was done.
+        let rest = "That is about this one change. Any earlier changes stay; run the command again to plan the rest";
+        Failure { message: format!("{}. {rest}", failure.message), ..failure }
     })
 }
 

@@ -36,7 +36,12 @@ async fn only_the_named_kinds_are_listed() {
 async fn a_follower_leaves_a_node_without_a_quorum() {
     let (cut_off, current) = (deployment().await, Fake::new(1));
     cut_off.fake.state().raft.no_quorum = Some("n2 and n3 are silent".into());
-    let change = AuditChange::Note { kind: "news".into(), message: "only the majority has this".into(), cluster: None };
+    let change = AuditChange::Note {
+        kind: "news".into(),
+        message: "only the majority has this".into(),
+        cluster: None,
+        action: None,
+    };
     current.apply(&Command::Audit { at: WallTime::now(), change }).unwrap();
     let servers = vec![cut_off.server.clone(), serve(&current, &cut_off.ca).await];
     let profile = Profile { servers, named: Vec::new(), ca_pem: cut_off.ca.pem.clone(), token: Secret::new(TOKEN) };

@@ -14,7 +14,7 @@ use http::Method;
 use maud::html;
 use pgstead_api::percent::encode;
 use pgstead_api::view::{ArchiveView, ClusterView, EventsView, JobView};
-use pgstead_types::{BackupId, ClusterId, EventKind, WallTime};
+use pgstead_types::{BackupId, ClusterId, EventKind, WallTime, older_messages};
 use serde_json::{Value, json};
 
 pub(super) struct Backup;
@@ -111,9 +111,11 @@ async fn follow(visit: &Visit, name: &str, id: BackupId, fields: &Fields) -> Par
     let kinds = EventKind::list(&[EventKind::ActionBegan, EventKind::ActionDone, EventKind::ActionFailed]);
     let path = paths::with_query("/v1/events", &[("cluster", name), ("kinds", &kinds), ("last", "200")]);
     let audit: EventsView = visit.get(&path).await?;
-    let mark = format!(", id {id}: ");
-    let about =
-        audit.events.iter().filter(|event| event.message.starts_with("take backup") && event.message.contains(&mark));
+    let (action, job) = ("take backup", id.to_string());
+    let about = audit.events.iter().filter(|event| match event.data.as_ref().filter(|data| data.action.is_some()) {
+        Some(data) => data.action.as_deref() == Some(action) && data.job.as_ref() == Some(&job),
+        None => older_messages::is_about_job(&event.message, action, &job),
+    });
     let Some(last) = about.max_by_key(|event| event.sequence) else {
         return Ok(Stage::Unknown("The recent events have no request for this backup".to_string()));
     };

@@ -1,7 +1,9 @@
 //! Checks a change of a cluster's Postgres settings on the leader's node, and finds the settings that need a restart.
 
 use super::node_backend::NodeBackend;
-use crate::member::settings_check::{CHECK_SETTINGS, NOT_CHECKED, SettingsAnswer, SettingsQuestion};
+use crate::member::settings_check::{CHECK_SETTINGS, SettingsAnswer, SettingsQuestion};
+use crate::network::calls::{CallError, Declined};
+use http::StatusCode;
 use pgstead_api::backend::Rejected;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
 use pgstead_types::settings::{ENVIRONMENT, Settings, apply_delay, changed};
@@ -24,8 +26,8 @@ pub(crate) fn refuse_apply_delay(before: &Settings, after: &Settings) -> Result<
 }
 
 /// Settings that Postgres refuses are wrong usage. A check that could not run is not.
-fn rejection(why: String) -> Rejected {
-    if why.starts_with(NOT_CHECKED) { Rejected::Conflict { why } } else { Rejected::Invalid { why } }
+fn rejection(Declined { status, why }: Declined) -> Rejected {
+    if status == StatusCode::SERVICE_UNAVAILABLE { Rejected::Conflict { why } } else { Rejected::Invalid { why } }
 }
 
 impl NodeBackend {
@@ -101,11 +103,14 @@ impl NodeBackend {
             && question.image.as_ref().is_some_and(|image| !self.has_reported_image(node, &image.digest))
             && self.settings.has(&question);
         if node != self.consensus.node() && !is_checked_here {
-            match self.ask_node(node, CHECK_SETTINGS, &question).await {
-                Ok(Some(answer)) => return Ok(answer),
-                Err(Rejected::Conflict { why }) => return Err(rejection(why)),
-                Ok(None) | Err(Rejected::Unreachable { .. } | Rejected::Unknown { .. }) => {}
-                Err(other) => return Err(other),
+            let to = self.address_of(node)?;
+            match self.peers.ask(&to, CHECK_SETTINGS, &question).await {
+                Ok(answer) => return Ok(answer),
+                Err(CallError::Declined(declined)) if declined.status != StatusCode::NOT_FOUND => {
+                    return Err(rejection(declined));
+                }
+                Err(CallError::Declined(_) | CallError::Line(_)) => {}
+                Err(error @ CallError::Unreadable(_)) => return Err(Rejected::Internal { why: error.to_string() }),
             }
         }
         if !self.settings.has(&question) {

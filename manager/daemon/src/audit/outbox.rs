@@ -140,7 +140,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use pgstead_types::access::audit::Requester;
+    use pgstead_types::access::audit::{Action, Requester};
     use pgstead_types::{ClusterId, WallTime};
 
     fn add(outbox: &Outbox, second: u32, role: &str) -> bool {
@@ -172,8 +172,9 @@ mod tests {
         let by = Requester { name: "ci".into(), token: None, address: None, request_id: String::new() };
         let read = DeferredEvent::password_read(WallTime(0), ClusterId::from_u128(1), "app", by);
         let refuse = |line: &str| {
-            let (kind, message) = (EventKind::RequestRefused, format!("{line} was refused: it needs an owner"));
-            outbox.add(DeferredEvent { kind, message, ..read.clone() }, Tick::default())
+            let (kind, message) = (EventKind::RequestRefused, "it needs an owner".to_string());
+            let action = Some(Action::refused(line.to_string()));
+            outbox.add(DeferredEvent { kind, message, action, ..read.clone() }, Tick::default())
         };
         assert_eq!(["GET /logs", "DELETE /cart", "GET /logs", "GET /logs"].map(refuse), [true, true, false, false]);
         assert_eq!((0..50).filter(|number| refuse(&format!("GET /{number}"))).count(), ROUTES_MAX - 2);

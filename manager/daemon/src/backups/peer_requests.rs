@@ -1,9 +1,10 @@
 //! The requests about backups that nodes send to each other. A node sends requests to itself in the same way.
 
 use super::jobs::JobState;
-use crate::network::calls::{self, Raw};
+use crate::network::calls::{self, CallError, Declined, Raw};
 use crate::network::peers::{PeerAddress, Peers};
 use anyhow::{Context, bail};
+use http::StatusCode;
 use pgstead_api::backups::JobAsked;
 use pgstead_backups::{Contents, Progress, Reuse};
 use pgstead_consensus::{Consensus, TokioRuntime};
@@ -76,6 +77,26 @@ pub struct Copied {
     pub end: BackupEnd,
 }
 
+/// A copy has failed because the member's own data is damaged.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct DamagedMember(pub String);
+
+/// The status with which [`DamagedMember`] travels between nodes.
+const DAMAGED: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
+
+/// The answer to a request that has failed.
+pub fn declined(error: anyhow::Error) -> Declined {
+    let status = if error.is::<DamagedMember>() { DAMAGED } else { StatusCode::CONFLICT };
+    Declined { status, why: format!("{error:#}") }
+}
+
+/// Whether this node or the other one has found that the member's own data is damaged.
+pub fn blames_member(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<pgstead_backups::Error>().is_some_and(pgstead_backups::Error::blames_member)
+        || error.downcast_ref::<CallError>().and_then(CallError::status) == Some(DAMAGED)
+}
+
 #[derive(Clone)]
 pub struct Nodes {
     pub consensus: Consensus<TokioRuntime>,
@@ -124,5 +145,18 @@ impl Nodes {
     pub async fn ask_leader<T: DeserializeOwned>(&self, cluster: ClusterId, call: &Call) -> anyhow::Result<T> {
         let node = self.cluster(cluster)?.leader().context("the cluster has no leader now")?.node;
         self.ask(node, call).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_member_is_known_by_the_type_of_its_error_also_on_another_node() {
+        let sent = |error: anyhow::Error| anyhow::Error::new(CallError::Declined(declined(error)));
+        assert!(blames_member(&pgstead_backups::Error::Corrupt { path: "base/1/2".into(), block: 3 }.into()));
+        assert!(blames_member(&sent(DamagedMember("block 3".into()).into())));
+        assert!(!blames_member(&sent(pgstead_backups::Error::Stopped.into())));
     }
 }

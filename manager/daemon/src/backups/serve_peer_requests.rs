@@ -1,7 +1,8 @@
 //! Serves the requests about backups from other nodes and from this node.
 
 use super::detached_threads::{blocking, open_in_time};
-use super::peer_requests::Call;
+use super::jobs::JobState;
+use super::peer_requests::{Call, Copied, CopyAsked, DamagedMember, blames_member};
 use super::shared_task_state::Keeper;
 use super::state::Backups;
 use super::status::archive_view;
@@ -30,14 +31,7 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
             backups.running(cluster, repository)?.keeper.list_now.notify_one();
             to_vec(&())
         }
-        Call::Copy(asked) => to_vec(
-            &backups
-                .copies
-                .follow(asked.id, |progress| {
-                    copy_files::copy(backups.nodes.clone(), backups.instances.clone(), asked, progress)
-                })
-                .await,
-        ),
+        Call::Copy(asked) => to_vec(&follow_copy(backups, asked).await?),
         Call::Fill(asked) => to_vec(
             &backups
                 .fills
@@ -61,6 +55,21 @@ pub async fn serve(backups: &Backups, call: Call) -> anyhow::Result<Vec<u8>> {
             to_vec(&running.jobs.follow(id, |progress| run_job(Arc::clone(&running.keeper), id, job, progress)).await)
         }
     }?)
+}
+
+async fn follow_copy(backups: &Backups, asked: CopyAsked) -> Result<JobState<Copied>, DamagedMember> {
+    let (id, nodes, instances) = (asked.id, backups.nodes.clone(), backups.instances.clone());
+    let copy = move |progress: Arc<Progress>| async move {
+        match copy_files::copy(nodes, instances, asked, progress).await {
+            Err(error) if blames_member(&error) => Ok(Err(DamagedMember(format!("{error:#}")))),
+            other => other.map(Ok),
+        }
+    };
+    Ok(match backups.copies.follow(id, copy).await {
+        JobState::Running(done) => JobState::Running(done),
+        JobState::Ended(copied) => JobState::Ended(copied?),
+        JobState::Failed(why) => JobState::Failed(why),
+    })
 }
 
 async fn run_job(

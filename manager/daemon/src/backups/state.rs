@@ -42,7 +42,7 @@ pub struct Backups {
     pub(super) instances: Instances,
     /// The running keepers, by cluster and repository name.
     pub(super) keepers: watch::Sender<BTreeMap<(ClusterId, String), Arc<Running>>>,
-    pub(super) copies: Arc<Jobs<Copied>>,
+    pub(super) copies: Arc<Jobs<Result<Copied, super::peer_requests::DamagedMember>>>,
     pub(super) fills: Arc<Jobs<bool>>,
 }
 

@@ -1,13 +1,13 @@
 //! The leader's part of a backup: it chooses the member to read, waits for the copy and its WAL, and publishes the manifest.
 
 use super::detached_threads::unless_stalled;
-use super::peer_requests::{Call, Copied, CopyAsked};
+use super::peer_requests::{Call, Copied, CopyAsked, blames_member};
 use super::shared_task_state::Keeper;
 use anyhow::{bail, ensure};
-use pgstead_backups::{Catalog, DAMAGED_MEMBER, Manifest, Progress, Reuse, publish};
+use pgstead_backups::{Catalog, Manifest, Progress, Reuse, publish};
 use pgstead_types::backups::BackupEnd;
 use pgstead_types::record::{ClusterRecord, MemberRecord};
-use pgstead_types::{BackupId, Lsn, MemberId, Tick, WallTime};
+use pgstead_types::{BackupId, Lsn, MemberId, Tick, WallTime, older_messages};
 use std::time::Duration;
 use uuid::Uuid;
 
@@ -77,7 +77,7 @@ async fn try_members(
                 tracing::warn!(cluster = %cluster.spec.name, member = %source.name, "cannot take a backup: {error:#}");
                 let why = format!("{error:#}");
                 failures.push(format!("from {}: {why}", source.name));
-                if why.contains(DAMAGED_MEMBER) {
+                if blames_member(&error) || older_messages::blames_member(&why) {
                     keeper.summary.send_modify(|summary| {
                         summary.damaged_members.retain(|known, _| known.member != source.id);
                         summary.damaged_members.insert(source.current(), why);

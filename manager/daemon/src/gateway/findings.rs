@@ -14,7 +14,8 @@ pub fn of_processes(table: &ProcessTable, node: NodeId) -> Vec<Finding> {
             "the gateway cannot listen on {}: {}; free the port, and the gateway retries automatically",
             error.address, error.why
         );
-        findings.insert(Finding::error(FindingCode::PortTaken, text));
+        let port = error.address.rsplit_once(':').and_then(|(_, port)| port.parse().ok());
+        findings.insert(Finding { port, ..Finding::error(FindingCode::PortTaken, text) });
     }
     findings.extend(
         table.dns().and_then(|dns| dns.problem()).map(|text| Finding::warning(FindingCode::DnsNotServed, text)),

@@ -172,8 +172,9 @@ async fn ask_any_build(server: &str, ca_sha256: &str, request: &JoinRequest) -> 
 
 /// Removes the optional field that the refusal `why` calls unknown. Returns false if the request has no such field.
 fn drop_unknown_field(request: &mut JoinRequest, why: &str) -> bool {
-    (why.contains("unknown field `record_form`") && request.record_form.take().is_some())
-        || (why.contains("unknown field `root_pem`") && request.root_pem.take().is_some())
+    use pgstead_types::older_messages::lacks_field;
+    (lacks_field(why, "record_form") && request.record_form.take().is_some())
+        || (lacks_field(why, "root_pem") && request.root_pem.take().is_some())
 }
 
 async fn ask(server: &str, ca_sha256: &str, request: &JoinRequest) -> Result<JoinAnswer, Asked> {

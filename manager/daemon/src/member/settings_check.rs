@@ -1,7 +1,7 @@
 //! Tests new Postgres settings, and the sources of imports, before they are recorded. The test runs on a member's node, with the Postgres installed there.
 
 use crate::member_state::instances::Instances;
-use crate::network::calls::{Call, FOR_OPERATOR};
+use crate::network::calls::{Call, Declined, FOR_OPERATOR};
 use crate::pki;
 use crate::runtimes::Runtimes;
 use pgstead_replication::import::NodeTrial;
@@ -90,8 +90,9 @@ impl SettingsCheck {
         self.runtimes.programs_for_checks(asked.image.as_ref(), asked.major).is_ok()
     }
 
-    /// Tests whether Postgres would start with the settings. The error is a message for the operator who wrote them.
-    pub async fn check(&self, asked: &SettingsQuestion) -> Result<SettingsAnswer, String> {
+    /// Tests whether Postgres would start with the settings. The error is a message for the operator who wrote them. It has
+    /// the status 503 if the check could not run.
+    pub async fn check(&self, asked: &SettingsQuestion) -> Result<SettingsAnswer, Declined> {
         let major = asked.major;
         let programs = self.runtimes.programs_for_checks(asked.image.as_ref(), major)?;
         let _turn = self.turn.lock().await;
@@ -103,14 +104,14 @@ impl SettingsCheck {
         let tls = throwaway_certificate().map_err(|error| not_checked(&error.to_string()))?;
         let checked = postgres.check_settings(&asked.settings, &self.scratch, control, tls).await;
         let checked = checked.map_err(|why| match why {
-            SettingsRefused::Refused(said) => format!("Postgres {major} refuses the settings: {said}"),
+            SettingsRefused::Refused(said) => Declined::from(format!("Postgres {major} refuses the settings: {said}")),
             SettingsRefused::Failed(error) => not_checked(&crate::error_chain::chain(&error)),
         })?;
         match memory_of_host() {
-            Some(memory) if checked.shared_memory > memory => Err(format!(
+            Some(memory) if checked.shared_memory > memory => Err(Declined::from(format!(
                 "Postgres would need {} of shared memory, but the host has {memory}; lower shared_buffers",
                 checked.shared_memory
-            )),
+            ))),
             _ => Ok(SettingsAnswer {
                 at_start: checked.at_start,
                 shared_memory: Some(checked.shared_memory),
@@ -148,12 +149,10 @@ impl SettingsCheck {
     }
 }
 
-/// Begins the error for a fault of the host, such as a full disk. Between nodes only the text tells it from a refusal of the settings.
-pub const NOT_CHECKED: &str = "the settings could not be checked";
-
-/// Leaves out the SQL statement that `initdb` quotes after its error.
-fn not_checked(cause: &str) -> String {
-    format!("{NOT_CHECKED}: {}", cause.split("STATEMENT:").next().unwrap_or(cause).trim_end())
+/// A fault of the host, such as a full disk. Leaves out the SQL statement that `initdb` quotes after its error.
+fn not_checked(cause: &str) -> Declined {
+    let cause = cause.split("STATEMENT:").next().unwrap_or(cause).trim_end();
+    Declined::unavailable(format!("the settings could not be checked: {cause}"))
 }
 
 fn throwaway_certificate() -> Result<ServerTls, pki::PkiError> {

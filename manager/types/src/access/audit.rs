@@ -27,6 +27,27 @@ pub struct Requester {
     pub request_id: String,
 }
 
+/// The request that an event of the audit is about. It says nothing that the event's message does not say.
+#[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub struct Action {
+    /// Such as `drop database`. A refused request has its method and path here.
+    pub name: String,
+    /// The name or id of the action's object, apart from the cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub object: Option<String>,
+    /// The id by which a repeated request follows the action.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job: Option<String>,
+    /// Such as `requested`, `done` or `failed (invalid)`.
+    pub result: String,
+}
+
+impl Action {
+    pub fn refused(request_line: String) -> Self {
+        Self { name: request_line, object: None, job: None, result: "refused".to_string() }
+    }
+}
+
 /// An event that a node keeps on its disk until the record has it. The request was answered without waiting for a quorum.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 pub struct DeferredEvent {
@@ -38,22 +59,32 @@ pub struct DeferredEvent {
     /// The password that an exposed token has learned. The token or the password may change before the record has this event.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exposes: Option<Fingerprint>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub action: Option<Action>,
 }
 
 impl DeferredEvent {
     pub fn password_read(at: WallTime, cluster: ClusterId, role: &str, by: Requester) -> Self {
         let message = format!("the password of role {role} was read");
-        Self { at, kind: EventKind::PasswordRead, message, cluster: Some(cluster), by, exposes: None }
+        Self { at, kind: EventKind::PasswordRead, message, cluster: Some(cluster), by, exposes: None, action: None }
     }
 
     pub fn password_exposed(at: WallTime, cluster: ClusterId, role: &str, by: Requester, mark: Fingerprint) -> Self {
         let message = format!("an exposed token supplied the password of role {role}");
-        Self { at, kind: EventKind::PasswordExposed, message, cluster: Some(cluster), by, exposes: Some(mark) }
+        Self {
+            at,
+            kind: EventKind::PasswordExposed,
+            message,
+            cluster: Some(cluster),
+            by,
+            exposes: Some(mark),
+            action: None,
+        }
     }
 
     /// The method and the path of a refused request.
     pub fn request_line(&self) -> &str {
-        self.message.split_once(" was refused").map_or("", |(line, _)| line)
+        self.action.as_ref().map_or("", |action| action.name.as_str())
     }
 
     /// Whether an earlier event makes this one unnecessary. The message of a password read names the role, so each role has its own event.
@@ -83,8 +114,15 @@ impl DeferredEvent {
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", tag = "change")]
 pub enum AuditChange {
-    /// Adds an event about an action outside the record.
-    Note { kind: EventKind, message: String, cluster: Option<ClusterId> },
+    /// Adds an event about an action outside the record. The record ignores `action` before the format version
+    /// [`crate::record::OPERATOR`], as older voters do.
+    Note {
+        kind: EventKind,
+        message: String,
+        cluster: Option<ClusterId>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        action: Option<Action>,
+    },
     /// Adds an event about the rights that a command has granted in Postgres. It needs the format version [`crate::record::RIGHTS`].
     Granted { cluster: ClusterId, changes: Vec<ChangedValue> },
     /// Adds the events that have waited on a node's disk. Repetitions are left out, so a node may deliver an event twice.

@@ -13,16 +13,12 @@ const HANDED_ON: [(&str, &str); 3] = [
     ("manager/types/src/report/member_trouble.rs", "=>"),
 ];
 
-/// These files look into a message, because the stored or reported form has the fact in no field. Give a new fact a field instead.
-const READ_MESSAGES: [&str; 7] = [
-    "manager/api/src/audit_layers/changes.rs",
-    "manager/api/src/routes/gateway_ports.rs",
-    "manager/console/src/actions/backup.rs",
-    "manager/console/src/widgets/brief.rs",
-    "manager/types/src/access/audit.rs",
-    "manager/types/src/record/transitions/lock_out.rs",
-    "manager/types/src/record/transitions/recreated_objects.rs",
-];
+/// The only file that looks into a message of pgstead: one of an older build, which had no field for the fact.
+const OLDER_MESSAGES: &str = "manager/types/src/older_messages.rs";
+
+/// The names under which code holds a message of pgstead, each with its folder. Elsewhere they also hold the words of other programs.
+const MESSAGES: [(&str, &str); 4] =
+    [("", ".message"), ("manager/", "why"), ("manager/cli/", "message"), ("manager/console/", "message")];
 
 /// Each file of the product, with its code outside comments and tests.
 fn product() -> Vec<(String, String)> {
@@ -70,6 +66,25 @@ fn every_finding_is_shown_with_the_severities_of_its_reference() {
     assert_none("findings and their reference", &faults);
 }
 
+/// The places where the code looks into a message. Give the fact a field or a type instead.
+fn searches(file: &str, code: &str) -> Vec<String> {
+    let methods = ["contains", "starts_with", "ends_with", "strip_", "split", "rsplit", "find", "rfind", "replace"];
+    let names = MESSAGES.iter().filter(|(folder, _)| file.starts_with(folder) && file != OLDER_MESSAGES);
+    let calls = names.flat_map(|(_, name)| methods.map(|method| format!("{name}.{method}")));
+    calls.filter(|call| code.contains(call.as_str())).collect()
+}
+
+#[test]
+fn a_search_in_a_message_is_found_under_each_of_its_names() {
+    for (file, code) in [
+        ("manager/api/src/a.rs", "failure.message.replace(old, new)"),
+        ("manager/daemon/src/a.rs", "why.starts_with(PREFIX)"),
+        ("manager/console/src/a.rs", "message.rsplit_once(':')"),
+    ] {
+        assert_eq!((searches(file, code).len(), searches(OLDER_MESSAGES, code).len()), (1, 0), "{code}");
+    }
+}
+
 #[test]
 fn the_product_names_codes_and_kinds_by_their_variants_and_takes_no_message_apart() {
     let mut literals = vec!["FindingCode::from(\"".to_string(), "EventKind::from(\"".to_string()];
@@ -77,12 +92,10 @@ fn the_product_names_codes_and_kinds_by_their_variants_and_takes_no_message_apar
     for field in ["finding.code", "found.code", "event.kind"] {
         literals.extend([" == \"", " != \"", ".as_str() {", ".as_str(), \""].map(|rest| format!("{field}{rest}")));
     }
-    let searches = ["contains", "starts_with", "ends_with", "strip_", "split", "rsplit"];
-    let searches = searches.map(|search| format!(".message.{search}"));
     let mut faults = Vec::new();
     for (file, code) in product() {
-        let banned = literals.iter().chain(searches.iter().filter(|_| !READ_MESSAGES.contains(&file.as_str())));
-        faults.extend(banned.filter(|text| code.contains(text.as_str())).map(|text| format!("{file}: {text}")));
+        let found = literals.iter().filter(|text| code.contains(text.as_str())).cloned().chain(searches(&file, &code));
+        faults.extend(found.map(|text| format!("{file}: {text}")));
     }
     assert_none("codes, kinds and messages as text", &faults);
 }

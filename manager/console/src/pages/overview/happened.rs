@@ -79,7 +79,10 @@ mod tests {
     fn each_fact_is_told_once_and_briefly() {
         let event = |(sequence, (kind, node, message)): (usize, (&str, u128, &str))| {
             let by = kind.starts_with("action").then(|| json!({ "name": "ann", "request_id": "" }));
-            let (node, data) = (NodeId::from_u128(node), json!({ "code": "node_unreachable" }));
+            let (node, data) = (
+                NodeId::from_u128(node),
+                json!({ "code": "node_unreachable", "action": "cancel query", "result": "done" }),
+            );
             let cluster_name = by.as_ref().map(|_| "app");
             let event = json!({
                 "sequence": sequence, "at": "", "kind": kind, "message": message,

@@ -75,7 +75,7 @@ impl Rig {
     }
 
     fn note(&self, kind: &str, cluster: Option<ClusterId>) {
-        let change = AuditChange::Note { kind: kind.into(), message: String::new(), cluster };
+        let change = AuditChange::Note { kind: kind.into(), message: String::new(), cluster, action: None };
         self.fake.apply(&Command::Audit { at: WallTime(0), change }).unwrap();
     }
 

@@ -2,6 +2,7 @@
 //! They are part of the replicated record: a build may fill a further field only under a new format version.
 
 use super::leadership::EpochReason;
+use crate::access::audit::Action;
 use crate::access::changed_value::ChangedValue;
 use crate::codes::FindingCode;
 use crate::finding::Severity;
@@ -85,6 +86,12 @@ pub struct EventData {
     /// The project whose tokens may read the event, although it has no cluster. The event must name nothing of another project.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub project: Option<String>,
+    /// The request that an event of the audit is about. This field and the next need the format version [`crate::record::OPERATOR`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub action: Option<Action>,
+    /// The object that was created again, such as `database shop`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub object: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug, Serialize, Deserialize)]

@@ -25,6 +25,21 @@ fn last<'a>(record: &'a Record, kind: &str) -> (&'a EventRecord, &'a EventData) 
     (event, event.data.as_deref().unwrap())
 }
 
+#[test]
+fn a_recreated_object_is_a_field_of_its_event_but_not_in_an_older_format() {
+    let mut record = console();
+    let objects = ["database shop", "role etl"];
+    for expected in [[None, None], objects.map(Some)] {
+        let change = ClusterChange::NoteRecreated { objects: objects.map(String::from).into() };
+        let (first, revision) = (record.next_event, record.clusters[&APP].revision);
+        record.apply(&Command::ChangeCluster { at: WallTime(9), cluster: APP, revision, change }).unwrap();
+        let new = Vec::from_iter(record.events.iter().filter(|event| event.sequence >= first));
+        assert_eq!(Vec::from_iter(new.iter().map(|event| event.data.as_ref().unwrap().object.as_deref())), expected);
+        assert_eq!(objects.map(|object| new[0].records_recreation_of(object)), [true, false]);
+        record.apply(&Command::BeginOperator { at: WallTime(9) }).unwrap();
+    }
+}
+
 /// Records the notices, and returns the kinds of the new events.
 fn notice(record: &mut Record, notices: Vec<Notice>) -> Vec<String> {
     let first = record.next_event;

@@ -345,6 +345,7 @@ impl Record {
         for (kind, message, member) in outcome.events {
             self.note_change(at, kind, message, member, &changed);
         }
+        self.name_recreated(change);
         if let Some(Thaw::GoesOn { copy: Some(copy) }) = thaw {
             self.repair_copy(id, copy);
         }

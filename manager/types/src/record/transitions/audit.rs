@@ -1,10 +1,11 @@
 //! Adds the sender of a request to the events that the request causes, and keeps the request's `Idempotency-Key`.
 
-use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
+use crate::access::audit::{Action, AuditChange, DeferredEvent, Requester, RetryKey};
 use crate::codes::EventKind;
 use crate::ids::ClusterId;
 use crate::record::refusal::conflict;
-use crate::record::{ACCESS, Applied, Command, EventRecord, RIGHTS, Record, Refusal};
+use crate::record::state::event_data::EventData;
+use crate::record::{ACCESS, Applied, Command, EventRecord, OPERATOR, RIGHTS, Record, Refusal};
 use crate::time::WallTime;
 use std::sync::Arc;
 
@@ -37,14 +38,28 @@ impl Record {
 
     pub(super) fn change_audit(&mut self, at: WallTime, change: &AuditChange) -> Result<(), Refusal> {
         match change {
-            AuditChange::Note { kind, message, cluster } => {
-                self.note(at, kind.clone(), message.clone(), *cluster, None)
+            AuditChange::Note { kind, message, cluster, action } => {
+                self.note_action(at, kind.clone(), message.clone(), *cluster, action.clone())
             }
             AuditChange::Granted { cluster, changes } => self.note_granted(at, *cluster, changes.clone()),
             AuditChange::Deferred { events } => events.iter().for_each(|event| self.note_deferred(event)),
             AuditChange::KeepAnswer => {}
         }
         Ok(())
+    }
+
+    fn note_action(
+        &mut self,
+        at: WallTime,
+        kind: EventKind,
+        message: String,
+        cluster: Option<ClusterId>,
+        action: Option<Action>,
+    ) {
+        match action.is_some() && self.has_format(OPERATOR) {
+            true => self.note_with(at, kind, message, cluster, None, EventData { action, ..EventData::default() }),
+            false => self.note(at, kind, message, cluster, None),
+        }
     }
 
     fn note_deferred(&mut self, new: &DeferredEvent) {
@@ -60,7 +75,7 @@ impl Record {
         if self.events.iter().rev().any(|held| says_it(held)) {
             return;
         }
-        self.note(new.at, new.kind.clone(), new.message.clone(), new.cluster, None);
+        self.note_action(new.at, new.kind.clone(), new.message.clone(), new.cluster, new.action.clone());
         if let Some(event) = self.events.back_mut() {
             Arc::make_mut(event).by = Some(new.by.clone());
         }

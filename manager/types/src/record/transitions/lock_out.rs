@@ -8,6 +8,7 @@ use super::outcome::Outcome;
 use crate::backups::Moment;
 use crate::codes::EventKind;
 use crate::ids::{ClusterId, MemberId, NodeId};
+use crate::older_messages;
 use crate::record::refusal::{conflict, not_found};
 use crate::record::state::cluster::{ClusterRecord, Lifecycle};
 use crate::record::state::leadership::{EpochReason, Leadership};
@@ -35,7 +36,7 @@ impl Record {
             // Older builds left the name of a removed node only in this event.
             let removal =
                 self.events.iter().find(|event| event.kind == EventKind::NodeRemoved && event.node == Some(node))?;
-            Some(removal.message.strip_prefix("node ")?.strip_suffix(" removed")?.to_string())
+            older_messages::removed_node(&removal.message).map(String::from)
         })
     }
 

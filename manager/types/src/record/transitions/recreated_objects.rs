@@ -2,16 +2,17 @@
 
 use super::outcome::Outcome;
 use crate::codes::EventKind;
+use crate::older_messages;
 use crate::record::state::cluster::ClusterRecord;
 use crate::record::state::operations::EventRecord;
-
-const WAS_MISSING: &str = " was missing";
+use crate::record::{ClusterChange, OPERATOR, Record};
+use std::sync::Arc;
 
 impl ClusterRecord {
     pub(crate) fn note_recreated(&self, objects: &[String], outcome: &mut Outcome) {
         for object in objects {
             let text = format!(
-                "{object}{WAS_MISSING} in {}, and pgstead has created it again because the spec names it. It has none of its \
+                "{object} was missing in {}, and pgstead has created it again because the spec names it. It has none of its \
                  earlier data or grants",
                 self.spec.name
             );
@@ -20,10 +21,25 @@ impl ClusterRecord {
     }
 }
 
+impl Record {
+    /// Gives each event of this change its object. The change has just added one event for each object, in their order.
+    pub(super) fn name_recreated(&mut self, change: &ClusterChange) {
+        if let ClusterChange::NoteRecreated { objects } = change
+            && self.has_format(OPERATOR)
+        {
+            let events = self.events.iter_mut().rev().filter(|event| event.kind == EventKind::ObjectRecreated);
+            for (event, object) in events.zip(objects.iter().rev()) {
+                Arc::make_mut(event).data.get_or_insert_default().object = Some(object.clone());
+            }
+        }
+    }
+}
+
 impl EventRecord {
     /// Whether this event records that the object, such as `database shop`, was created again.
     pub fn records_recreation_of(&self, object: &str) -> bool {
+        let named = self.data.as_ref().and_then(|data| data.object.as_deref());
         self.kind == EventKind::ObjectRecreated
-            && self.message.strip_prefix(object).is_some_and(|rest| rest.starts_with(WAS_MISSING))
+            && named.map_or_else(|| older_messages::recreates(&self.message, object), |named| named == object)
     }
 }

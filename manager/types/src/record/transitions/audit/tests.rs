@@ -1,6 +1,6 @@
 //! The sender, the key and the deferred events of requests, as the record keeps them.
 
-use crate::access::audit::{AuditChange, DeferredEvent, Requester, RetryKey};
+use crate::access::audit::{Action, AuditChange, DeferredEvent, Requester, RetryKey};
 use crate::access::retries::{KeptAnswer, Progress, RETRIES_MAX, request_sha256};
 use crate::codes::EventKind;
 use crate::ids::{AccessTokenId, ClusterId};
@@ -15,7 +15,7 @@ fn by(token: u128) -> Requester {
 
 fn requested(token: u128, key: &str, attempt: u128, progress: Progress) -> Command {
     let retry = RetryKey { key: key.into(), request_sha256: "h".into(), attempt: Uuid::from_u128(attempt), progress };
-    let change = AuditChange::Note { kind: "noted".into(), message: key.into(), cluster: None };
+    let change = AuditChange::Note { kind: "noted".into(), message: key.into(), cluster: None, action: None };
     let command = Box::new(Command::Audit { at: WallTime(1), change });
     Command::Requested { by: by(token), retry: Some(retry), command }
 }
@@ -78,6 +78,24 @@ fn reads_and_refusals_make_one_event_a_minute_also_if_delivered_twice() {
     assert_eq!(seconds, [0, 1, 2, 3, 4, 60]);
     assert_eq!(record.events[1].by, Some(by(2)));
     assert_eq!(record.events[3].message, "the password of role etl was read");
+}
+
+#[test]
+fn an_action_is_a_field_of_its_event_but_not_in_an_older_format() {
+    let (at, action) = (WallTime(1), Some(Action::refused("GET /v1/nodes".into())));
+    let note =
+        AuditChange::Note { kind: "noted".into(), message: String::new(), cluster: None, action: action.clone() };
+    let read = DeferredEvent::password_read(at, ClusterId::from_u128(1), "app", by(1));
+    let deferred = AuditChange::Deferred { events: vec![DeferredEvent { action: action.clone(), ..read }] };
+    for change in [note, deferred] {
+        for (begin, expected) in [(Command::BeginRights { at }, None), (Command::BeginOperator { at }, action.clone())]
+        {
+            let mut record = Record::default();
+            record.apply(&begin).unwrap();
+            record.apply(&Command::Audit { at, change: change.clone() }).unwrap();
+            assert_eq!(record.events.back().unwrap().data.as_ref().and_then(|data| data.action.clone()), expected);
+        }
+    }
 }
 
 #[test]
