@@ -8,6 +8,8 @@ use crate::extract::{BODY_BYTES_MAX, too_large};
 use crate::origin::ClientAddress;
 use crate::problem::{Code, Problem};
 use crate::routing::{Answerer, Route};
+use crate::spec_change::SpecChange;
+use axum::Json;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -16,6 +18,7 @@ use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
 use pgstead_types::NodeId;
+use pgstead_types::spec::ClusterSpec;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -97,13 +100,54 @@ pub async fn to_controller(State(backend): State<Arc<dyn Backend>>, request: Req
         Ok(answer) if reads && answer.status().is_server_error() => {
             next.run(Request::from_parts(parts, Body::from(bytes))).await
         }
-        Ok(answer) => answer.map(Body::from),
+        Ok(answer) => {
+            let route = parts.extensions.get::<&Route>().copied();
+            let reworded = match (hop, route) {
+                (Hop::Controller(to), Some(route)) => too_old(&*backend, to, route, &bytes, &answer),
+                _ => None,
+            };
+            answer.map(|body| reworded.map_or_else(|| Body::from(body), Body::from))
+        }
         Err(rejected) if reads => {
             tracing::debug!(?hop, error = %rejected, "answering from this node's own record");
             next.run(Request::from_parts(parts, Body::from(bytes))).await
         }
         Err(rejected) => Problem::from(rejected).into_response(),
     }
+}
+
+/// A new body for the answer of a controller that does not know a route or a key which this node knows. It names the host to upgrade.
+/// The code stays, because clients fall back on it.
+fn too_old(
+    backend: &dyn Backend,
+    controller: NodeId,
+    route: &Route,
+    asked: &[u8],
+    answer: &http::Response<Bytes>,
+) -> Option<Vec<u8>> {
+    if !answer.status().is_client_error() {
+        return None;
+    }
+    let problem: Problem = serde_json::from_slice(answer.body()).ok()?;
+    let is_known_here = || match (route.method, route.path) {
+        ("PATCH", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters/{cluster}/check-update") => {
+            Json::<SpecChange>::from_bytes(asked).is_ok()
+        }
+        ("PUT", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters" | "/v1/clusters/{cluster}/plan") => {
+            Json::<ClusterSpec>::from_bytes(asked).is_ok()
+        }
+        _ => false,
+    };
+    let is_older = matches!(problem.code, Code::NoSuchRoute | Code::MethodNotAllowed)
+        || (problem.code == Code::Invalid && problem.detail.contains("unknown field") && is_known_here());
+    if !is_older {
+        return None;
+    }
+    let detail = format!(
+        "this request needs a newer controller, but {} runs an older version of pgstead; upgrade it",
+        backend.record().nodes.get(&controller)?.name
+    );
+    serde_json::to_vec(&Problem { detail, ..problem }).ok()
 }
 
 /// Gives up on a controller that is silent, or whose older build lacks the route. The asked node then answers itself.

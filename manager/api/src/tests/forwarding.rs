@@ -3,6 +3,8 @@
 use super::{get, post, request, router, send};
 use crate::fake::{Fake, node};
 use crate::forward::FORWARDED;
+use crate::problem::{Code, Problem};
+use axum::Router;
 use axum::body::Body;
 use http::StatusCode;
 use std::sync::Arc;
@@ -29,6 +31,25 @@ async fn a_write_goes_to_the_controller_and_its_answer_comes_back() {
     assert_eq!(refused.problem(), "conflict", "a refusal comes back as it was given");
     let unknown = post(&api, "/v1/clusters", r#"{"name":"b","x":1}"#).await;
     assert_eq!(unknown.problem(), "invalid");
+}
+
+#[tokio::test]
+async fn a_controller_that_lacks_a_route_or_a_key_of_this_node_is_named() {
+    let second = Fake::new(2);
+    let check = "/v1/clusters/app/check-update";
+    for (code, path, body, is_named) in [
+        (Code::NoSuchRoute, "/v1/clusters/app/switchover", "{}", true),
+        (Code::Invalid, check, r#"{"hosts":{"n1":{"leads":false}}}"#, true),
+        (Code::Invalid, "/v1/clusters", r#"{"name":"b","hosts":{}}"#, true),
+        (Code::Invalid, check, r#"{"hots":{}}"#, false),
+        (Code::Conflict, check, "{}", false),
+    ] {
+        let older = Router::new().fallback(move || async move { Problem::new(code, "unknown field") });
+        second.state().peers.insert(node(1), older);
+        let answer = post(&router(&second), path, body).await;
+        assert_eq!(answer.problem(), code.as_str());
+        assert_eq!(answer.detail().contains("n1 runs an older version"), is_named, "{body}: {}", answer.text);
+    }
 }
 
 #[tokio::test]
