@@ -1,6 +1,7 @@
 //! `upgrade EARLIER` tests a rolling upgrade from the earlier `pgstead` binary while clients write, following docs/operate/upgrading.md.
 //! It then replaces the gateways and restarts the members. If the earlier build supports backups, this build continues its backup and
 //! restores it. The earlier build's connection strings and profile must work throughout.
+//! The operator's commands that the earlier build lacks must be refused until the last host is upgraded, and then work.
 //! It prints each step's longest time without an acknowledged write. The last line is the verdict.
 
 use anyhow::{Context, bail, ensure};
@@ -14,6 +15,7 @@ use std::time::Duration;
 const NODES: usize = 3;
 /// Deadline for each step of the upgrade test on an otherwise idle machine. Only a failure takes this long.
 const PATIENCE: Duration = Duration::from_secs(240);
+const REFUSAL_TIME: Duration = Duration::from_secs(60);
 const LOAD: Load = Load { clients: 4, per_second: 200, retry: Duration::from_millis(5) };
 
 #[tokio::main]
@@ -36,6 +38,7 @@ async fn main() -> anyhow::Result<()> {
     writers.all_write_again(Tick::now(), PATIENCE).await?;
     let has_backup = try_back_up(&bed).await?;
     let old = OldClients::save(&bed, &earlier).await?;
+    let lacks_pauses = !bed.pgstead(&["pause", "--help"]).await?.succeeded();
     bed.use_binary(&pgstead_binary()?);
     let leader = bed.leader_node("app").await?;
     for number in 1..=NODES {
@@ -48,6 +51,9 @@ async fn main() -> anyhow::Result<()> {
         old.check_all(&bed).await?;
         let what = if number == leader { " (the leader's)" } else { "" };
         println!("host {number} upgraded{what}: {} ms", writers.longest_gap(begun).length.as_millis());
+        if lacks_pauses && number < NODES {
+            are_refused(&bed, number, &old).await?;
+        }
     }
     are_reachable(&bed, true).await?;
     println!("every host runs {}", version(&bed).await?);
@@ -69,6 +75,7 @@ async fn main() -> anyhow::Result<()> {
         println!("{set}, with restarts: {} ms", writers.longest_gap(begun).length.as_millis());
     }
 
+    give_operators_commands(&bed).await?;
     old.check_all(&bed).await?;
     let written = writers.stop().await;
     let checked = check(&bed.read_write("app").await?, &written.acknowledged).await?;
@@ -79,6 +86,66 @@ async fn main() -> anyhow::Result<()> {
         restore_earlier_backup(&bed, &written.acknowledged).await?;
     }
     println!("upgraded: {} acknowledged rows, none lost", checked.acknowledged);
+    Ok(())
+}
+
+/// The commands with which an operator overrules the controller, each with the command that undoes it.
+async fn operators_commands(bed: &Testbed) -> anyhow::Result<[(String, String); 5]> {
+    let standby = bed.leader_node("app").await? % NODES + 1;
+    let (host, member) = (&bed.node(standby).name, bed.member_on("app", standby).await?.name);
+    let rule = format!("cluster update app --host-rule {host}.leads");
+    Ok([
+        ("cluster pause app".to_string(), "cluster resume app".to_string()),
+        ("pause".to_string(), "resume".to_string()),
+        (format!("member stop {member}"), format!("member start {member}")),
+        (format!("node maintain {host}"), format!("node maintain {host} --done")),
+        (format!("{rule}=false"), format!("{rule}=default")),
+    ])
+}
+
+/// Gives those commands to the host that was upgraded last. The controller may run either build.
+async fn are_refused(bed: &Testbed, upgraded: usize, old: &OldClients) -> anyhow::Result<()> {
+    let url = bed.url_of(upgraded);
+    let names_old_host = |text: &str| {
+        let is_named = |number: usize| text.contains(&format!("{} runs an older version", bed.node(number).name));
+        // The gateways of the first releases stay until an operator restarts them, so an upgraded host may be named too.
+        (upgraded + 1..=NODES).any(is_named) || (old.share_certificate && text.contains("gateway of an older version"))
+    };
+    for (line, _) in operators_commands(bed).await? {
+        let words = Vec::from_iter(line.split(' ').chain(["--server", url.trim_start_matches("https://")]));
+        // A new controller may not have heard from every host yet.
+        let answered = async || {
+            let said = bed.pgstead(&words).await.map_err(|error| format!("{error:#}"))?;
+            if said.succeeded() || names_old_host(&said.stderr) { Ok(said) } else { Err(said.stderr) }
+        };
+        let said = bed.wait_for(&format!("the refusal of `{line}` names an old host"), REFUSAL_TIME, answered).await?;
+        ensure!(!said.succeeded(), "`{line}` was accepted while an old host runs");
+        println!("{line}: {}", said.stderr.trim());
+    }
+    let view = bed.wait_healthy("app", PATIENCE).await?;
+    ensure!(view.pause.is_none() && view.spec.hosts.is_empty(), "a refused command has taken effect: {view:?}");
+    Ok(())
+}
+
+/// Gives those commands when every host is upgraded. No refused one may have left an event.
+async fn give_operators_commands(bed: &Testbed) -> anyhow::Result<()> {
+    let kinds = ["paused", "member_operation_requested", "maintenance_began"];
+    let recorded = async || {
+        let list = kinds.join(",");
+        let events = bed.pgstead(&["events", "--after", "0", "--kinds", &list, "--output", "json"]).await?.output()?;
+        anyhow::Ok(kinds.map(|kind| events.matches(&format!("\"{kind}\"")).count()))
+    };
+    ensure!(recorded().await? == [0; 3], "a refused command has left an event");
+    for (line, undoing) in operators_commands(bed).await? {
+        for line in [line, undoing] {
+            let said = bed.pgstead(&Vec::from_iter(line.split(' '))).await?;
+            said.output().with_context(|| format!("`{line}` after the upgrade"))?;
+        }
+        bed.wait_healthy("app", PATIENCE).await?;
+    }
+    let counts = recorded().await?;
+    ensure!(!counts.contains(&0), "the events {kinds:?} were recorded {counts:?} times");
+    println!("pauses, a stop, a maintenance and a rule for a host work after the upgrade");
     Ok(())
 }
 
