@@ -5,10 +5,11 @@ use crate::backend::Backend;
 use crate::fake::{Fake, FleetState, node};
 use crate::tests::{get, router};
 use crate::view::{ClusterView, Impact, StatusView};
-use pgstead_types::record::{ClusterRecord, Record};
+use pgstead_types::record::{ClusterRecord, Pause, Record};
 use pgstead_types::report::PostgresSeen;
+use pgstead_types::spec::HostRule;
 use pgstead_types::survival::LossEffect;
-use pgstead_types::{Incarnation, MemberId, NodeId};
+use pgstead_types::{Incarnation, MemberId, NodeId, WallTime};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -96,6 +97,51 @@ fn stop(fake: &Fake, cluster: &ClusterRecord, stopped: &BTreeSet<MemberId>) {
             }
         }
     });
+}
+
+#[tokio::test]
+async fn the_forecast_knows_rules_for_hosts_a_pause_and_a_stopped_member() {
+    fn rule(cluster: &mut ClusterRecord, on: NodeId, rule: HostRule) {
+        let member = cluster.member_on(on).unwrap().id;
+        cluster.differing.members.insert(member, rule);
+    }
+    fn never_leads() -> HostRule {
+        HostRule { leads: Some(false), ..HostRule::default() }
+    }
+    // The leader is on db3, and the standbys are on db1 and db5.
+    async fn leader_lost(change: fn(&mut ClusterRecord)) -> String {
+        let fake = fleet(1, 6, FleetState::Healthy);
+        let mut record = Record::clone(&fake.record());
+        let cluster = record.clusters.values_mut().next().unwrap();
+        change(cluster);
+        stop(&fake, cluster, &cluster.planned.by_hand.stopped);
+        fake.reset_to(&Arc::new(record));
+        let seen = status(&fake, "").await;
+        of_host(&seen, "db3").1.to_string()
+    }
+    let (fails_over, waits) =
+        ("billing would fail over, and lose no commit.", "billing would have too few standbys left.");
+    let preferred =
+        |cluster: &mut ClusterRecord| rule(cluster, node(5), HostRule { priority: Some(1), ..HostRule::default() });
+    assert_eq!(leader_lost(preferred).await, fails_over);
+    let one_barred = |cluster: &mut ClusterRecord| rule(cluster, node(5), never_leads());
+    assert_eq!(leader_lost(one_barred).await, fails_over);
+    let both_barred = |cluster: &mut ClusterRecord| {
+        rule(cluster, node(1), never_leads());
+        rule(cluster, node(5), never_leads());
+    };
+    assert_eq!(leader_lost(both_barred).await, "billing would have no member that may lead.");
+    let silent =
+        |cluster: &mut ClusterRecord| rule(cluster, node(5), HostRule { acknowledges: Some(false), ..never_leads() });
+    assert_eq!(leader_lost(silent).await, waits);
+    let paused =
+        |cluster: &mut ClusterRecord| cluster.planned.pause = Some(Pause::begun(None, WallTime(0), None, None));
+    assert_eq!(leader_lost(paused).await, "billing would not fail over during the pause.");
+    let stopped = |cluster: &mut ClusterRecord| {
+        let standby = cluster.member_on(node(5)).unwrap().id;
+        cluster.planned.by_hand.stopped.insert(standby);
+    };
+    assert_eq!(leader_lost(stopped).await, "billing could not elect a leader safely.");
 }
 
 /// Covers a cluster of four with each number of acknowledgements, each set of stopped standbys, and each host, zone and region.

@@ -96,5 +96,17 @@ async fn a_label_gives_a_member_its_roles_and_its_own_settings() -> anyhow::Resu
     let sizes = [bed.read_only("app").await?, bed.read_write("app").await?];
     let sizes = [shown(&sizes[0], "shared_buffers").await?, shown(&sizes[1], "shared_buffers").await?];
     ensure!(sizes[0] == "48MB" && sizes[1] != "48MB", "{sizes:?}");
+
+    // Only the small host has this snapshot, so the rollback's fork begins there, and must hand over.
+    bed.run_command(&format!("snapshot create app --member {name} --keep 1h")).await?;
+    let client = bed.client()?;
+    let listed = async || {
+        let all = client.snapshots().await.map_err(|error| error.to_string())?;
+        all.last().map(|snapshot| snapshot.id.to_string()).ok_or_else(|| "no snapshot is listed".to_string())
+    };
+    let snapshot = bed.wait_for("the snapshot is listed", SOON, listed).await?;
+    bed.run_command(&format!("cluster rollback app --to {snapshot} --yes")).await?;
+    bed.leader_leaves("app", small).await?;
+    bed.wait_healthy("app", LATER).await?;
     Ok(())
 }
