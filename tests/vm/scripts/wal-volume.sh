@@ -1,7 +1,8 @@
 #!/bin/bash
 # Inside the machine: two nodes, each with a network namespace, a disk and a pool of its own, and a cluster whose members have their log on
 # volumes of their own, with a client that never stops writing. It is forked, its log volumes grow, one of them is filled to the last byte
-# and at last the whole machine loses its power. No row that was acknowledged may be missing at any time.
+# and at last the whole machine loses its power. It returns with pools that encrypt, and a rebuild encrypts one member.
+# No row that was acknowledged may be missing at any time.
 set -euo pipefail
 . /payload/common.sh
 export PGSTEAD_PROFILE=/tmp/admin.json
@@ -147,14 +148,31 @@ for n in 1 2; do
     kill_group "/sys/fs/cgroup/n$n"
     for place in /var/lib/pgstead-"$n"/volumes/nvme/*/; do umount -R "$place"; done
     vgchange -q -an "nvme$n"
+    echo 'encrypt = true' >>"/etc/pgstead/n$n.toml"
 done
 for n in 1 2; do start_node "$n"; done
 within 240 bash -c all_well
 goes_on
 told_until_now
 has_all app "the machine began anew"
+
+# How many of a node's two file systems, for the data and for the log, are encrypted.
+encrypted() { findmnt -rn -o SOURCE,TARGET | grep -c "^/dev/mapper/pgstead-.* /var/lib/pgstead-$1/volumes/" || true; }
+plain=$(leader_node)
+rebuilt=$((3 - plain))
+name=$(member "n$rebuilt" | cut -d' ' -f2)
+[ "$(encrypted 1) $(encrypted 2)" = "0 0" ] || fail "a volume was encrypted without a rebuild: $(findmnt)"
+timeout 420 pgstead member rebuild "$name" --yes || fail "$name is not rebuilt"
+[ "$(encrypted "$rebuilt") $(encrypted "$plain")" = "2 0" ] || fail "expected the data and the log of $name alone to be encrypted: $(findmnt)"
+within 240 bash -c all_well
+within 300 pgstead cluster switchover app --to "$name"
+within 120 bash -c "leads_not $plain"
+goes_on
+told_until_now
+has_all app "the rebuilt member leads from encrypted volumes"
 touch /tmp/stop
 timeout 120 pgstead cluster delete app --now --yes >/dev/null || fail "the cluster is not deleted"
 for n in 1 2; do within 60 bash -c "[ -z \"\$(lvs --noheadings -o lv_name nvme$n | grep -vE 'pool|ballast')\" ]"; done
+[ -z "$(dmsetup ls --target crypt | grep pgstead-)" ] || fail "a mapping is open"
 say "nothing is left of a deleted cluster"
 for n in 1 2; do kill_group "/sys/fs/cgroup/n$n"; done
