@@ -17,8 +17,8 @@ use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use http::{HeaderName, HeaderValue, StatusCode, header};
 use http_body_util::{BodyExt, Limited};
-use pgstead_types::NodeId;
 use pgstead_types::spec::ClusterSpec;
+use pgstead_types::{NodeId, older_messages};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -139,7 +139,7 @@ fn too_old(
         _ => false,
     };
     let is_older = matches!(problem.code, Code::NoSuchRoute | Code::MethodNotAllowed)
-        || (problem.code == Code::Invalid && problem.detail.contains("unknown field") && is_known_here());
+        || (problem.code == Code::Invalid && older_messages::lacks_any_field(&problem.detail) && is_known_here());
     if !is_older {
         return None;
     }

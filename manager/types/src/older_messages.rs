@@ -32,6 +32,11 @@ pub fn lacks_field(why: &str, field: &str) -> bool {
     why.contains(&format!("unknown field `{field}`"))
 }
 
+/// Whether a node has refused a request because it does not know one of its fields.
+pub fn lacks_any_field(why: &str) -> bool {
+    why.contains("unknown field `")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -47,5 +52,6 @@ mod tests {
         let taken = "the gateway cannot listen on 10.0.0.3:5432: Address already in use";
         assert!(names_port(taken, 5432) && !names_port(taken, 432));
         assert!(lacks_field("unknown field `root_pem`, expected `name`", "root_pem"));
+        assert!(lacks_any_field("unknown field `hosts`") && !lacks_any_field("invalid type: string"));
     }
 }

@@ -44,7 +44,7 @@ async fn a_controller_that_lacks_a_route_or_a_key_of_this_node_is_named() {
         (Code::Invalid, check, r#"{"hots":{}}"#, false),
         (Code::Conflict, check, "{}", false),
     ] {
-        let older = Router::new().fallback(move || async move { Problem::new(code, "unknown field") });
+        let older = Router::new().fallback(move || async move { Problem::new(code, "unknown field `hosts`") });
         second.state().peers.insert(node(1), older);
         let answer = post(&router(&second), path, body).await;
         assert_eq!(answer.problem(), code.as_str());
