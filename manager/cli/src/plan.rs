@@ -39,6 +39,7 @@ impl ProjectPlan {
             ("clusters", old.clusters.is_some() && after.clusters.is_none()),
             ("memory", old.memory.is_some() && after.memory.is_none()),
             ("storage", old.storage.is_some() && after.storage.is_none()),
+            ("isolated", old.isolated && !after.isolated),
         ];
         let losses = removed.into_iter().filter(|(_, is_removed)| *is_removed);
         let losses = losses.map(|(key, _)| format!("{key}: the quota is removed")).collect();

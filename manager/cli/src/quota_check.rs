@@ -30,6 +30,7 @@ impl Projects {
     fn admit(&mut self, before: Option<&ClusterSpec>, after: &ClusterSpec) -> Result<(), String> {
         let name = after.project_name();
         let Some((quotas, earlier)) = self.0.get(name).copied() else { return Ok(()) };
+        quotas.check_isolation(before, after)?;
         let tolerated = before.filter(|before| before.project == after.project && after.members <= before.members);
         let tolerated = tolerated.map(|before| quotas.missing_keys(before)).unwrap_or_default();
         if let Some(key) = quotas.missing_keys(after).into_iter().find(|key| !tolerated.contains(key)) {

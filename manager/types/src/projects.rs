@@ -24,6 +24,9 @@ pub struct Quotas {
     /// Limits the sum of `members` × (`volume_limit` + `wal_volume_size`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub storage: Option<QuotaSize>,
+    /// No cluster may begin to run as a plain process. It needs the format version [`crate::record::OPERATOR`].
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub isolated: bool,
 }
 
 /// One change of the projects. It needs the format version [`crate::record::CONSOLE`].
@@ -85,6 +88,24 @@ impl Quotas {
         memory.into_iter().chain(storage).collect()
     }
 
+    pub fn lacks_isolation(&self, spec: &ClusterSpec) -> bool {
+        self.isolated && !spec.is_isolated()
+    }
+
+    /// Refuses a plain process, unless the cluster was one in this project already. `before` is `None` for a new cluster.
+    pub fn check_isolation(&self, before: Option<&ClusterSpec>, after: &ClusterSpec) -> Result<(), String> {
+        let is_older = before.is_some_and(|before| before.project == after.project && !before.is_isolated());
+        if is_older || !self.lacks_isolation(after) {
+            return Ok(());
+        }
+        Err(format!(
+            "project {} allows only isolated clusters, and {} would run as a plain process; give it the runtime \
+             container or vm, as with `--runtime container`. A fork takes the runtime from its source",
+            after.project_name(),
+            after.name
+        ))
+    }
+
     /// Describes the first amount that grows from `before` to `after`, and ends above its quota.
     pub fn exceeded(&self, before: Usage, after: Usage) -> Option<String> {
         let clusters = self.clusters.filter(|quota| after.clusters > before.clusters.max((*quota).into()));
@@ -106,6 +127,7 @@ impl fmt::Display for Quotas {
             self.clusters.map(|quota| format!("clusters = {quota}")),
             self.memory.map(|quota| format!("memory = {quota}")),
             self.storage.map(|quota| format!("storage = {quota}")),
+            self.isolated.then(|| "isolated = true".to_string()),
         ];
         let set: Vec<String> = set.into_iter().flatten().collect();
         if set.is_empty() { f.write_str("none") } else { f.write_str(&set.join(", ")) }

@@ -66,7 +66,11 @@ impl AccessService for Fake {
     }
     async fn change_project(&self, change: ProjectChange) -> Result<(), Rejected> {
         self.begin_projects_format();
-        self.apply(&Command::Project { at: WallTime::now(), change })?;
+        let command = Command::Project { at: WallTime::now(), change };
+        if let Some((form, what)) = command.format_needed() {
+            self.require_format(form, what).await?;
+        }
+        self.apply(&command)?;
         Ok(())
     }
     fn rate_limits(&self) -> Option<RateLimits> {

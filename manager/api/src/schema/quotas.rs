@@ -15,4 +15,7 @@ pub struct QuotasSchema {
     /// Limits the sum of `members` times `volume_limit` and `wal_volume_size`, such as `2TB`. Each new cluster must then set
     /// `volume_limit`.
     storage: Option<String>,
+    /// No cluster may begin to run as a plain process. Those that do already keep running.
+    #[schema(required = false)]
+    isolated: bool,
 }

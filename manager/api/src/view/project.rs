@@ -24,6 +24,9 @@ pub struct QuotasView {
     pub clusters: Option<u16>,
     pub memory_bytes: Option<u64>,
     pub storage_bytes: Option<u64>,
+    /// No cluster may begin to run as a plain process.
+    #[serde(default)]
+    pub isolated: bool,
 }
 
 /// The amounts that the specs of a project's clusters reserve. They are not measured.
@@ -49,6 +52,9 @@ pub struct ProjectClusterView {
     pub kept: bool,
     /// The keys that a quota counts and the spec lacks. The cluster is older than the quota, and cannot get members or forks.
     pub missing_keys: Vec<String>,
+    /// The project allows only isolated clusters, and this older one has the runtime `process`. It cannot get forks.
+    #[serde(default)]
+    pub lacks_isolation: bool,
 }
 
 impl ProjectView {
@@ -65,6 +71,7 @@ impl ProjectView {
                 clusters: quotas.clusters,
                 memory_bytes: bytes(quotas.memory),
                 storage_bytes: bytes(quotas.storage),
+                isolated: quotas.isolated,
             },
             usage: UsageView { clusters: usage.clusters, memory_bytes: usage.memory.0, storage_bytes: usage.storage.0 },
             over_quota: quotas.exceeded(Usage::default(), usage).is_some(),
@@ -76,7 +83,12 @@ impl ProjectView {
 impl From<QuotasView> for Quotas {
     fn from(view: QuotasView) -> Self {
         let size = |bytes: Option<u64>| bytes.map(|bytes| QuotaSize(Bytes(bytes)));
-        Self { clusters: view.clusters, memory: size(view.memory_bytes), storage: size(view.storage_bytes) }
+        Self {
+            clusters: view.clusters,
+            memory: size(view.memory_bytes),
+            storage: size(view.storage_bytes),
+            isolated: view.isolated,
+        }
     }
 }
 
@@ -91,6 +103,7 @@ impl ProjectClusterView {
             storage_bytes: usage.storage.0,
             kept: cluster.deleted().is_some() || cluster.aside.is_some(),
             missing_keys: quotas.missing_keys(&cluster.spec).into_iter().map(str::to_string).collect(),
+            lacks_isolation: quotas.lacks_isolation(&cluster.spec),
         }
     }
 }

@@ -53,6 +53,9 @@ pub struct QuotaArgs {
     /// Limit the volumes of all members together, such as 2TB; none removes the limit. New clusters must then set --volume-limit
     #[arg(long, value_name = "SIZE", value_parser = size)]
     pub storage: Option<Limit<QuotaSize>>,
+    /// Allow only clusters in containers or microVMs; false ends the rule. Existing plain clusters keep running
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    pub isolated: Option<bool>,
 }
 
 /// A quota as it was typed. `None` is the word `none`.
@@ -61,7 +64,7 @@ pub struct Limit<T>(Option<T>);
 
 impl QuotaArgs {
     pub fn is_empty(&self) -> bool {
-        self.clusters.is_none() && self.memory.is_none() && self.storage.is_none()
+        self.clusters.is_none() && self.memory.is_none() && self.storage.is_none() && self.isolated.is_none()
     }
 
     /// The quotas `held`, with those that were given.
@@ -70,6 +73,7 @@ impl QuotaArgs {
             clusters: self.clusters.map_or(held.clusters, |limit| limit.0),
             memory: self.memory.map_or(held.memory, |limit| limit.0),
             storage: self.storage.map_or(held.storage, |limit| limit.0),
+            isolated: self.isolated.unwrap_or(held.isolated),
         }
     }
 }

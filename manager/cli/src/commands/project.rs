@@ -19,7 +19,7 @@ pub async fn run(command: &ProjectCommands, client: &Client, screen: &mut Screen
         ProjectCommands::List => screen.show(&client.projects().await?, |all, width| render::projects(all, width)),
         ProjectCommands::Show { name } => show(&client.project(name).await?, screen),
         ProjectCommands::Update { quotas, .. } if quotas.is_empty() => {
-            Err(Failure::usage("no change was given; expected --clusters, --memory or --storage"))
+            Err(Failure::usage("no change was given; expected --clusters, --memory, --storage or --isolated"))
         }
         ProjectCommands::Update { name, quotas } => {
             let held = client.project(name).await?.quotas.into();
@@ -52,6 +52,15 @@ fn show(view: &ProjectView, screen: &mut Screen<'_>) -> Result<(), Failure> {
             "the spec of {name} lacks {keys}, so the usage is too low; the cluster gets no further members or forks until \
              `pgstead cluster update {name}` sets that"
         ))?;
+    }
+    for cluster in view.clusters.iter().filter(|cluster| cluster.lacks_isolation) {
+        let name = &cluster.name;
+        screen.warn(&match cluster.kept {
+            true => format!("the kept cluster {name} is not isolated; delete it permanently when you no longer need it"),
+            false => format!(
+                "{name} still runs as a plain process; isolate it with `pgstead cluster update {name} --runtime container --restart now`"
+            ),
+        })?;
     }
     Ok(())
 }

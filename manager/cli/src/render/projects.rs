@@ -8,15 +8,18 @@ pub fn projects(all: &[ProjectView], width: u16) -> String {
         return "no projects; a token for one cluster sees none".to_string();
     }
     let row = |view: &ProjectView| {
-        let note = if view.over_quota { "over quota" } else { "" };
-        [view.name.clone()].into_iter().chain(amounts(view)).chain([note.to_string()]).collect::<Vec<_>>()
+        let notes = [view.over_quota.then_some("over quota"), view.quotas.isolated.then_some("only isolated clusters")];
+        let note = Vec::from_iter(notes.into_iter().flatten()).join(", ");
+        [view.name.clone()].into_iter().chain(amounts(view)).chain([note]).collect::<Vec<_>>()
     };
     table(&["project", "clusters", "memory", "storage", "note"], all.iter().map(row).collect(), width)
 }
 
 pub fn project(view: &ProjectView, width: u16) -> String {
     let [clusters, memory, storage] = amounts(view);
-    let facts = vec![("project", view.name.clone()), ("clusters", clusters), ("memory", memory), ("storage", storage)];
+    let mut facts =
+        vec![("project", view.name.clone()), ("clusters", clusters), ("memory", memory), ("storage", storage)];
+    facts.extend(view.quotas.isolated.then(|| ("runtime", "only isolated clusters".to_string())));
     let facts = pairs(facts, width);
     if view.clusters.is_empty() {
         return facts;

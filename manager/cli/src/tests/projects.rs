@@ -3,6 +3,19 @@
 use super::{Backend, Exit, deployment};
 
 #[tokio::test]
+async fn the_rule_of_isolation_names_plain_clusters_and_refuses_new_ones() {
+    let all = deployment().await;
+    let said = all.run("project update default --isolated").await;
+    assert!(said.out.contains("only isolated clusters"), "{}{:?}", said.out, said.result);
+    assert!(said.err.contains("app still runs as a plain process"), "{}", said.err);
+    all.run("project update default --clusters 9").await.result.unwrap();
+    assert_eq!(all.fake.record().projects["default"].to_string(), "clusters = 9, isolated = true");
+    assert_eq!(all.run("cluster create cart --no-wait").await.exit(), Exit::Refused);
+    all.run("project update default --isolated=false").await.result.unwrap();
+    all.run("cluster create cart --no-wait").await.result.unwrap();
+}
+
+#[tokio::test]
 async fn a_project_is_created_filled_changed_and_deleted() {
     let all = deployment().await;
     all.run("project create shop --clusters 1 --memory 4GB").await.result.unwrap();

@@ -147,6 +147,10 @@ fn project_table(projects: &[ProjectView]) -> Markup {
                     tr {
                         th scope="row" {
                             a href=(paths::with_query("/ui/clusters", &[("project", project.name.as_str())])) { (project.name) }
+                            @if quotas.isolated { " " small { "only isolated clusters" } }
+                            @for cluster in project.clusters.iter().filter(|cluster| cluster.lacks_isolation) {
+                                " " (badge(Tone::Warn, &format!("{} is not isolated", cluster.name)))
+                            }
                         }
                         td { (quota(usage.clusters.into(), quotas.clusters.map(u64::from), units::count)) }
                         td { (quota(usage.memory_bytes, quotas.memory_bytes, units::bytes)) }

@@ -99,6 +99,30 @@ fn projects_wait_for_their_format_and_have_unique_names() {
 }
 
 #[test]
+fn a_project_of_isolated_clusters_keeps_its_plain_ones_and_takes_no_other() {
+    let rule = json!({ "change": "set_quotas", "name": "shop", "quotas": { "isolated": true } });
+    let mut record = with_shop(json!({}));
+    create(&mut record, 1, json!({})).unwrap();
+    record.form = crate::record::OPERATOR - 1;
+    assert!(project(&mut record, rule.clone()).is_err());
+    record.form = crate::record::OPERATOR;
+    project(&mut record, rule).unwrap();
+
+    assert!(over_quota(create(&mut record, 2, json!({}))).contains("`--runtime container`"));
+    let (cluster, forked) = (new_cluster(&record, 2, json!({})), Forked { cluster: id(1), ..fork_of(&record).1 });
+    over_quota(apply(&mut record, Command::ForkCluster { at: AT, cluster, forked }));
+    over_quota(update(&mut record, APP, |spec| spec.set_project("shop")));
+
+    let (plain, isolated) = (spec(1, json!({})), spec(1, json!({ "runtime": "container" })));
+    let mut held = record.clusters[&id(1)].clone();
+    record.check_project(Some(&held), &plain).unwrap();
+    record.check_project(Some(&held), &isolated).unwrap();
+    record.check_project(None, &isolated).unwrap();
+    held.spec = isolated;
+    over_quota(record.check_project(Some(&held), &plain));
+}
+
+#[test]
 fn one_of_twenty_creations_gets_the_last_place() {
     let mut record = with_shop(json!({ "clusters": 1 }));
     assert!(matches!(create(&mut record, 1, json!({ "project": "blog" })), Err(Refusal::NotFound { .. })));

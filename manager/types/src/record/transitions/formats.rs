@@ -1,6 +1,7 @@
 //! Begins the format versions of the record, and refuses an entry whose version has not begun.
 
 use crate::network::settings::NetworkChange;
+use crate::projects::ProjectChange;
 use crate::record::command::Command;
 use crate::record::refusal::{Refusal, conflict};
 use crate::record::{CONSOLE, FLEET, MOVING, OPERATOR, REGIONS, RIGHTS, RUNTIMES, Record, SESSIONS};
@@ -30,6 +31,10 @@ impl Command {
             Self::Image { .. } => (RUNTIMES, "an image"),
             Self::UpdateNode { node, .. } if !node.labels.is_empty() => (OPERATOR, "a node with labels"),
             Self::Network { change: NetworkChange::SetBalancer { .. }, .. } => (OPERATOR, "support for balancers"),
+            Self::Project {
+                change: ProjectChange::Create { quotas, .. } | ProjectChange::SetQuotas { quotas, .. },
+                ..
+            } if quotas.isolated => (OPERATOR, "a project that allows only isolated clusters"),
             Self::Pause { .. } => (OPERATOR, "a pause"),
             Self::Maintenance { .. } => (OPERATOR, "the maintenance of a host"),
             Self::ChangeCluster {

@@ -157,10 +157,11 @@ impl Record {
 }
 
 fn quota_values(quotas: Option<Quotas>) -> BTreeMap<String, String> {
-    let Quotas { clusters, memory, storage } = quotas.unwrap_or_default();
+    let Quotas { clusters, memory, storage, isolated } = quotas.unwrap_or_default();
     let mut values = BTreeMap::new();
     values.extend(clusters.map(|quota| ("clusters".to_string(), quota.to_string())));
     values.extend(memory.map(|quota| ("memory".to_string(), quota.to_string())));
     values.extend(storage.map(|quota| ("storage".to_string(), quota.to_string())));
+    values.extend(isolated.then(|| ("isolated".to_string(), "true".to_string())));
     values
 }

@@ -37,6 +37,7 @@ impl Record {
         if let Some(moved) = held.filter(|held| held.spec.project != spec.project) {
             self.check_can_move(moved)?;
         }
+        quotas.check_isolation(held.map(|held| &held.spec), spec).map_err(|why| Refusal::OverQuota { why })?;
         if quotas.is_unlimited() || held.is_some_and(|held| !held.counts_for_quotas()) {
             return Ok(());
         }
