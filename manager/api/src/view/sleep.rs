@@ -76,3 +76,21 @@ impl SleepView {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cluster_that_could_sleep_names_its_last_session() {
+        let view = SleepView {
+            state: SleepState::Awake,
+            since: None,
+            stays_awake_because: Vec::new(),
+            last_session: Some("14:03".into()),
+            ended_because: None,
+            wakes: 0,
+        };
+        assert!(view.in_words("30m".parse().unwrap()).ends_with("it last had one in the minute from 14:03"));
+    }
+}

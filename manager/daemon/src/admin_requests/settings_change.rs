@@ -201,3 +201,14 @@ impl NodeBackend {
         Ok(differences.iter().map(|one| one.name).filter(at_start).map(str::to_string).chain(environment).collect())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_check_that_could_not_run_is_not_wrong_usage() {
+        assert!(matches!(rejection(Declined::unavailable("the disk is full")), Rejected::Conflict { .. }));
+        assert!(matches!(rejection(Declined::from("no such setting".to_string())), Rejected::Invalid { .. }));
+    }
+}

@@ -167,3 +167,15 @@ pub fn memory_of_host() -> Option<Bytes> {
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;
     Some(Bytes(kibibytes << 10))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_full_disk_is_a_fault_of_the_host_and_quotes_no_sql() {
+        let declined = not_checked("FATAL: No space left on device\nSTATEMENT: CREATE VIEW pg_roles");
+        assert_eq!(declined.why, "the settings could not be checked: FATAL: No space left on device");
+        assert_eq!(declined.status, http::StatusCode::SERVICE_UNAVAILABLE);
+    }
+}

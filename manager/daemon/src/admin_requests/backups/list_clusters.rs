@@ -117,9 +117,8 @@ pub async fn warn_of_namesakes(
     others: &Others<'_>,
 ) -> Option<String> {
     let held = repository.clone();
-    let mut pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
-    pairs.retain(|(id, _)| !lineage.contains(id));
-    warning(&repository.name, &pairs, name, own, others)
+    let pairs = before(Tick::now() + LIST_TIME_MAX, move || Repository::open(&held)?.clusters()).await.ok()?;
+    warning(&repository.name, &pairs, name, own, lineage, others)
 }
 
 fn warning(
@@ -127,10 +126,12 @@ fn warning(
     pairs: &[(ClusterId, String)],
     name: &str,
     own: ClusterId,
+    lineage: &[ClusterId],
     others: &Others<'_>,
 ) -> Option<String> {
-    let others = pairs.iter().rev().filter(|(id, called)| called == name && others.contains(*id)).take(NAMED_MAX);
-    let others: Vec<String> = others.map(|(id, _)| id.to_string()).collect();
+    let others =
+        pairs.iter().rev().filter(|(id, called)| called == name && others.contains(*id) && !lineage.contains(id));
+    let others: Vec<String> = others.take(NAMED_MAX).map(|(id, _)| id.to_string()).collect();
     (!others.is_empty()).then(|| {
         format!(
             "{name} means the cluster {own} here, but other clusters have had that name: {}. `pgstead repository show \
@@ -151,9 +152,25 @@ mod tests {
         let pairs = [(gone, "app".to_string()), (own, "app".to_string())];
         let told = |role: Option<Role>| {
             let caller = role.map(|role| Caller { token: FOUNDING, name: "ci".into(), role, scope: Scope::Deployment });
-            warning("main", &pairs, "app", own, &Others { record: &record, own: Some(own), caller: caller.as_ref() })
+            warning(
+                "main",
+                &pairs,
+                "app",
+                own,
+                &[],
+                &Others { record: &record, own: Some(own), caller: caller.as_ref() },
+            )
         };
         assert!(told(Some(Role::Admin)).unwrap().contains(&format!("have had that name: {gone}. ")));
         assert_eq!((told(Some(Role::Owner)), told(None)), (None, None));
+    }
+
+    #[test]
+    fn the_cluster_before_an_upgrade_is_no_namesake() {
+        let (record, old, own) = (Record::default(), ClusterId::from_u128(1), ClusterId::from_u128(2));
+        let pairs = [(old, "app".to_string()), (own, "app".to_string())];
+        let caller = Caller { token: FOUNDING, name: "ci".into(), role: Role::Admin, scope: Scope::Deployment };
+        let others = Others { record: &record, own: Some(own), caller: Some(&caller) };
+        assert_eq!(warning("main", &pairs, "app", own, &[old], &others), None);
     }
 }
