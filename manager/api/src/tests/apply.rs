@@ -140,6 +140,22 @@ async fn a_cluster_is_exported_once_while_a_rollback_replaces_it() {
 }
 
 #[tokio::test]
+async fn a_final_deletion_names_the_kept_cluster_that_takes_clients_again() {
+    let fake = Fake::new(1);
+    let api = router(&fake);
+    assert_eq!(put(&api, &json!({ "name": "old" }), "").await.status, 202);
+    let mut record = (*fake.record()).clone();
+    let id = record.cluster_named("old").unwrap().id;
+    let old = record.clusters.get_mut(&id).unwrap();
+    old.creating = None;
+    old.aside = Some(pgstead_types::record::Aside { to: APP, revision: old.revision, by_upgrade: false });
+    fake.reset_to(&std::sync::Arc::new(record));
+    let request = super::request("DELETE", "/v1/clusters/app").body(axum::body::Body::empty()).unwrap();
+    let deleted = super::send(&api, request).await;
+    assert!(deleted.text.contains("old, which was kept aside for this cluster, accepts clients"), "{}", deleted.text);
+}
+
+#[tokio::test]
 async fn a_change_of_the_major_version_is_sent_to_the_upgrade() {
     let refused = send_as(&router(&Fake::new(1)), TOKEN, "PATCH", "/v1/clusters/app", &json!({ "postgres": 17 })).await;
     assert!(refused.detail().contains("`pgstead cluster upgrade app --to VERSION`"), "{}", refused.text);
