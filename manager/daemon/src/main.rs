@@ -43,6 +43,7 @@ mod workers;
 
 use anyhow::Context;
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use host::saved_settings::SavedSettings;
 use host::{command, config};
 use local_commands::{
     backup, init_and_join, inject_fault, join_edge, make_pool, man_pages, recover_access, recover_quorum,
@@ -270,13 +271,13 @@ fn run_command() -> ExitCode {
         Top::Demo(args) => return pgstead_drills::demo(&args, &cli.global),
         Top::Completions { shell } => man_pages::print_completions(command_line(), shell),
         Top::Manual { directory } => man_pages::write_manual(command_line(), &directory),
-        Top::Init(args) => init(&args),
+        Top::Init(args) => init(&args, cli.global.output),
         Top::Report(args) => local_commands::report::run(&args, &cli.global),
         Top::Pool(command) => make_pool::run(command),
         Top::Node(NodeCommand::Run(args)) => run_node(&args),
         Top::Node(NodeCommand::RecoverQuorum(args)) => recover_quorum::run(&args),
         Top::Node(NodeCommand::Shutdown(args)) => local_commands::shut_down::run(&args, cli.global.output),
-        Top::Node(NodeCommand::Join { config, token }) => join(&config, token),
+        Top::Node(NodeCommand::Join { config, token }) => join(&config, token, cli.global.output),
     };
     report(result, cli.global.output)
 }
@@ -328,16 +329,31 @@ fn gateway(args: GatewayArgs) -> ExitCode {
     pgstead_gateway::gateway_main(options)
 }
 
-fn init(args: &ConfigArgs) -> anyhow::Result<()> {
+fn print_outcome(outcome: init_and_join::Outcome, kind: &str) {
+    let init_and_join::Outcome { node, deployment, changed } = outcome;
+    println!("{:#}", serde_json::json!({ "changed": changed, "kind": kind, "node": node, "deployment": deployment }));
+}
+
+fn init(args: &ConfigArgs, output: Output) -> anyhow::Result<()> {
     let config = config::NodeConfig::load(&args.config)?;
-    let profile = init_and_join::init(&config)?;
-    if let Some(why) =
-        address_check::loopback_refusal(&config.host, &address_check::resolve_blocking(&config.host), false)
+    let outcome = init_and_join::init(&config)?;
+    if outcome.changed
+        && let Some(why) =
+            address_check::loopback_refusal(&config.host, &address_check::resolve_blocking(&config.host), false)
     {
         eprintln!(
             "Warning: only nodes on this machine can join: {why}. To add other hosts, do that before the first start"
         );
     }
+    if output == Output::Json {
+        print_outcome(outcome, "node");
+        return Ok(());
+    }
+    if !outcome.changed {
+        println!("This host is already the first node of its deployment. Nothing was changed.");
+        return Ok(());
+    }
+    let profile = host::files::Layout::new(&config.data_dir).admin_profile();
     println!("This host is the first node of a new deployment.");
     println!("The operator's credentials are in {} (keep that file secret).", profile.display());
     println!();
@@ -357,7 +373,7 @@ fn first_line(input: impl BufRead) -> std::io::Result<String> {
     lines.next().unwrap_or_else(|| Ok(String::new()))
 }
 
-fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
+fn join(args: &ConfigArgs, token: String, output: Output) -> anyhow::Result<()> {
     let config = config::NodeConfig::load_for_edge(&args.config)?;
     tls::install_provider();
     let token = match token.as_str() {
@@ -371,12 +387,22 @@ fn join(args: &ConfigArgs, token: String) -> anyhow::Result<()> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (admits, token) = (parse_token(&token)?.admits, Secret::new(token));
-    let (kind, id) = match admits {
+    let (kind, outcome) = match admits {
         Admits::Node => {
             ("node", runtime.block_on(init_and_join::join(&config::NodeConfig::load(&args.config)?, &token))?)
         }
         Admits::Edge => ("edge", runtime.block_on(join_edge::join(&config, &token))?),
     };
+    if output == Output::Json {
+        print_outcome(outcome, kind);
+        return Ok(());
+    }
+    let id = outcome.node;
+    if !outcome.changed {
+        println!("This host has already joined the deployment as {kind} {id} ({}). Nothing was changed.", config.name);
+        println!("If it was removed since, join with a new token and an empty data_dir.");
+        return Ok(());
+    }
     println!("This host is {kind} {id} ({}) of the deployment.", config.name);
     println!("Next: systemctl enable --now pgstead");
     println!("      (or, in the foreground: pgstead node run --config {})", args.config.display());
@@ -400,7 +426,11 @@ fn run_node(args: &ConfigArgs) -> anyhow::Result<()> {
     // Two threads: one may be busy with TLS or JSON while Raft's heartbeats go out on the other.
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     runtime.spawn(host::allocator::trim_periodically());
-    runtime.block_on(node::run(config))
+    let result = runtime.block_on(node::run(config.clone()));
+    if result.as_ref().is_err_and(anyhow::Error::is::<node::Removed>) {
+        SavedSettings::note_run(&config, true);
+    }
+    result
 }
 
 /// Logs plain text at level INFO, unless `PGSTEAD_LOG` sets another filter. openraft is limited to errors, because it warns of every

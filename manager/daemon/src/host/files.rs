@@ -35,6 +35,10 @@ impl Layout {
     pub fn directory(&self) -> PathBuf {
         self.root.join("directory.json")
     }
+    /// What `pgstead init` and `pgstead node join` compare with when they are repeated.
+    pub fn saved_settings(&self) -> PathBuf {
+        self.root.join("settings.json")
+    }
     /// The node's copy of the key list, and its endorsements.
     pub fn key_list(&self) -> PathBuf {
         self.secrets().join("keys.json")

@@ -12,5 +12,6 @@ pub mod mesh_config;
 pub mod pace;
 pub mod resources_config;
 pub mod saved_keys;
+pub mod saved_settings;
 pub mod uid_range;
 pub mod vm_config;

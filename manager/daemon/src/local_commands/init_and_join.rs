@@ -1,5 +1,5 @@
 //! `pgstead init` and `pgstead node join`, which make a host a node. Both write the node's keys and identity atomically, and leave the rest
-//! to the daemon's first start.
+//! to the daemon's first start. Repeated with the same settings, they succeed and write nothing.
 
 use super::join_attempts::{self, Asked};
 use super::round_trips;
@@ -8,6 +8,7 @@ use crate::host::files;
 use crate::host::files::Layout;
 use crate::host::identity::{Founding, NodeIdentity, describe};
 use crate::host::saved_keys::SavedKeys;
+use crate::host::saved_settings::SavedSettings;
 use crate::network::join_token::{TokenBody, has_ca, parse_token};
 use crate::network::{address_check, tls};
 use crate::pki;
@@ -26,7 +27,6 @@ use pgstead_types::record::{Deployment, FORM};
 use pgstead_types::{DeploymentId, NodeId, Secret, WallTime};
 use rustls::pki_types::ServerName;
 use serde::{Deserialize, Serialize};
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::net::TcpStream;
 use uuid::Uuid;
@@ -39,21 +39,84 @@ struct Profile {
     token: Secret,
 }
 
-fn check_new(layout: &Layout) -> anyhow::Result<()> {
-    if let Some(identity) = [layout.identity(), layout.edge_identity()].into_iter().find(|path| path.exists()) {
+/// The result of a command that makes this host a node or an edge.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Outcome {
+    pub node: NodeId,
+    pub deployment: DeploymentId,
+    /// False if the host was set up like this already.
+    pub changed: bool,
+}
+
+impl Outcome {
+    pub(super) fn of(identity: &NodeIdentity, changed: bool) -> Self {
+        Self { node: identity.node, deployment: identity.deployment, changed }
+    }
+}
+
+/// What a host that joins with this token saves.
+pub(super) fn settings_of_join(config: &NodeConfig, token: &TokenBody) -> SavedSettings {
+    let mut settings = SavedSettings::of_node(config);
+    (settings.token, settings.token_ca) = (Some(token.id.to_string()), Some(token.ca_sha256.clone()));
+    settings
+}
+
+/// Returns the node that the data directory has already, or refuses if it is not the one asked for. `token` is `None` for `pgstead init`.
+/// No other node is asked, so the token may be used up or expired.
+fn existing_node(config: &NodeConfig, token: Option<&TokenBody>) -> anyhow::Result<Option<Outcome>> {
+    let layout = Layout::new(&config.data_dir);
+    let refusal = |why: &str| {
+        anyhow::anyhow!(
+            "this directory already belongs to a node ({}), and {why}. Nothing was changed; start it with `pgstead node run`, or \
+             choose another data_dir",
+            config.data_dir.display()
+        )
+    };
+    if layout.edge_identity().exists() {
+        return Err(refusal("that node is an edge"));
+    }
+    let identity: Option<NodeIdentity> =
+        files::read_json(&layout.identity()).with_context(|| format!("cannot read {}", layout.identity().display()))?;
+    let Some(identity) = identity else { return Ok(None) };
+    let saved = SavedSettings::load(&layout)?;
+    if saved.is_removed || (layout.record_made().exists() && !layout.raft_store().exists()) {
         bail!(
-            "this directory already belongs to a node ({}); start it with `pgstead node run`, or choose another \
-             data_dir",
-            identity.display()
+            "this directory already belongs to a node ({}) that was removed or has lost its record; use an empty data_dir",
+            config.data_dir.display()
         );
     }
+    let wanted = if let Some(token) = token {
+        if !has_ca(&identity.ca_pem, &token.ca_sha256) && saved.token_ca.as_ref() != Some(&token.ca_sha256) {
+            return Err(refusal("the token is from another deployment, or names a CA that this host does not have"));
+        }
+        SavedSettings::of_node(config)
+    } else {
+        if !identity.peers.is_empty() {
+            return Err(refusal("that node has joined a deployment that another host created"));
+        }
+        SavedSettings::of_first_node(config)
+    };
+    let mut differences = saved.differences(&wanted);
+    if !layout.saved_settings().exists() && !pki::names_host(&identity.cert_pem, &config.host)? {
+        differences.push(format!("its certificate is not for the host {:?}", config.host));
+    }
+    if !differences.is_empty() {
+        return Err(refusal(&differences.join("; ")));
+    }
+    Ok(Some(Outcome::of(&identity, false)))
+}
+
+pub(super) fn create_directory(layout: &Layout) -> anyhow::Result<()> {
     layout.ensure().context("cannot create the data directory; is data_dir on a writable disk and owned by this user?")
 }
 
-/// Makes this host the first node of a new deployment. Returns the path of the operator's profile.
-pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
+/// Makes this host the first node of a new deployment, and writes the operator's profile.
+pub fn init(config: &NodeConfig) -> anyhow::Result<Outcome> {
+    if let Some(existing) = existing_node(config, None)? {
+        return Ok(existing);
+    }
     let layout = Layout::new(&config.data_dir);
-    check_new(&layout)?;
+    create_directory(&layout)?;
     config.check_can_listen().map_err(anyhow::Error::msg)?;
     let deployment = DeploymentId::from_uuid(Uuid::now_v7());
     let node = NodeId::from_uuid(Uuid::now_v7());
@@ -87,16 +150,20 @@ pub fn init(config: &NodeConfig) -> anyhow::Result<PathBuf> {
         NodeIdentity { node, deployment, ca_pem: ca.cert_pem, cert_pem, key_pem, peers: Vec::new(), recovery: None };
     files::write_json(&layout.founding(), &founding)?;
     files::write_json(&layout.admin_profile(), &profile)?;
+    SavedSettings::of_first_node(config).save(&layout)?;
     // Write the identity last, because its existence marks the directory as a complete node.
     files::write_json(&layout.identity(), &identity)?;
-    Ok(layout.admin_profile())
+    Ok(Outcome::of(&identity, true))
 }
 
 /// Makes this host a node of the deployment that the token names.
-pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId> {
+pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome> {
     let layout = Layout::new(&config.data_dir);
     let body = parse_token(token.expose())?;
-    check_new(&layout)?;
+    if let Some(existing) = existing_node(config, Some(&body))? {
+        return Ok(existing);
+    }
+    create_directory(&layout)?;
     check_host(&config.host, &body.servers).await?;
     config.check_can_listen().map_err(anyhow::Error::msg)?;
     let about = describe(config, NodeId::default(), WallTime::now())?;
@@ -127,13 +194,14 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
         peers: answer.peers,
         recovery: answer.recovery,
     };
+    settings_of_join(config, &body).save(&layout)?;
     // Write the identity last, because its existence marks the directory as a complete node.
     SavedKeys { listed: answer.keys, endorsements: answer.endorsements }.save(&layout)?;
     files::write_json(&layout.identity(), &identity)?;
     if let Some(why) = round_trips::warning(&identity.peers, identity.node, &config.timing).await {
         eprintln!("Warning: {why}");
     }
-    Ok(identity.node)
+    Ok(Outcome::of(&identity, true))
 }
 
 /// Sends the request to the token's nodes, and checks that the answer is from the token's deployment.
@@ -239,6 +307,86 @@ async fn exchange(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::network::join_token::{Admits, ca_sha256};
+    use pgstead_api::backend::Peer;
+    use pgstead_types::TokenId;
+
+    /// A data directory as `pgstead init` leaves it, and a token of its deployment that names no server.
+    fn first_node() -> (tempfile::TempDir, NodeConfig, NodeIdentity, TokenBody) {
+        let folder = tempfile::tempdir().unwrap();
+        let text = format!("name = 'n1'\nhost = '127.0.0.1'\ndata_dir = '{}'", folder.path().display());
+        let config: NodeConfig = toml::from_str(&text).unwrap();
+        let (node, deployment) = (NodeId::from_uuid(Uuid::now_v7()), DeploymentId::from_uuid(Uuid::now_v7()));
+        let (ca, key_pem) = (pki::make_ca("test").unwrap(), node_leaf::make_key().unwrap());
+        let key = PublicKey::of_signer(&NodeSigner::new(node, &key_pem).unwrap());
+        let cert_pem =
+            node_leaf::sign(ca.authority(), node, &key, &config.certified_hosts(), Lifetime::Century).unwrap();
+        let token = TokenBody {
+            id: TokenId::from_uuid(Uuid::now_v7()),
+            secret: pki::random_secret(),
+            ca_sha256: ca_sha256(&ca.cert_pem).unwrap(),
+            servers: Vec::new(),
+            admits: Admits::Node,
+        };
+        let identity = NodeIdentity {
+            node,
+            deployment,
+            ca_pem: ca.cert_pem,
+            cert_pem,
+            key_pem,
+            peers: Vec::new(),
+            recovery: None,
+        };
+        let layout = Layout::new(folder.path());
+        layout.ensure().unwrap();
+        SavedSettings::of_first_node(&config).save(&layout).unwrap();
+        files::write_json(&layout.identity(), &identity).unwrap();
+        (folder, config, identity, token)
+    }
+
+    fn assert_refused(config: &NodeConfig, token: Option<&TokenBody>, part: &str) {
+        let why = existing_node(config, token).unwrap_err().to_string();
+        assert!(why.contains(part), "{why}");
+    }
+
+    #[test]
+    fn a_repeated_init_succeeds_only_with_the_settings_that_the_host_has() {
+        let (folder, mut config, identity, _) = first_node();
+        let unchanged = Outcome::of(&identity, false);
+        assert_eq!(init(&config).unwrap(), unchanged);
+        config.zone = "b".into();
+        assert_refused(&config, None, r#"zone is "default" on this host, and "b" in the configuration"#);
+        SavedSettings::note_run(&config, false);
+        assert_eq!(init(&config).unwrap(), unchanged);
+        config.ports.last = 6500;
+        SavedSettings::note_run(&config, false);
+        assert_refused(&config, None, "ports.last");
+
+        // An older build has saved no settings.
+        std::fs::remove_file(Layout::new(folder.path()).saved_settings()).unwrap();
+        assert_eq!(init(&config).unwrap(), unchanged);
+        config.host = "127.0.0.2".into();
+        assert_refused(&config, None, "its certificate is not for");
+    }
+
+    #[test]
+    fn a_repeated_join_succeeds_only_in_the_same_deployment() {
+        let (folder, config, mut identity, token) = first_node();
+        let (layout, (_other_folder, _, other, foreign)) = (Layout::new(folder.path()), first_node());
+        let unchanged = Some(Outcome::of(&identity, false));
+        assert_eq!(existing_node(&config, Some(&token)).unwrap(), unchanged);
+        assert_refused(&config, Some(&foreign), "another deployment");
+
+        // The host has joined, and the deployment has replaced its CA since.
+        settings_of_join(&config, &token).save(&layout).unwrap();
+        identity.peers.push(Peer { node: other.node, host: "127.0.0.2".into(), port: 7480 });
+        identity.ca_pem = pki::make_ca("next").unwrap().cert_pem;
+        files::write_json(&layout.identity(), &identity).unwrap();
+        assert_eq!(existing_node(&config, Some(&token)).unwrap(), unchanged);
+        assert_refused(&config, None, "another host created");
+        SavedSettings::note_run(&config, true);
+        assert_refused(&config, Some(&token), "was removed");
+    }
 
     #[test]
     fn each_field_that_an_older_controller_refuses_is_dropped_once() {

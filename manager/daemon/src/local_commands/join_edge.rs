@@ -1,9 +1,10 @@
 //! `pgstead node join` with a token for an edge. An edge that joins again keeps its key, and changes its name, address and region.
 
-use super::init_and_join::{ask_to_join, check_host};
+use super::init_and_join::{Outcome, ask_to_join, check_host, create_directory, settings_of_join};
 use crate::host::config::NodeConfig;
 use crate::host::files::{self, DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
+use crate::host::saved_settings::SavedSettings;
 use crate::network::join_token::parse_token;
 use crate::pki::node_key::NodeSigner;
 use crate::pki::node_leaf::{self, Lifetime};
@@ -16,7 +17,7 @@ use pgstead_types::{NodeId, Secret};
 use uuid::Uuid;
 
 /// Makes this host an edge of the deployment that the token names.
-pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId> {
+pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<Outcome> {
     let (layout, body) = (Layout::new(&config.data_dir), parse_token(token.expose())?);
     if layout.identity().exists() {
         bail!(
@@ -24,17 +25,18 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
             config.data_dir.display()
         );
     }
-    layout
-        .ensure()
-        .context("cannot create the data directory; is data_dir on a writable disk and owned by this user?")?;
+    let settings = settings_of_join(config, &body);
+    if let Some(existing) = joined_already(&layout, &settings)? {
+        return Ok(existing);
+    }
+    create_directory(&layout)?;
     let _lock = DirectoryLock::take(&layout.lock())
         .context("cannot lock the data directory")?
         .context("this edge's daemon runs; stop it first. Its gateway serves on meanwhile")?;
     check_host(&config.host, &body.servers).await?;
     config.check_can_listen().map_err(anyhow::Error::msg)?;
 
-    let before: Option<NodeIdentity> = files::read_json(&layout.edge_identity())
-        .with_context(|| format!("cannot read {}", layout.edge_identity().display()))?;
+    let before = read_identity(&layout)?;
     let (id, key_pem) = match &before {
         Some(before) => (before.node, before.key_pem.clone()),
         None => (NodeId::from_uuid(Uuid::now_v7()), node_leaf::make_key()?),
@@ -69,6 +71,7 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
     files::write_json(&layout.directory(), &first_directory(config, &answer))?;
     let JoinAnswer { deployment, ca_pem, unconfirmed_nodes, .. } = answer;
     let identity = NodeIdentity { node: id, deployment, ca_pem, cert_pem, key_pem, peers: Vec::new(), recovery: None };
+    settings.save(&layout)?;
     // Write the identity last, because its existence marks the directory as a complete edge.
     files::write_json(&layout.edge_identity(), &identity)?;
     if !unconfirmed_nodes.is_empty() {
@@ -78,7 +81,29 @@ pub async fn join(config: &NodeConfig, token: &Secret) -> anyhow::Result<NodeId>
             unconfirmed_nodes.join(", ")
         );
     }
-    Ok(id)
+    Ok(Outcome::of(&identity, true))
+}
+
+fn read_identity(layout: &Layout) -> anyhow::Result<Option<NodeIdentity>> {
+    files::read_json(&layout.edge_identity())
+        .with_context(|| format!("cannot read {}", layout.edge_identity().display()))
+}
+
+/// Returns the edge that has joined with this same token. With a new token, an edge always joins again.
+fn joined_already(layout: &Layout, wanted: &SavedSettings) -> anyhow::Result<Option<Outcome>> {
+    let Some(identity) = read_identity(layout)? else { return Ok(None) };
+    let saved = SavedSettings::load(layout)?;
+    if saved.token != wanted.token || saved.token_ca != wanted.token_ca {
+        return Ok(None);
+    }
+    let differences = saved.differences(wanted);
+    if !differences.is_empty() {
+        bail!(
+            "this edge has used the token already, and {}. To change that, join with a new token",
+            differences.join("; ")
+        );
+    }
+    Ok(Some(Outcome::of(&identity, false)))
 }
 
 /// Only the addresses and keys with which the daemon fetches the real directory. Its version is older than any real one.

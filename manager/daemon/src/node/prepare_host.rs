@@ -4,6 +4,7 @@ use crate::host::config::{NodeConfig, user_named};
 use crate::host::files::{DirectoryLock, Layout};
 use crate::host::identity::NodeIdentity;
 use crate::host::saved_keys::SavedKeys;
+use crate::host::saved_settings::SavedSettings;
 use crate::host::{command, files};
 use crate::network::peers::Peers;
 use crate::runtimes::Runtimes;
@@ -48,6 +49,7 @@ impl LocalHost {
         let run_as = run_as(&config)?;
         let postgres = postgres(&config)?;
         let runtimes = Runtimes::new(&config, run_as, &postgres)?;
+        SavedSettings::note_run(&config, false);
         Ok(Self { config, layout, identity, saved_keys, run_as, postgres, runtimes, _lock: lock })
     }
 

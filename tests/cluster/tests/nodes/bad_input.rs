@@ -69,7 +69,10 @@ async fn configurations(bed: &Bed) -> anyhow::Result<()> {
     refused(&said, 1, &["is not a node's directory yet", "pgstead init", "pgstead node join"])?;
     ensure!(!nobodys.exists(), "a folder was made for a node that is none");
     let again = bed.pgstead(&["init", "--config", &bed.node(1).config().display().to_string()]).await?;
-    refused(&again, 1, &["already belongs to a node"])?;
+    ensure!(again.output()?.contains("Nothing was changed"), "a repeated init does not say so");
+    fs::write(&path, good.replace("name = \"n1\"", "name = \"other\""))?;
+    let renamed = bed.pgstead(&["init", "--config", &path.display().to_string()]).await?;
+    refused(&renamed, 1, &["already belongs to a node", "name is \"n1\"", "\"other\""])?;
     let absent = bed.pgstead(&["node", "run", "--config", "/nowhere/node.toml"]).await?;
     refused(&absent, 1, &["/nowhere/node.toml"])
 }
@@ -136,6 +139,14 @@ async fn a_join_token_works_once_and_expires_and_internal_routes_refuse_stranger
     ensure!(!bed.node(2).data_dir().join("secrets/node.json").exists(), "a refused node has an identity");
 
     join(2, &good).await?.output()?;
+    let files = list_files(&bed.node(2).data_dir())?;
+    ensure!(join(2, &short).await?.output()?.contains("Nothing was changed"), "a repeated join does not say so");
+    let repeated = bed.pgstead(&["node", "join", "--config", &config(2), "--token", &good, "--output", "json"]).await?;
+    let repeated: serde_json::Value = serde_json::from_str(&repeated.output()?)?;
+    ensure!(repeated["changed"] == false && repeated["kind"] == "node", "{repeated}");
+    refused(&join(2, &other).await?, 1, &["already belongs to a node", "another deployment"])?;
+    refused(&bed.pgstead(&["init", "--config", &config(2)]).await?, 1, &["another host created"])?;
+    ensure!(list_files(&bed.node(2).data_dir())? == files, "a repeated join has changed a file");
     refused(&join(3, &good).await?, 1, &["refused", "used"])?;
     let text = fs::read_to_string(bed.node(3).config())?;
     fs::write(bed.node(3).config(), text.replace("name = \"n3\"", "name = \"n1\""))?;
