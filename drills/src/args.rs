@@ -49,7 +49,7 @@ pub struct DemoArgs {
     /// End the nodes after the last step, also in a terminal
     #[arg(long)]
     pub no_keep: bool,
-    /// The directory with Postgres' programs [default: the newest version under /usr/lib/postgresql]
+    /// The directory with Postgres' programs [default: the newest version that a package has installed]
     #[arg(long, value_name = "DIRECTORY")]
     pub postgres_bin: Vec<PathBuf>,
 }
@@ -74,7 +74,7 @@ pub struct RunArgs {
     /// Write drill.json, junit.xml, summary.md and report.html into this directory
     #[arg(long, value_name = "DIR")]
     pub report: Option<PathBuf>,
-    /// The directory with the Postgres programs of a throwaway cluster. Repeat it for a drill that upgrades [default: those in /usr/lib/postgresql]
+    /// The directory with the Postgres programs of a throwaway cluster. Repeat it for a drill that upgrades [default: those that packages have installed]
     #[arg(long, value_name = "DIR", conflicts_with = "cluster")]
     pub postgres_bin: Vec<PathBuf>,
     /// Run the members of a throwaway cluster as a process, in a container or in a vm. The last two need root [default: as the drill says]

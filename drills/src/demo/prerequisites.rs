@@ -1,7 +1,7 @@
 //! Checks what the demo needs before it starts a node: Postgres and disk space.
 
-use crate::stage::versions;
 use anyhow::{Context, ensure};
+use pgstead_api::system_paths::{POSTGRES_PLACES, packaged_postgres};
 use std::path::{Path, PathBuf};
 
 /// Two clusters of three members with their WAL take less than half of it. The demo must not fill the disk for other programs.
@@ -10,13 +10,13 @@ const DISK_FREE_GB: u64 = 2;
 /// The first node checks the programs themselves.
 pub fn check_postgres(postgres_bin: &[PathBuf]) -> Result<(), String> {
     match postgres_bin.iter().find(|directory| !directory.is_dir()) {
-        Some(directory) => {
-            Err(format!("{} is no directory; --postgres-bin expects the bin directory of a server", directory.display()))
-        }
-        None if postgres_bin.is_empty() && versions::count_packaged() == 0 => {
-            Err("there is no Postgres server under /usr/lib/postgresql; install the package postgresql, or name a bin directory \
-                 with --postgres-bin".to_string())
-        }
+        Some(directory) => Err(format!(
+            "{} is no directory; --postgres-bin expects the bin directory of a server",
+            directory.display()
+        )),
+        None if postgres_bin.is_empty() && packaged_postgres().is_empty() => Err(format!(
+            "there is no Postgres server in {POSTGRES_PLACES}; install one, or name a bin directory with --postgres-bin"
+        )),
         None => Ok(()),
     }
 }

@@ -9,6 +9,7 @@ use super::helper::Helper;
 use super::network::{CLUSTER_PORTS, FLOATING, NODE_PORT, Network, OWN};
 use super::scratch::{Scratch, open_to_all};
 use super::source::Source;
+use super::versions;
 use crate::drill::parts::{Action, Aim, CLUSTER, Drill};
 use crate::host::keeper::JOINED;
 use crate::host::order::READY;
@@ -131,10 +132,7 @@ impl Throwaway {
         }
         if drill.has(|action| action == Action::Import) {
             let newest = api.nodes().await?.iter().flat_map(|node| &node.postgres_majors).max().copied();
-            let packaged = PathBuf::from(format!(
-                "/usr/lib/postgresql/{}/bin",
-                drill.spec.postgres.or(newest).unwrap_or_default()
-            ));
+            let packaged = versions::packaged_bin(drill.spec.postgres.or(newest).unwrap_or_default());
             let (host, bin) = (self.network.address(OWN).to_string(), postgres_bin.last().unwrap_or(&packaged));
             self.source = Some(Source::start(&self.scratch, host, bin, &drill.spec).await?);
         }

@@ -58,6 +58,7 @@ pub mod sessions;
 mod spec_change;
 mod spec_limits;
 pub mod stores;
+pub mod system_paths;
 mod throttle;
 mod unknown_input;
 pub mod view;

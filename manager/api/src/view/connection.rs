@@ -19,8 +19,6 @@ const HOSTS_MAX: usize = 8;
 /// direct connection to a member would not.
 const THROUGH_GATEWAYS: &str = "&connect_timeout=10";
 
-/// The public CAs on Debian and Ubuntu. Every driver reads a file, whereas only libpq 16 and later knows `sslrootcert=system`.
-pub const SYSTEM_CAS: &str = "/etc/ssl/certs/ca-certificates.crt";
 const CA_FILE: &str = "ca.pem";
 /// The files that strings name for a role with the method `cert`. The user provides them.
 pub const CERTIFICATE_FILE: &str = "client.crt";
@@ -205,7 +203,7 @@ fn by_name(record: &Record, cluster: &ClusterRecord, login: &Login<'_>, entry: &
     let is_address = name.parse::<std::net::IpAddr>().is_ok();
     let presented = own.filter(|own| if is_address { own.without_sni } else { covered.contains(name) });
     let ca_pem = presented.is_none_or(|own| own.root_pem.is_some()).then(|| cluster.client_bundle());
-    let ca = if ca_pem.is_some() { CA_FILE } else { SYSTEM_CAS };
+    let ca = if ca_pem.is_some() { CA_FILE } else { crate::system_paths::system_cas() };
     let for_reads = if read_only == read_write { "&options=--pgstead.access%3Dread-only" } else { "" };
     let end = |(host, port): (String, u16), more: &str| {
         let hosts = vec![host];

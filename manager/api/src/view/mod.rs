@@ -70,9 +70,7 @@ pub use backups::{
 pub use certificates::{AuthorityView, CaPhase, CaView, CaWaitView, CertificateView, DistrustView};
 pub use clients::{AdmissionView, ClientsView, SessionView};
 pub use cluster::{ClusterSummary, ClusterView, PortsView};
-pub use connection::{
-    CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView, SYSTEM_CAS,
-};
+pub use connection::{CERTIFICATE_FILE, ConnectionView, ConsumerView, Endpoints, KEY_FILE, Login, NamedView};
 pub(crate) use connection_hosts::Entry;
 pub use dns::{DnsServerView, DnsView};
 pub use edge::EdgeView;

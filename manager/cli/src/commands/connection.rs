@@ -7,7 +7,8 @@ use crate::render;
 use crate::screen::Screen;
 use pgstead_api::ConnectionParams;
 use pgstead_api::client::Client;
-use pgstead_api::view::{ConnectionView, SYSTEM_CAS};
+use pgstead_api::system_paths::system_cas;
+use pgstead_api::view::ConnectionView;
 use pgstead_types::text::shell_word;
 use serde_json::json;
 use std::path::Path;
@@ -34,7 +35,8 @@ pub async fn run(args: &ConnectionArgs, client: &Client, screen: &mut Screen<'_>
     } else if lacks_root {
         screen.note(&format!(
             "The gateways present your own certificate under the server name, so sslrootcert must hold its root. These \
-             strings name {SYSTEM_CAS}, the public CAs of Debian and Ubuntu. Name another file with --ca-file."
+             strings name the public CAs, which this machine has in {}. Name another file with --ca-file.",
+            system_cas()
         ))?;
     }
     let ca = match (&args.save, &args.ca_file) {

@@ -1,7 +1,8 @@
 //! The hosts, the role and the options that every format of a connection string is made of.
 
 use clap::ValueEnum;
-use pgstead_api::view::{CERTIFICATE_FILE, ConnectionView, KEY_FILE, SYSTEM_CAS};
+use pgstead_api::system_paths::system_cas;
+use pgstead_api::view::{CERTIFICATE_FILE, ConnectionView, KEY_FILE};
 use pgstead_types::spec::clients::Method;
 
 /// While there is another host to try. In this time an ordinary failover is over, too.
@@ -84,7 +85,7 @@ impl<'a> Login<'a> {
             database: &view.database,
             hosts: &end.hosts,
             port: end.port,
-            ca: if endpoint != Endpoint::Direct && needs_system_cas(view) { SYSTEM_CAS } else { ca },
+            ca: if endpoint != Endpoint::Direct && needs_system_cas(view) { system_cas() } else { ca },
             finds_leader: endpoint == Endpoint::Direct,
         })
     }

@@ -95,7 +95,7 @@ fn strings_with_a_server_name_point_to_the_ca_that_proves_it() {
     assert_eq!(strings(None, None), ["ca.pem", "cluster-ca"]);
     assert_eq!(strings(Some("other.example.org"), None), ["ca.pem", "cluster-ca"]);
     assert_eq!(strings(Some("*.example.com"), Some("root")), ["ca.pem", "cluster-ca\nroot"]);
-    assert_eq!(strings(Some("*.example.com"), None), [pgstead_api::view::SYSTEM_CAS, "cluster-ca"]);
+    assert_eq!(strings(Some("*.example.com"), None), [pgstead_api::system_paths::system_cas(), "cluster-ca"]);
 }
 
 #[test]

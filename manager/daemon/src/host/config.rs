@@ -6,6 +6,7 @@ use super::mesh_config::MeshConfig;
 use super::resources_config::{ReserveConfig, check_overcommit, check_rate};
 use super::uid_range::UidRange;
 use super::vm_config::VmTable;
+use pgstead_api::system_paths::{POSTGRES_PLACES, packaged_postgres};
 use pgstead_lvm::BadName;
 use pgstead_replication::{PostgresPrograms, Program};
 use pgstead_types::Bytes;
@@ -53,7 +54,7 @@ pub struct NodeConfig {
     /// The user ids for clusters in containers, such as `1900000000-1999999999`. No other program of the host may use them.
     #[serde(default, skip_serializing_if = "UidRange::is_default")]
     pub uid_range: UidRange,
-    /// Directories with Postgres' programs, one per major version. Default: those that Debian's packages install.
+    /// Directories with Postgres' programs, one per major version. Default: those that the packages of Debian, PGDG or Red Hat install.
     #[serde(default)]
     pub postgres_bin: Vec<PathBuf>,
     /// The parent cgroup of the members' cgroups, such as `/sys/fs/cgroup/pgstead`. It is created if it is missing. Default:
@@ -374,11 +375,8 @@ impl NodeConfig {
             *path = pgstead_nofollow::resolve_trusted(path);
         }
         if self.postgres_bin.is_empty() {
-            let mut found: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")
-                .map(|entries| entries.flatten().map(|entry| entry.path().join("bin")).collect())
-                .unwrap_or_default();
+            let mut found = packaged_postgres();
             found.retain(|bin| PostgresPrograms::new(bin, None).file_of(Program::Postgres).exists());
-            found.sort();
             self.postgres_bin = found;
         }
     }
@@ -459,9 +457,7 @@ impl NodeConfig {
             ));
         }
         if self.postgres_bin.is_empty() {
-            return Err(
-                "no Postgres was found under /usr/lib/postgresql; install postgresql or set postgres_bin".to_string()
-            );
+            return Err(format!("no Postgres was found in {POSTGRES_PLACES}; install a server or set postgres_bin"));
         }
         Ok(())
     }

@@ -34,6 +34,7 @@ mod logical_replication;
 mod member_moves;
 mod missing_extension;
 mod moving;
+mod needed_glibc;
 mod node_membership;
 mod operator_actions;
 mod orphaned_volumes;
