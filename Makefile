@@ -122,7 +122,7 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 	@$(BUILD_DEBUG)
 	@scripts/try-reboot.sh
 
-# These four use a release build, or the binary that PGSTEAD_BIN names.
+# These five use a release build, or the binary that PGSTEAD_BIN names.
 .PHONY: package
 package: ## Build the Debian package into target/package
 	@scripts/setup.sh package
@@ -132,6 +132,11 @@ package: ## Build the Debian package into target/package
 try-package: ## Install, drill, upgrade and remove the package on three clean Debian 12 containers with systemd, as root
 	@scripts/setup.sh package docker
 	@scripts/with-docker.sh scripts/try-package.sh
+
+.PHONY: try-ansible
+try-ansible: ## Install, repeat and upgrade with the Ansible role on three hosts with systemd in namespaces, as root
+	@scripts/setup.sh package postgres ansible
+	@scripts/try-ansible.sh
 
 .PHONY: docker
 docker: ## Build the image without a registry, start docker/compose.yaml and drill it, as root

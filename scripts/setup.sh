@@ -18,6 +18,7 @@
 #   pinned-18  the same for Postgres 18
 #   images     all OCI images for the tests in target/, also those of Postgres 17 and of two minor versions
 #   patroni    Patroni in target/, and etcd (neither is started)
+#   ansible    ansible-core in target/, and what the hosts of its test need
 #   pgbackrest the program that backups are measured beside
 # Quick and silent but for one line when nothing is missing. Works on Debian and its kin; elsewhere it names what to install.
 set -euo pipefail
@@ -48,6 +49,7 @@ deny=no
 linters=no
 seaweedfs=no
 patroni=no
+ansible=no
 newer=no # Postgres, unpacked under target/.
 s3=no    # Python packages, under target/.
 axe=no   # An npm package, under target/.
@@ -179,20 +181,28 @@ check_patroni() {
     cmp -s tests/cluster/patroni.txt target/patroni/patroni.txt || patroni=yes
 }
 
+check_ansible() {
+    has jq || packages+=(jq)
+    [ -x /lib/systemd/systemd ] || packages+=(systemd)
+    /usr/bin/python3 -c 'import apt' 2>/dev/null || packages+=(python3-apt)
+    /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
+    cmp -s scripts/ansible.txt target/ansible/ansible.txt || ansible=yes
+}
+
 check_pinned() { scripts/pinned-postgres.sh --have "$@" || pinned+=("$@"); }
 
 for part in "${parts[@]}"; do
     case "$part" in
-    build | postgres | test | vm | verify | faults | package | docker | patroni | images) "check_$part" ;;
+    build | postgres | test | vm | verify | faults | package | docker | patroni | ansible | images) "check_$part" ;;
     seaweedfs) has weed || [ -x target/seaweedfs/bin/weed ] || seaweedfs=yes ;;
     pinned) check_pinned 15.17 15.18 17.10 ;;
     pinned-18) check_pinned 18.6 ;;
     pgbackrest) has pgbackrest && has python3 || packages+=(pgbackrest python3) ;;
-    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, images, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
+    *) fail "there is no part $part; expected build, postgres, test, vm, verify, faults, package, docker, patroni, ansible, images, seaweedfs, pinned, pinned-18 or pgbackrest" ;;
     esac
 done
 
-if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$images" = nonononononononono ]; then
+if [ ${#packages[@]} -eq 0 ] && [ $((${#rust[@]} + ${#pinned[@]})) -eq 0 ] && [ "$deny$linters$newer$vm$s3$seaweedfs$axe$patroni$ansible$images" = nononononononononono ]; then
     say "nothing is missing for: ${parts[*]}"
     exit 0
 fi
@@ -204,6 +214,7 @@ fi
 [ "$deny" = no ] || say "will install cargo-deny $deny_wanted into target/tools (without micromamba, its build takes two minutes)"
 [ "$seaweedfs" = no ] || say "will install SeaweedFS from conda-forge into target/seaweedfs"
 [ "$patroni" = no ] || say "will install the Python packages of tests/cluster/patroni.txt into target/patroni"
+[ "$ansible" = no ] || say "will install the Python packages of scripts/ansible.txt into target/ansible"
 [ "$linters" = no ] || say "will install the Python packages of scripts/linters.txt into target/linters"
 
 # Installing it. ------------------------------------------------------------------------------------------------------
@@ -300,6 +311,13 @@ install_axe() {
     cp tests/browser/package.json target/browser/installed.json
 }
 
+install_ansible() {
+    /usr/bin/python3 -m venv --clear target/ansible
+    target/ansible/bin/python -m pip install --quiet --no-compile --requirement scripts/ansible.txt ||
+        fail "pip could not install scripts/ansible.txt; see above"
+    cp scripts/ansible.txt target/ansible/
+}
+
 install_linters() {
     /usr/bin/python3 -m venv --clear target/linters
     target/linters/bin/python -m pip install --quiet --no-compile --requirement scripts/linters.txt ||
@@ -331,6 +349,7 @@ for what in "${rust[@]}"; do "install_$what"; done
 [ "$linters" = no ] || install_linters
 [ "$s3" = no ] || install_s3
 [ "$patroni" = no ] || install_patroni
+[ "$ansible" = no ] || install_ansible
 [ "$axe" = no ] || install_axe
 [ "$seaweedfs" = no ] || install_seaweedfs
 # It says itself what it fetches.
