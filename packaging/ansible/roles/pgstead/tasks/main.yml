@@ -28,10 +28,9 @@
   failed_when: false
 
 - name: See whether the daemon runs
-  ansible.builtin.command: systemctl is-active pgstead
+  ansible.builtin.command: systemctl show --property ActiveState,MainPID pgstead
   register: pgstead_daemon
   changed_when: false
-  failed_when: false
 
 - name: Wait before the daemon restarts
   ansible.builtin.include_tasks: wait.yml
@@ -57,11 +56,18 @@
   when: pgstead_installs | bool
   changed_when: true
 
-- name: Restart the daemon for a new node.toml
+# A host's policy-rc.d can forbid packages to restart services.
+- name: See whether the package has restarted the daemon
+  ansible.builtin.command: systemctl show --property ActiveState,MainPID pgstead
+  register: pgstead_daemon_now
+  changed_when: false
+  when: pgstead_restarts | bool
+
+- name: Restart the daemon otherwise
   ansible.builtin.systemd_service:
     name: pgstead
     state: restarted
-  when: pgstead_restarts | bool and not pgstead_installs | bool
+  when: pgstead_restarts | bool and pgstead_daemon_now.stdout == pgstead_daemon.stdout
 
 - name: Create the deployment
   ansible.builtin.command: pgstead init --output json

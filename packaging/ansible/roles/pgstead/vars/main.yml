@@ -15,4 +15,4 @@ pgstead_wanted: "{{ pgstead_copy.checksum }} {{ pgstead_config | hash('sha256') 
 pgstead_done: "{{ pgstead_stamp.content | default('') | b64decode }}"
 pgstead_differs: "{{ pgstead_done != pgstead_wanted }}"
 pgstead_installs: "{{ not pgstead_done.startswith(pgstead_copy.checksum) }}"
-pgstead_restarts: "{{ pgstead_differs | bool and pgstead_daemon.rc == 0 }}"
+pgstead_restarts: "{{ pgstead_differs | bool and 'ActiveState=active' in pgstead_daemon.stdout_lines }}"
