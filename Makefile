@@ -124,7 +124,7 @@ try-reboot: ## Reboot the leader's host under a writer, with systemd in namespac
 
 # These five use a release build, or the binary that PGSTEAD_BIN names.
 .PHONY: package
-package: ## Build the Debian package into target/package
+package: ## Build the Debian package, the RPM and an archive with the binary into target/package
 	@scripts/setup.sh package
 	@scripts/package.sh
 

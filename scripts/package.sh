@@ -1,9 +1,12 @@
 #!/usr/bin/env bash
-# Builds target/package/pgstead_VERSION_ARCH.deb from PGSTEAD_BIN or from a release build, and prints its path. It needs no root.
+# Builds a Debian package, an RPM and an archive into target/package, and prints their paths in this order. It needs no root.
+# The binary is PGSTEAD_BIN or a release build. COMPRESSION_LEVEL=1 saves time in a trial.
 set -euo pipefail
 binary=$("$(dirname "$0")/binary.sh")
 cd "$(dirname "$0")/.."
 umask 022
+scripts/check-glibc.sh "$binary"
+level=${COMPRESSION_LEVEL:-6}
 
 version=$("$binary" --version | cut -d ' ' -f 2 | tr - '~')
 architecture=$(dpkg --print-architecture)
@@ -55,7 +58,7 @@ gzip -9n "$root"/usr/share/man/man1/*.1
 } | put "$doc/copyright"
 printf 'pgstead (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' "$version" \
     "$maintainer" "$(date -uRd "@$SOURCE_DATE_EPOCH")" | gzip -9n | put "$doc/changelog.gz"
-cp -r --parents README.md ARCHITECTURE.md CHANGELOG.md docs packaging/grafana packaging/prometheus scripts/restore-backup.py "$root/$doc/"
+cp -r --parents LICENSE-* README.md ARCHITECTURE.md CHANGELOG.md docs packaging/grafana packaging/prometheus scripts/restore-backup.py "$root/$doc/"
 # Every other file that the manual links to.
 find README.md ARCHITECTURE.md CHANGELOG.md docs -name '*.md' | while read -r page; do
     { grep -oP '\]\(\K[^)#:]+(?=[)#])' "$page" || true; } | while read -r link; do
@@ -75,7 +78,24 @@ install packaging/debian/{postinst,prerm,postrm} "$root/DEBIAN/"
 (cd "$root" && find lib usr -type f -print0 | LC_ALL=C sort -z | xargs -0 md5sum) | put DEBIAN/md5sums
 chmod -R u=rwX,go=rX "$root"
 
-dpkg-deb --root-owner-group --build "$root" "$stage/package.deb" >/dev/null
+dpkg-deb -z"$level" --root-owner-group --build "$root" "$stage/package.deb" >/dev/null
 check_size "the package" "$stage/package.deb" "$package_bytes_max"
+
+# The RPM runs the Debian scripts, each as a function. Red Hat has no policy layer between a package and systemd.
+for script in postinst prerm postrm; do
+    printf 'deb-systemd-invoke() { systemctl "$@"; }\nas_debian() {\n%s\n}\n' "$(sed '1d; s/%/%%/g' "packaging/debian/$script")" >"$stage/$script"
+done
+rpm=pgstead-$version-1.$(uname -m).rpm
+rpmbuild --quiet -bb --define "pgstead_version $version" --define "pgstead_root $root" --define "pgstead_stage $stage" \
+    --define "_topdir $stage/rpm" --define "_dbpath $stage/rpm/db" --define "_rpmdir $stage" --define "_rpmfilename $rpm" \
+    --define "_binary_payload w$level.xzdio" --define "_buildhost localhost" --define "use_source_date_epoch_as_buildtime 1" \
+    --define "clamp_mtime_to_source_date_epoch 1" packaging/rpm/pgstead.spec >&2
+
+plain=pgstead-$version-linux-$(uname -m)
+install -D -t "$stage/$plain" "$root/usr/bin/pgstead"
+install -m 644 -t "$stage/$plain" packaging/systemd/pgstead.service packaging/debian/node.toml.example LICENSE-*
+tar -c -C "$stage" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$plain" | gzip -n "-$level" >"$stage/$plain.tar.gz"
+
 mv "$stage/package.deb" "$package"
-echo "$package"
+mv "$stage/$rpm" "$stage/$plain.tar.gz" target/package/
+printf '%s\n' "$package" "target/package/$rpm" "target/package/$plain.tar.gz"

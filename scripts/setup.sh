@@ -11,7 +11,7 @@
 #   verify     rustfmt, clippy, cargo-deny, shellcheck, and in target/ ruff and mypy
 # Only when they are named:
 #   faults     ip, nft and strace, for drills that break the network or a disk
-#   package    the tools that build a Debian package
+#   package    the tools that build the Debian package and the RPM
 #   docker     Docker, Compose, debootstrap, and a YAML reader for the CI templates
 #   seaweedfs  a second S3 server, from conda-forge into target/; it needs micromamba
 #   pinned     Postgres 15 and 17 in exact minor versions, from conda-forge into target/; it needs micromamba
@@ -106,6 +106,7 @@ check_faults() {
 
 check_test() {
     check_faults
+    has readelf || packages+=(binutils)
     has xz || packages+=(xz-utils)
     has curl || packages+=(curl)
     has jq || packages+=(jq)
@@ -161,6 +162,7 @@ check_verify() {
 
 check_package() {
     has dpkg-shlibdeps || packages+=(dpkg-dev)
+    has rpmbuild || packages+=(rpm)
     has strip || packages+=(binutils)
 }
 

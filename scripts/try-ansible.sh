@@ -20,7 +20,7 @@ daemons() { for host in "${hosts[@]}"; do on "$host" systemctl show --value --pr
 postmasters() { for host in "${hosts[@]}"; do on "$host" pgrep --oldest --exact postgres; done; }
 
 step "build two packages with the same version, and boot three hosts"
-mv "$(scripts/package.sh)" "$work/first.deb"
+mv "$(COMPRESSION_LEVEL=1 scripts/package.sh | sed -n 1p)" "$work/first.deb"
 dpkg-deb --raw-extract "$work/first.deb" "$work/second"
 touch "$work/second/usr/share/doc/pgstead/second"
 dpkg-deb --build "$work/second" "$work/second.deb" >/dev/null

@@ -1,9 +1,11 @@
 #!/usr/bin/env bash
 # Follows docs/start/install.md with the package on three clean Debian 12 hosts, then drills, upgrades, reboots and removes it.
-# The hosts are containers with systemd and no checkout. A fourth one is the operator's machine.
+# The hosts are containers with systemd and no checkout. A fourth one is the operator's machine. The RPM and the archive are tried first.
 set -euo pipefail
-package=$("$(dirname "$0")/package.sh")
+built=$("$(dirname "$0")/package.sh")
 cd "$(dirname "$0")/.."
+{ read -r package && read -r rpm && read -r archive; } <<<"$built"
+scripts/try-rpm.sh "$rpm" "$archive"
 source scripts/checks.bash
 name=pgstead-try-package
 hosts=(db1 db2 db3)
