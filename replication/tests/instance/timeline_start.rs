@@ -80,6 +80,39 @@ async fn a_standby_with_the_start_of_the_timeline_streams_only_from_the_next_seg
 }
 
 #[tokio::test]
+async fn a_standby_starts_although_its_receiver_left_the_first_segment_of_a_timeline_unwritten() {
+    let cluster = Cluster::new();
+    let (new, standby) = (cluster.member(2).await, cluster.member(3).await);
+    let old = cluster.leader(1, &[&new, &standby], 1).await;
+    for member in [&new, &standby] {
+        cluster.join(&old, member, 1).await;
+    }
+    old.app().await.unwrap().batch_execute("CREATE TABLE rows AS SELECT generate_series(1, 1000)").await.unwrap();
+    old.stop().await;
+    new.instance.cut_upstream().await.unwrap();
+    standby.instance.cut_upstream().await.unwrap();
+    let end = standby.until_position().await;
+    standby.stop().await;
+    new.lead(2, 3, &[&standby], 1).await;
+
+    // This is what a WAL receiver leaves when the disk is full at its first write on the new timeline.
+    let pg_wal = |member: &Member| member.instance.config().data_dir.join("pg_wal");
+    let (from, to) = (pg_wal(&new), pg_wal(&standby));
+    let (history, first) = (to.join("00000003.history"), format!("00000003{:016X}", end.lsn.0 / SEGMENT_BYTES));
+    std::fs::copy(from.join("00000003.history"), &history).unwrap();
+    std::fs::File::create(to.join(&first)).unwrap().set_len(SEGMENT_BYTES).unwrap();
+    for path in [history, to.join(&first)] {
+        pgstead_nofollow::set_owner_and_mode(path, &from.join(&first).metadata().unwrap()).unwrap();
+    }
+
+    standby.start().await;
+    assert_eq!(standby.until_position().await, end);
+    standby.instance.follow(&cluster.source(&new, &standby, 2)).await.unwrap();
+    standby.until_replayed(lsn(&new.admin().await, "pg_current_wal_flush_lsn()").await).await;
+    assert_eq!(value(&standby.login_locally("app").await, "SELECT count(*) FROM rows").await, "1000");
+}
+
+#[tokio::test]
 async fn a_compressed_copy_of_a_standby_follows_the_leader() {
     let cluster = Cluster::new();
     let (source, copier) = (cluster.member(2).await, cluster.member(3).await);

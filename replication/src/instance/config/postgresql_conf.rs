@@ -86,7 +86,7 @@ pub(crate) fn render_conf(config: &InstanceConfig, applied: &Applied) -> String 
         // promotion is confirmed only when standbys stream, and their first attempts come before the new leader admits them.
         // A head redials less often, because each refused attempt goes into the server log of its source.
         let usual = if source.is_some() { "500ms" } else { "50ms" };
-        set("wal_retrieve_retry_interval", if applied.retries_slowly { "2s" } else { usual });
+        set("wal_retrieve_retry_interval", if applied.retries_slowly { "5s" } else { usual });
         // A WAL receiver requests a keepalive after half of this timeout, and disconnects after all of it. A shorter timeout would break
         // streams at every disk stall. A longer one would make a dead network look like a live stream.
         let timeout_ms = follow.map_or(SILENCE_MS_DEFAULT, |it| it.raised_timeout_ms.unwrap_or(it.usual_timeout_ms()));

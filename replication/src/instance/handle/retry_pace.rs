@@ -1,11 +1,12 @@
 //! Lets a standby that has had no WAL for a minute look for it less often, because Postgres logs two records for each attempt.
+//! Each attempt also reads a page, which at the quick pace would make a stuck recovery look like one that goes on.
 //!
 //! No failover waits for the slow pace. A promise, a promotion, a new upstream and a start each bring the quick pace back in the
 //! configuration that they write anyway, and its reload ends Postgres' wait.
 
 use super::applied_config::Applied;
 use crate::instance::{Instance, InstanceError};
-use pgstead_types::report::StandbySeen;
+use pgstead_types::report::PostgresSeen;
 use pgstead_types::{Lsn, Tick};
 use std::sync::PoisonError;
 use std::time::Duration;
@@ -24,16 +25,22 @@ impl Applied {
 }
 
 impl Instance {
-    pub(crate) async fn fit_retry_pace(&self, seen: &StandbySeen) -> Result<(), InstanceError> {
+    pub(crate) async fn fit_retry_pace(&self, seen: &PostgresSeen) -> Result<(), InstanceError> {
+        let stands_at = match seen {
+            PostgresSeen::Standby(standby) if standby.receiver.is_some_and(|receiver| receiver.streaming) => None,
+            PostgresSeen::Standby(standby) => Some(standby.replayed),
+            // Its position is not known yet. Any real one ends the slow pace.
+            PostgresSeen::Starting => Some(Lsn(0)),
+            PostgresSeen::Primary(_) | PostgresSeen::Down { .. } | PostgresSeen::Unresponsive { .. } => return Ok(()),
+        };
         // A change that is in progress decides about the upstream itself.
         let Ok(_changing) = self.changing.try_lock() else { return Ok(()) };
         let has_changed = {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             // A head has a slower pace already, and its WAL may come in files.
             let is_head = applied.wanted.upstream.as_ref().is_some_and(|follow| follow.source.is_some());
-            let is_fed = is_head || seen.receiver.is_some_and(|receiver| receiver.streaming);
             applied.seen.as_ref() == Some(&applied.wanted)
-                && applied.note_wal(Tick::now(), (!is_fed).then_some(seen.replayed))
+                && applied.note_wal(Tick::now(), stands_at.filter(|_| !is_head))
         };
         if has_changed { self.load_pace().await } else { Ok(()) }
     }

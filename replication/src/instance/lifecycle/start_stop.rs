@@ -13,7 +13,7 @@ use crate::instance::handle::processes::{
     end_leftover_upgrade, kill_leftover_programs, postgres_processes, takes_connections,
 };
 use crate::instance::handle::upstream_source::remove_upstream_certificates;
-use crate::instance::wal::timelines;
+use crate::instance::wal::{timelines, unfinished_segment};
 use crate::instance::{Instance, InstanceConfig, InstanceError};
 use crate::run::tail_of;
 use pgstead_types::record::SyncSet;
@@ -93,6 +93,11 @@ impl Instance {
             dynamic.sync_names = SyncNames::Set(SyncSet::default());
         }
         let control = self.control_data().await?;
+        let (pg_wal, replayed) = (config.pg_wal(), control.timeline.max(control.recovered_timeline));
+        let remove = move || unfinished_segment::remove(&pg_wal, replayed, control.segment_bytes);
+        if let Some(segment) = on_disk("prepare a start in", &config.pg_wal(), remove).await? {
+            tracing::info!(segment, "removed the unfinished first segment of a timeline");
+        }
         {
             let mut applied = self.applied.lock().unwrap_or_else(PoisonError::into_inner);
             applied.floors = control.floors;

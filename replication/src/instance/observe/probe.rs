@@ -107,9 +107,7 @@ impl Instance {
                 {
                     tracing::warn!(error = %error.with_causes(), "cannot change the timeout of the WAL receiver");
                 }
-                if let PostgresSeen::Standby(standby) = &seen
-                    && let Err(error) = self.fit_retry_pace(standby).await
-                {
+                if let Err(error) = self.fit_retry_pace(&seen).await {
                     tracing::warn!(error = %error.with_causes(), "cannot change how often the standby looks for WAL");
                 }
                 seen

@@ -8,5 +8,6 @@ pub mod repository_wal;
 mod sparse_segments;
 pub mod timeline_start;
 pub mod timelines;
+pub mod unfinished_segment;
 pub mod upstream_wal_check;
 pub mod wal_directory;

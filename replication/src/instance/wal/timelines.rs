@@ -60,7 +60,7 @@ pub fn histories(pg_wal: &Path) -> io::Result<BTreeSet<Timeline>> {
 }
 
 /// The timelines that have a segment in `pg_wal`.
-fn with_segments(pg_wal: &Path) -> io::Result<BTreeSet<Timeline>> {
+pub(super) fn with_segments(pg_wal: &Path) -> io::Result<BTreeSet<Timeline>> {
     names(pg_wal, digits_of_segment)
 }
 
