@@ -91,7 +91,7 @@ impl MemberTask {
         loop {
             let now = record.get();
             let Some(cluster) = now.clusters.get(&self.cluster).filter(|c| c.held(self.member).is_some()) else {
-                self.end_container().await;
+                self.end_guard().await;
                 self.reports.remove(self.member);
                 self.context.instances.remove(self.member);
                 return;
@@ -148,13 +148,12 @@ impl MemberTask {
         }
     }
 
-    /// Ends the container of a member that the record has dropped while this node was away. It has no filter any more, and its mount
-    /// would keep the volume busy. The data stays.
-    async fn end_container(&self) {
-        if self.instance.config().container.is_some()
-            && let Err(error) = self.instance.fence().await.and(self.instance.release_guard().await)
-        {
-            tracing::error!(member = %self.member, error = %chain(&error), "cannot end the container of a former member");
+    /// Ends the guard of a member that the record has dropped. The data stays. A plain guard refuses while its Postgres runs. A container
+    /// is ended in any case: it has no filter any more, and its mount would keep the volume busy.
+    async fn end_guard(&self) {
+        let fenced = if self.instance.config().container.is_some() { self.instance.fence().await } else { Ok(()) };
+        if let Err(error) = fenced.and(self.instance.release_guard().await) {
+            tracing::error!(member = %self.member, error = %chain(&error), "cannot end the guard of a former member");
         }
     }
 

@@ -143,6 +143,11 @@ async fn a_member_of_a_lost_host_is_replaced_and_its_volume_is_listed_when_the_h
     members_are(&bed, 3).await?;
     bed.start_daemon(leader)?;
     is_orphaned(&bed, &lost).await?;
+    let has_no_guard = async || match bed.processes(leader).iter().any(|process| process.role() == "guard") {
+        true => Err("a guard runs".to_string()),
+        false => Ok(()),
+    };
+    bed.wait_for("the former member has no process", SOON, has_no_guard).await?;
     bed.nothing_is_lost(writers).await?;
     ensure!(folder.exists(), "it is a person's to remove");
     bed.pgstead(&["volume", "remove", &lost.volume.to_string(), "--yes"]).await?.output()?;
