@@ -200,7 +200,7 @@ mod tests {
             }
         };
         assert_eq!([after(&three(), 1), after(&three(), 2), after(&failing(), 1)], ["", "", "c"]);
-        assert!(after(&failing(), 2).contains("only 1 are reachable"));
+        assert!(after(&failing(), 2).contains("only 1 is reachable"));
         let mut begun = failing().switchover("a", "b", false).report("a", |it| it.checkpointed = Some(OPERATION));
         begun = begun.recorded(|it| (it.spec.sync_replicas, it.configs[0].sync_set.needed) = (Some(2), 2));
         let plan = begun.decide();
