@@ -8,6 +8,9 @@ async fn a_new_role_or_database_with_an_old_name_gets_backends_of_its_own() {
     let cluster = pooled(1, "").await;
     let mut old = client(&cluster).await;
     assert_eq!(old.value("select session_user").await, "app");
+    // An audit takes the renamed user for a hidden setting, and ends the backend's last client with another error.
+    let mut last = client(&cluster).await;
+    assert_eq!(last.value("select session_user").await, "app");
     let verifier = cluster.postgres.sql("select rolpassword from pg_authid where rolname = 'app'").await;
     cluster
         .postgres
