@@ -62,8 +62,8 @@ fn the_same_seed_gives_the_same_transcript() {
 #[test]
 fn every_kind_of_operation_begins_and_ends_in_one_world() {
     let mut tally = pgstead_sim::coverage::Tally::default();
-    // The four later seeds have each found a fault.
-    for run in (1..=200).chain([2320, 2513, 4196, 9000]).map(pgstead_sim::combined::run_combined_seed) {
+    // The later seeds have each found a fault.
+    for run in (1..=200).chain([2320, 2513, 4196, 9000, 89278]).map(pgstead_sim::combined::run_combined_seed) {
         assert_eq!(run.failure, None, "seed {} of --combined", run.seed);
         tally.add(&run);
     }

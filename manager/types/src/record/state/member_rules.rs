@@ -19,11 +19,13 @@ impl ClusterRecord {
         is_ruled_out(member) && self.full_members().any(|other| !is_ruled_out(other.id))
     }
 
-    /// False for all if the other full members are too few for a leader and its sync set.
+    /// False for all if the other full members are too few for a leader and its sync set. The old member of a move does not count once
+    /// it is leaving, or it could never leave the set.
     pub fn never_acknowledges(&self, member: MemberId) -> bool {
         let is_ruled_out = |id| self.differing.has(id, |rule| !rule.may_acknowledge());
-        is_ruled_out(member)
-            && self.full_members().filter(|other| !is_ruled_out(other.id)).count() > usize::from(self.spec.needed())
+        let has_moved = |id| self.is_leaving(id) && self.moves().any(|moving| moving.member == id);
+        let others = self.full_members().filter(|other| !is_ruled_out(other.id) && !has_moved(other.id));
+        is_ruled_out(member) && others.count() > usize::from(self.spec.needed())
     }
 
     /// Whether no election may choose the member. One that leads already may lead again, because it may have the only copy of the data.
