@@ -50,6 +50,8 @@ async fn a_removed_node_exits_and_logs_why() -> anyhow::Result<()> {
                 ensure!(Tick::now().since(begun) < SOON, "{error:#}");
                 tokio::task::yield_now().await;
             }
+            // A process that has only just begun has no command line yet, and would count as ended.
+            wait_logged(&bed, number, from, "was removed", "from the deployment").await?;
         }
         let ended = async || {
             let left: Vec<String> = bed.processes(number).iter().map(|process| process.role().to_string()).collect();
