@@ -7,7 +7,7 @@ use crate::backend::{Backend, Rejected};
 use crate::extract::{BODY_BYTES_MAX, too_large};
 use crate::origin::ClientAddress;
 use crate::problem::{Code, Problem};
-use crate::routing::{Answerer, Route};
+use crate::routing::{Answerer, Route, Spec};
 use crate::spec_change::SpecChange;
 use axum::Json;
 use axum::body::Body;
@@ -129,14 +129,10 @@ fn too_old(
         return None;
     }
     let problem: Problem = serde_json::from_slice(answer.body()).ok()?;
-    let is_known_here = || match (route.method, route.path) {
-        ("PATCH", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters/{cluster}/check-update") => {
-            Json::<SpecChange>::from_bytes(asked).is_ok()
-        }
-        ("PUT", "/v1/clusters/{cluster}") | ("POST", "/v1/clusters" | "/v1/clusters/{cluster}/plan") => {
-            Json::<ClusterSpec>::from_bytes(asked).is_ok()
-        }
-        _ => false,
+    let is_known_here = || match route.spec {
+        Some(Spec::Whole) => Json::<ClusterSpec>::from_bytes(asked).is_ok(),
+        Some(Spec::Change) => Json::<SpecChange>::from_bytes(asked).is_ok(),
+        None => false,
     };
     let is_older = matches!(problem.code, Code::NoSuchRoute | Code::MethodNotAllowed)
         || (problem.code == Code::Invalid && older_messages::lacks_any_field(&problem.detail) && is_known_here());

@@ -80,6 +80,15 @@ pub(crate) enum Effect {
     Job(&'static str),
 }
 
+/// The form in which a route's body is a spec. An older controller may not know all of its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Spec {
+    /// A `ClusterSpec`.
+    Whole,
+    /// A `SpecChange`.
+    Change,
+}
+
 /// `#[route]` makes one for a function, and gives it the function's name in capitals.
 #[derive(Clone, Copy)]
 pub(crate) struct Handler {
@@ -103,6 +112,7 @@ pub struct Route {
     pub(crate) answerer: Answerer,
     pub(crate) needs: Needs,
     pub(crate) effect: Effect,
+    pub(crate) spec: Option<Spec>,
     pub(crate) handler: Handler,
 }
 
@@ -115,11 +125,15 @@ impl Handler {
         needs: Needs,
         effect: Effect,
     ) -> Route {
-        Route { method: self.method, path: self.path, role, reach, answerer, needs, effect, handler: self }
+        Route { method: self.method, path: self.path, role, reach, answerer, needs, effect, spec: None, handler: self }
     }
 }
 
 impl Route {
+    pub(crate) const fn taking(self, spec: Spec) -> Self {
+        Self { spec: Some(spec), ..self }
+    }
+
     /// False for reads, checks, plans and previews.
     pub fn changes(&self) -> bool {
         self.effect != Effect::Nothing

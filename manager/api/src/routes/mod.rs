@@ -71,11 +71,12 @@ pub mod verifications;
 pub mod volumes;
 pub mod webhooks;
 
-use crate::routing::{Answerer::*, Effect::*, Needs::*, Reach::*, Route};
+use crate::routing::{Answerer::*, Effect::*, Needs::*, Reach::*, Route, Spec};
 use pgstead_types::access::tokens::Role::{Admin, Operator, Owner, Viewer};
 use shared::{Look, accepted, accepted_with, at_revision};
 
 /// Each line has the lowest role, the reach of the token's scope, who answers, what the cluster must offer, and the effect.
+/// A route whose body is a spec says so.
 pub static ROUTES: &[Route] = &[
     // Tokens.
     access_tokens::WHOAMI.with(Viewer, Filtered, Local, Free, Nothing),
@@ -172,14 +173,14 @@ pub static ROUTES: &[Route] = &[
     mesh::DISABLE.with(Admin, Deployment, Controller, Free, Recorded),
     // Clusters.
     clusters::LIST.with(Viewer, Filtered, Controller, Free, Nothing),
-    clusters::CREATE.with(Owner, Project, Controller, Free, Recorded),
+    clusters::CREATE.with(Owner, Project, Controller, Free, Recorded).taking(Spec::Whole),
     clusters::SHOW.with(Viewer, Cluster, Controller, Free, Nothing),
-    apply::PUT_CLUSTER.with(Owner, NewCluster, Controller, Free, Recorded),
-    apply::PLAN_CLUSTER.with(Viewer, NewCluster, Controller, Free, Nothing),
+    apply::PUT_CLUSTER.with(Owner, NewCluster, Controller, Free, Recorded).taking(Spec::Whole),
+    apply::PLAN_CLUSTER.with(Viewer, NewCluster, Controller, Free, Nothing).taking(Spec::Whole),
     apply::LIST_SPECS.with(Viewer, Filtered, Controller, Free, Nothing),
-    clusters::UPDATE.with(Owner, Cluster, Controller, Free, Recorded),
+    clusters::UPDATE.with(Owner, Cluster, Controller, Free, Recorded).taking(Spec::Change),
     clusters::DELETE.with(Owner, Cluster, Controller, Free, Recorded),
-    settings::CHECK_UPDATE.with(Owner, Cluster, Controller, Free, Nothing),
+    settings::CHECK_UPDATE.with(Owner, Cluster, Controller, Free, Nothing).taking(Spec::Change),
     clients::SHOW_CLIENTS.with(Viewer, Cluster, Controller, Free, Nothing),
     clients::CHECK_CLIENT.with(Viewer, Cluster, Controller, Free, Nothing),
     sessions::LIST_SESSIONS.with(Viewer, Cluster, Controller, Free, Nothing),

@@ -52,6 +52,21 @@ async fn a_controller_that_lacks_a_route_or_a_key_of_this_node_is_named() {
     }
 }
 
+#[test]
+fn the_table_marks_the_routes_whose_body_is_a_spec() {
+    use crate::routing::Spec;
+    let description = crate::openapi::description();
+    for route in crate::ROUTES {
+        let body = &description["paths"][route.path][route.method.to_lowercase()]["requestBody"];
+        let described = match body["content"]["application/json"]["schema"]["$ref"].as_str() {
+            Some("#/components/schemas/ClusterSpec") => Some(Spec::Whole),
+            Some("#/components/schemas/SpecChange") => Some(Spec::Change),
+            _ => None,
+        };
+        assert_eq!(route.spec, described, "{} {}", route.method, route.path);
+    }
+}
+
 #[tokio::test]
 async fn the_token_is_checked_before_anything_is_forwarded() {
     let (_first, second) = two_nodes();
