@@ -91,7 +91,7 @@ async fn audit(
     let Ok(state) = state::probe(&mut shared.backend, &mut tracker, probing, &mut Vec::new()).await else {
         return slot.close(shared);
     };
-    match shared.audit(&Setup::new(state.settings, &shared.login_users), &state.pins) {
+    match shared.audit(&Setup::found(&state, &shared.login_users), &state.pins) {
         Audit::Clean => {
             shared.note_probe(Tick::now());
             slot.give_back(shared, since);

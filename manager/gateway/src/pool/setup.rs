@@ -1,10 +1,9 @@
 //! The settings of a pooled client, in the forms that a change of client needs. They are worked out once, after a probe.
 
 use super::statements::{Context, shorten};
-use crate::protocol::messages;
-use crate::state::Settings;
+use crate::protocol::messages::{self, Oid};
+use crate::state::{SessionState, Settings};
 use sha2::{Digest, Sha256};
-use std::sync::Arc;
 
 /// The prepared statement that sets one setting.
 pub const SET: &str = "pgstead_set";
@@ -16,18 +15,15 @@ const TIMEOUT_MS_MIN: u64 = 1000;
 /// The users that a session has after a reset.
 #[derive(Clone)]
 pub struct LoginUsers {
-    pub session_user: Arc<str>,
+    /// Not its name, which can change, or pass to another role, while the session lasts.
+    pub session_user: Option<Oid>,
     /// The login has switched to another role, for example by `ALTER ROLE … SET role`.
     pub has_role: bool,
 }
 
 impl LoginUsers {
     fn is_reset_to(&self, name: &[u8], value: &[u8]) -> bool {
-        match name {
-            b"session_authorization" => value == self.session_user.as_bytes(),
-            b"role" => value == b"none" && !self.has_role,
-            _ => false,
-        }
+        name == b"role" && value == b"none" && !self.has_role
     }
 }
 
@@ -56,7 +52,13 @@ pub struct Setup {
 }
 
 impl Setup {
-    pub fn new(settings: Settings, users: &LoginUsers) -> Self {
+    /// The settings that a probe has found. The login's own session user is left out, because every reset brings it back.
+    pub fn found(state: &SessionState, users: &LoginUsers) -> Self {
+        let is_own = users.session_user.is_some() && state.session_user == users.session_user;
+        Self::new(if is_own { state.settings.without(b"session_authorization") } else { state.settings.clone() }, users)
+    }
+
+    pub(super) fn new(settings: Settings, users: &LoginUsers) -> Self {
         let needed = || settings.pairs().filter(|(name, value)| !users.is_reset_to(name, value));
         let is_quick = needed().all(|(name, value)| is_harmless(name, value));
         let quick = is_quick.then(|| needed().flat_map(|(name, value)| set(name, value)).collect());

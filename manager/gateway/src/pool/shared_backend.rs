@@ -101,9 +101,9 @@ impl SharedBackend {
         tally: Tally,
     ) -> Box<Self> {
         let has_weak_commits = at_login.as_ref().is_none_or(|state| state.weak_commits);
-        let settings = at_login.map(|state| state.settings).unwrap_or_default();
-        let has_role = settings.pairs().any(|(name, value)| name == b"role" && value != b"none");
-        let (login_users, now) = (LoginUsers { has_role, ..opener.users.clone() }, Tick::now());
+        let at_login = at_login.unwrap_or_default();
+        let has_role = at_login.settings.pairs().any(|(name, value)| name == b"role" && value != b"none");
+        let (login_users, now) = (LoginUsers { has_role, ..opener.users }, Tick::now());
         Box::new(Self {
             backend,
             shelf: Shelf::default(),
@@ -111,7 +111,7 @@ impl SharedBackend {
             has_weak_commits,
             serial: next_serial(),
             opener: opener.identity.clone(),
-            at_login: Arc::new(Setup::new(settings, &login_users)),
+            at_login: Arc::new(Setup::found(&at_login, &login_users)),
             login_users,
             last: None,
             has_changed_settings: false,

@@ -2,6 +2,7 @@
 
 use super::queue::ClientId;
 use super::setup::{self, APPLICATION_NAME, LoginUsers, Setup};
+use crate::protocol::messages::Oid;
 use crate::protocol::startup::Startup;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -42,12 +43,12 @@ pub struct Tenant {
 }
 
 impl Tenant {
-    pub fn new(startup: &Startup) -> Self {
+    pub fn new(startup: &Startup, session_user: Option<Oid>) -> Self {
         let printable = |byte: u8| if (b' '..=b'~').contains(&byte) { byte } else { b'?' };
         let application: Vec<u8> = startup.application_name.bytes().take(NAME_BYTES_MAX).map(printable).collect();
         let naming = setup::set(APPLICATION_NAME, &application);
         let identity = Identity { id: ClientId(next_serial()), application, naming, has_lost_state: false.into() };
-        let users = LoginUsers { session_user: startup.user.as_str().into(), has_role: false };
+        let users = LoginUsers { session_user, has_role: false };
         Self { identity: Arc::new(identity), setup: None, shown: None, users, last_backend: None }
     }
 }

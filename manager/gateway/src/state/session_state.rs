@@ -4,7 +4,7 @@ use super::ask::{OWN_NAME, Row};
 use super::effects::is_synchronous;
 use super::settings::Settings;
 use super::statements::Statement;
-use crate::protocol::messages::Parameters;
+use crate::protocol::messages::{Oid, Parameters};
 use pgstead_types::Lsn;
 use pgstead_types::routes::session_list::Obstacle;
 
@@ -14,6 +14,8 @@ const STATE_BYTES_MAX: usize = 1024 * 1024;
 #[derive(Clone, Default)]
 pub struct SessionState {
     pub settings: Settings,
+    /// `None` if the role was renamed during the probe.
+    pub session_user: Option<Oid>,
     /// The channels of `LISTEN`, in the client's encoding.
     pub channels: Vec<Vec<u8>>,
     /// The session has seen no data beyond this position. A probe for a pool does not read it.
@@ -75,6 +77,7 @@ impl SessionState {
         }
         let users = users?;
         state.settings = Settings::new(pairs, users.name.clone(), users.value.clone());
+        state.session_user = users.text.parse().ok();
         state.weak_commits = weak_commits?;
         statements.sort_by_key(|(prepared_at, _)| *prepared_at);
         state.statements = statements.into_iter().map(|(_, statement)| statement).collect();

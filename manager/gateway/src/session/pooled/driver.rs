@@ -99,7 +99,7 @@ impl Driver {
         let (shared, startup) = (&session.login.shared, &session.login.visitor.startup);
         let mut driver = Self {
             pool: shared.pools.join(&session.cluster, startup),
-            tenant: Tenant::new(startup),
+            tenant: Tenant::new(startup, session.login.oids.map(|oids| oids.role)),
             tracker: Tracker::pooled(&told),
             statements: Statements::default(),
             exports: None,

@@ -78,7 +78,7 @@ impl Driver {
         };
         let pins = self.list_pins(state.as_ref());
         if let Some(state) = state {
-            let setup = Setup::new(state.settings, &self.tenant.users);
+            let setup = Setup::found(&state, &self.tenant.users);
             let audit = if is_announced { Audit::Clean } else { shared.audit(&setup, &pins) };
             if audit != Audit::Clean {
                 self.pool.note_hidden_state();
@@ -137,7 +137,7 @@ impl Driver {
             pins = self.list_pins(state.as_ref());
             if let Some(state) = state.filter(|_| pins.is_empty()) {
                 self.told.clone_from(&backend.parameters);
-                self.tenant.setup = Some(Arc::new(Setup::new(state.settings, &self.tenant.users)));
+                self.tenant.setup = Some(Arc::new(Setup::found(&state, &self.tenant.users)));
                 self.tenant.shown = None;
                 session.pinned.clear();
                 if let Some(backend) = pinned.take() {

@@ -13,7 +13,8 @@ SELECT 'custom', name, pg_catalog.convert_to(value, 'SQL_ASCII'), NULL
 UNION ALL
 SELECT 'users', pg_catalog.convert_to(SESSION_USER, 'SQL_ASCII'),
        CASE WHEN pg_catalog.current_setting('role') OPERATOR(pg_catalog.=) 'none' THEN 'none'
-            ELSE pg_catalog.convert_to(CURRENT_USER, 'SQL_ASCII') END, NULL
+            ELSE pg_catalog.convert_to(CURRENT_USER, 'SQL_ASCII') END,
+       pg_catalog.to_regrole(pg_catalog.quote_ident(SESSION_USER))::pg_catalog.oid::pg_catalog.text
 UNION ALL
 -- An extension has changed the user without SET ROLE.
 SELECT 'unknown', NULL, NULL, NULL

@@ -1,16 +1,34 @@
-//! A new role or database with an old name shares no backend with the old one.
+//! A renamed role keeps its sessions. A new role or database with an old name shares no backend with the old one.
 
-use super::{client, client_with, pooled, send};
+use super::{PID, client, client_with, pooled, send, until};
 use crate::world::eventually;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_role_keeps_its_sessions_and_is_no_hidden_state() {
+    let cluster = pooled(1, "").await;
+    let (mut ann, mut bob) = (client(&cluster).await, client(&cluster).await);
+    // This setting needs the kind of reset that also restores the users.
+    let pid = ann.value(&format!("set temp_buffers = '9MB'; {PID}")).await;
+    // The first call of a name is always followed by a probe, which is no audit.
+    bob.value("select pg_sleep(0)").await;
+    cluster.postgres.sql("alter role app rename to former").await;
+    // One audit is due at the end of this transaction, and another while the backend is idle.
+    bob.value("select pg_sleep(1)").await;
+    assert_eq!(ann.value("select session_user || ' ' || current_setting('temp_buffers')").await, "former 9MB");
+    let is_audited = format!(
+        "select coalesce((select now() - state_change > '1.5s' from pg_stat_activity where pid = {pid}), true)"
+    );
+    until(&cluster, &is_audited, "t").await;
+    assert_eq!([ann.value(PID).await, bob.value(PID).await], [pid.as_str(); 2]);
+    let status = cluster.world.daemon.as_ref().unwrap().last_heard().to_string();
+    assert!(!status.contains(r#""app""#), "the gateway reports the pool: {status}");
+}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_role_or_database_with_an_old_name_gets_backends_of_its_own() {
     let cluster = pooled(1, "").await;
     let mut old = client(&cluster).await;
     assert_eq!(old.value("select session_user").await, "app");
-    // An audit takes the renamed user for a hidden setting, and ends the backend's last client with another error.
-    let mut last = client(&cluster).await;
-    assert_eq!(last.value("select session_user").await, "app");
     let verifier = cluster.postgres.sql("select rolpassword from pg_authid where rolname = 'app'").await;
     cluster
         .postgres
