@@ -7,10 +7,13 @@ use super::oids::Oids;
 use super::visitor::PoolKey;
 use crate::protocol::messages::Parameters;
 use crate::routing_table::Access;
+use pgstead_types::spec::clients::Method;
 use pgstead_types::{ClusterId, Tick};
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
+use tokio::sync::Notify;
 
 const TRUSTED_FOR: Duration = Duration::from_secs(1);
 /// A key is kept this long after its last login, because the gateway renews a login faster than a client does.
@@ -48,7 +51,8 @@ pub struct LoginGate {
     /// The last login, and whether a client has failed against it.
     last: Mutex<Option<(Arc<Trusted>, bool)>>,
     /// Held by the one client that asks Postgres. The others wait for its result instead of opening backends.
-    pub turn: tokio::sync::Mutex<()>,
+    turn: tokio::sync::Mutex<()>,
+    stored: Notify,
 }
 
 impl LoginGate {
@@ -57,8 +61,29 @@ impl LoginGate {
     }
 
     /// The last login, if it may admit a client that arrived at this time.
-    pub fn fresh(&self, arrived_at: Tick) -> Option<Arc<Trusted>> {
+    fn fresh(&self, arrived_at: Tick) -> Option<Arc<Trusted>> {
         self.lock().clone().filter(|(login, is_doubted)| !is_doubted && login.is_fresh(arrived_at)).map(|last| last.0)
+    }
+
+    /// Waits for a login that fits a client of this time, or else for the turn. A stored login ends the wait of every client at once,
+    /// also while a slower client has the turn.
+    pub async fn login_or_turn(
+        &self,
+        arrived_at: Tick,
+        method: Method,
+    ) -> Result<Arc<Trusted>, tokio::sync::MutexGuard<'_, ()>> {
+        let usable = || self.fresh(arrived_at).filter(|login| login.credential.fits(method));
+        let mut turn = pin!(self.turn.lock());
+        loop {
+            let stored = self.stored.notified();
+            if let Some(login) = usable() {
+                return Ok(login);
+            }
+            tokio::select! {
+                () = stored => {}
+                turn = &mut turn => return usable().ok_or(turn),
+            }
+        }
     }
 
     pub fn last(&self) -> Option<Arc<Trusted>> {
@@ -70,6 +95,7 @@ impl LoginGate {
         let (login, mut last) = (Arc::new(login), self.lock());
         if last.as_ref().is_none_or(|(last, _)| last.began_at <= login.began_at) {
             *last = Some((login.clone(), false));
+            self.stored.notify_waiters();
         }
         login
     }
@@ -120,6 +146,7 @@ fn is_needed(gate: &Arc<LoginGate>, now: Tick) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::task::{Context, Poll, Waker};
 
     fn login(began_ms: u64) -> Trusted {
         let (negotiation, parameters, began_at) = (Vec::new(), Parameters::default(), Tick::from_millis(began_ms));
@@ -137,5 +164,19 @@ mod tests {
         assert!(gate.fresh(at(600)).is_none() && gate.last().is_some());
         gate.store(login(700));
         assert!(gate.fresh(at(800)).is_some());
+    }
+
+    #[test]
+    fn a_stored_login_admits_the_waiting_clients_while_another_has_the_turn() {
+        let (gate, mut context) = (LoginGate::default(), Context::from_waker(Waker::noop()));
+        let arrive = |ms| Box::pin(gate.login_or_turn(Tick::from_millis(ms), Method::Cert));
+        let Poll::Ready(Err(turn)) = arrive(0).as_mut().poll(&mut context) else { panic!("the first has the turn") };
+        let (mut early, mut late) = (arrive(500), arrive(5000));
+        assert!(early.as_mut().poll(&mut context).is_pending() && late.as_mut().poll(&mut context).is_pending());
+        gate.store(login(0));
+        assert!(matches!(early.as_mut().poll(&mut context), Poll::Ready(Ok(_))));
+        assert!(late.as_mut().poll(&mut context).is_pending(), "the login is too old for this one");
+        drop(turn);
+        assert!(matches!(late.as_mut().poll(&mut context), Poll::Ready(Err(_))));
     }
 }

@@ -139,19 +139,17 @@ impl Entry<'_> {
         cleared: Cleared,
         at: Tick,
     ) -> Result<Result<Arc<Trusted>, MutexGuard<'g, ()>>, NoMember> {
-        let fits = |login: &Arc<Trusted>| login.credential.fits(cleared.method());
-        if let Some(login) = gate.fresh(at).filter(fits) {
-            return Ok(Ok(login));
-        }
+        let method = cleared.method();
         let patience = self.shared.options.hold.max(TURN_WAIT_MIN);
-        let turn = self.hold(tokio::time::timeout(patience, gate.turn.lock())).await?.map_err(|_| {
+        let found = self.hold(tokio::time::timeout(patience, gate.login_or_turn(at, method))).await?.map_err(|_| {
             let text = format!("no member has checked this role's login (waited {} s); try again", patience.as_secs());
             NoMember::Told(Fatal::new("57P03", text))
         })?;
-        if let Some(login) = gate.fresh(at).filter(fits) {
-            return Ok(Ok(login));
-        }
-        let Some(last) = gate.last().filter(fits) else { return Ok(Err(turn)) };
+        let turn = match found {
+            Ok(login) => return Ok(Ok(login)),
+            Err(turn) => turn,
+        };
+        let Some(last) = gate.last().filter(|last| last.credential.fits(method)) else { return Ok(Err(turn)) };
         Ok(Box::pin(self.renew(gate, &last.credential)).await?.ok_or(turn))
     }
 

@@ -15,10 +15,7 @@ use tokio::task::JoinSet;
 const WRONG: &str = "password authentication failed";
 
 async fn pooling() -> OwnLeaves {
-    // On a busy machine, a burst outlasts the usual limits for a start-up and for a turn to log in.
-    let limit = Duration::from_secs(60);
-    let mut cluster =
-        OwnLeaves::start_with(&[], |options| (options.startup_deadline, options.hold) = (limit, limit)).await;
+    let mut cluster = OwnLeaves::start_with(&[], |options| options.startup_deadline = Duration::from_secs(60)).await;
     cluster.world.push(|route| route.sessions.spec.pool = PoolMode::Transaction).await;
     cluster
 }
