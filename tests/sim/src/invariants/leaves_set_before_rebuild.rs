@@ -2,7 +2,7 @@
 
 use crate::world::World;
 use pgstead_types::Incarnation;
-use pgstead_types::record::{Leadership, Lifecycle};
+use pgstead_types::record::{ClusterRecord, Leadership, Lifecycle, MemberStage};
 
 pub fn check(world: &World) -> Result<(), String> {
     // Deleted clusters are not checked, because their sync sets no longer matter.
@@ -14,6 +14,22 @@ pub fn check(world: &World) -> Result<(), String> {
         let forgotten = config.sync_set.members.iter().find(is_forgotten);
         if let Some(incarnation) = forgotten {
             return Err(format!("{incarnation} counts in epoch {} and is made anew", config.epoch));
+        }
+    }
+    Ok(())
+}
+
+/// A rebuild may delete a volume only outside every recorded sync set. The rows rarely show a breach, because the other standbys must
+/// stream at that time, and so have them all a moment later.
+pub fn check_released(world: &World, before: &ClusterRecord) -> Result<(), String> {
+    let Some(cluster) = world.record.clusters.get(&before.id) else { return Ok(()) };
+    for counted in cluster.configs.iter().flat_map(|config| &config.sync_set.members) {
+        let released = |cluster: &ClusterRecord| match cluster.member_operation(counted.member)?.stage {
+            MemberStage::Held { released, .. } => released,
+            MemberStage::Waiting | MemberStage::Begun => None,
+        };
+        if released(cluster).is_some() && released(cluster) != released(before) {
+            return Err(format!("{counted} is in a sync set, and a rebuild may delete its volume"));
         }
     }
     Ok(())

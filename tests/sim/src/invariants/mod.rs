@@ -97,6 +97,7 @@ pub fn check(world: &mut World) -> Result<(), String> {
         if let Some(before) = before.clusters.get(&CLUSTER) {
             pause_starts_nothing::check(world, before)?;
             host_rules_hold::check(world, before)?;
+            leaves_set_before_rebuild::check_released(world, before)?;
         }
         one_leader_per_epoch::check(world)?;
         no_row_lost::check(world)?;
