@@ -153,7 +153,9 @@ impl MemberTask {
     async fn end_guard(&self) {
         let fenced = if self.instance.config().container.is_some() { self.instance.fence().await } else { Ok(()) };
         if let Err(error) = fenced.and(self.instance.release_guard().await) {
-            tracing::error!(member = %self.member, error = %chain(&error), "cannot end the guard of a former member");
+            let error = chain(&error);
+            let remedy = guard_remedy(self.instance.guard_if_any().await.map(|guard| guard.process().pid));
+            tracing::error!(member = %self.member, %error, "cannot end the guard of a former member; {remedy}");
         }
     }
 
@@ -440,4 +442,21 @@ impl MemberTask {
 fn changes_leader(cluster: &ClusterRecord) -> bool {
     cluster.deleted().is_none()
         && (!cluster.has_stable_roles() || cluster.switchover.is_some() || cluster.sleep.stage.is_some())
+}
+
+/// Nothing tries again, because the member's task ends. The pid is unknown if the guard does not answer.
+fn guard_remedy(pid: Option<i32>) -> String {
+    let how = pid.map_or_else(|| "reboot this host".to_string(), |pid| format!("run `kill -KILL {pid}` on this host"));
+    format!("{how} to end it and its Postgres, before you remove the member's volume")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_remedy_for_a_left_guard_names_its_process_if_that_is_known() {
+        assert!(guard_remedy(Some(4711)).starts_with("run `kill -KILL 4711` on this host to end it"));
+        assert!(guard_remedy(None).starts_with("reboot this host to end it"));
+    }
 }
