@@ -155,7 +155,10 @@ pub async fn measure_pgstead(
     first_id: i64,
 ) -> anyhow::Result<Option<Outage>> {
     if fault != Fault::ControllerNodeKilled {
-        return inject(bed, fault, load, first_id).await;
+        let outage = inject(bed, fault, load, first_id).await?;
+        // The old leader's recovery and rewind would otherwise slow down whatever is measured next on this machine.
+        bed.wait_healthy(CLUSTER, PATIENCE).await?;
+        return Ok(outage);
     }
     bed.wait_healthy(CLUSTER, PATIENCE).await?;
     for anchor in ANCHORS {
