@@ -189,6 +189,7 @@ methods! {
     Works forget_timelines_after(own: val Timeline) -> Done;
     Works remove_old_histories(current: val Timeline) -> Done;
     Asks position() -> Done<Option<Position>>;
+    Asks ends_inside_record(replayed: val Lsn, end: val Position) -> Done<bool>;
     Boots wal_on_disk() -> Done<WalOnDisk>;
     Asks oldest_wal() -> Option<Lsn>;
     Asks tablespace() -> Done<Option<PathBuf>>;

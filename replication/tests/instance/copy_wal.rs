@@ -3,6 +3,8 @@
 use crate::support::*;
 use pgstead_replication::instance::InstanceError;
 use pgstead_types::{Lsn, Position, Timeline};
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 
 /// Returns a fenced leader, a standby with all its WAL, and a standby that was disconnected before the last WAL segment switch.
 async fn one_ahead_of_the_other(cluster: &Cluster) -> (Member, Member, Member) {
@@ -56,6 +58,42 @@ async fn a_standby_copies_wal_from_another_standby_and_is_promoted_with_it() {
     behind.instance.open_clients().await.unwrap();
     let app = behind.app().await.unwrap();
     assert_eq!(value(&app, "SELECT count(*)::text FROM rows").await, "201");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wal_that_a_segments_end_cuts_inside_a_record_is_fetched_and_left_for_a_new_timeline() {
+    let cluster = Cluster::new();
+    let (holder, fetcher) = (cluster.member(2).await, cluster.member(3).await);
+    let leader = cluster.leader(1, &[&holder, &fetcher], 1).await;
+    cluster.join(&leader, &holder, 1).await;
+    cluster.join(&leader, &fetcher, 1).await;
+    fetcher.instance.cut_upstream().await.unwrap();
+    leader.app().await.unwrap().batch_execute("CREATE TABLE rows AS SELECT generate_series(1, 100)").await.unwrap();
+
+    // The holder's WAL receiver can create no segment, as on a full disk. The leader flushes the record without a commit.
+    let allow = |mode| std::fs::set_permissions(holder.instance.config().data_dir.join("pg_wal"), mode).unwrap();
+    allow(Permissions::from_mode(0o500));
+    let large = "SELECT pg_logical_emit_message(false, 'large', repeat('x', 50000000)); SELECT pg_switch_wal()";
+    leader.admin().await.batch_execute(large).await.unwrap();
+    let refused = async || holder.log().contains("could not create file").then_some(());
+    until("the WAL receiver has reached a segment's end", refused).await;
+    leader.instance.fence().await.unwrap();
+    holder.instance.cut_upstream().await.unwrap();
+    allow(Permissions::from_mode(0o700));
+
+    let (upto, own) = (holder.until_position().await, fetcher.until_position().await);
+    assert_eq!(upto.lsn.0 % (16 << 20), 0);
+    fetcher.stop().await;
+    take_all(&holder, &fetcher, own, upto).await.unwrap();
+    fetcher.start().await;
+    let replayed = fetcher.until_position().await.lsn;
+    assert!(replayed < upto.lsn && fetcher.instance.ends_inside_record(replayed, upto).await.unwrap());
+    assert!(!fetcher.instance.ends_inside_record(own.lsn, upto).await.unwrap(), "complete records follow there");
+
+    fetcher.lead(2, upto.timeline.0 + 1, &[&holder], 1).await;
+    holder.instance.follow(&cluster.source(&fetcher, &holder, 2)).await.unwrap();
+    holder.until_replayed(lsn(&fetcher.admin().await, "pg_current_wal_flush_lsn()").await).await;
+    assert_eq!(value(&holder.login_locally("app").await, "SELECT count(*) FROM rows").await, "100");
 }
 
 #[tokio::test(flavor = "multi_thread")]

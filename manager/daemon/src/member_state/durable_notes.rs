@@ -151,6 +151,9 @@ pub struct NotedFetch {
     pub own: Position,
     /// Whether the fetch of WAL from another member has ended, successfully or not.
     pub done: bool,
+    /// The end of the fetched WAL, once all of it is on disk.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reached: Option<Position>,
 }
 
 /// The snapshot of a member's volume that is taken before `pg_rewind` changes the data.

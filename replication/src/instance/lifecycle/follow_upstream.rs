@@ -57,6 +57,9 @@ impl Instance {
         match self.is_in_recovery().await {
             Ok(false) => Err(InstanceError::NotAStandby),
             Ok(true) => {
+                if self.applied().upstream().is_none() {
+                    self.give_up_cut_record().await?;
+                }
                 let (sql, generation) = self.load_config(dynamic).await?;
                 // Drop the members' slots from an earlier time as leader or from an abandoned promotion. They would retain WAL forever.
                 drop_slots(&sql, &BTreeSet::new()).await?;

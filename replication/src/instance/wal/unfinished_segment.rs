@@ -4,21 +4,12 @@
 //! Recovery reads each segment from the newest timeline that has a file for it, also the part before the fork. An unfinished file so hides
 //! the WAL of the parent timeline. A standby that needs this WAL to become consistent would wait forever, since it starts without an upstream.
 
+use super::segment_file::SegmentFile;
 use super::timelines::{self, segment_name};
 use pgstead_nofollow as fs;
 use pgstead_types::{Lsn, Timeline};
 use std::io;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
-
-/// `XLOG_BLCKSZ`. The segments of a Postgres that was built with another size are left alone.
-const PAGE_BYTES: u64 = 8192;
-/// The offset of `xlp_pageaddr`, the LSN of the page, in each page header.
-const PAGE_ADDRESS_AT: u64 = 8;
-/// The offset of `xlp_xlog_blcksz` in the header of a segment's first page.
-const PAGE_BYTES_AT: u64 = 36;
-/// The size of the header of every other page.
-const PAGE_HEADER_BYTES: u64 = 24;
 
 /// Returns the name of the removed segment. `replayed` is the newest timeline in the control file. Postgres must be stopped.
 pub(crate) fn remove(pg_wal: &Path, replayed: Timeline, segment_bytes: u64) -> io::Result<Option<String>> {
@@ -28,14 +19,11 @@ pub(crate) fn remove(pg_wal: &Path, replayed: Timeline, segment_bytes: u64) -> i
     let fork = timelines::read_fork(pg_wal, newest)?;
     let Some(fork) = fork.filter(|fork| !fork.burned && fork.at.0 % segment_bytes > 0) else { return Ok(None) };
     let [name, parent] = [newest, fork.parent].map(|of| segment_name(of, fork.at.0 / segment_bytes, segment_bytes));
-    let (path, parent) = (pg_wal.join(&name), pg_wal.join(parent));
-    if !fs::exists(&path) || !fs::exists(&parent) {
-        return Ok(None);
-    }
-    let [first, parent] = [fs::open(&path)?, fs::open(&parent)?].map(|file| Segment { file, bytes: segment_bytes });
-    let parent_reaches_fork =
-        parent.u32_at(PAGE_BYTES_AT)?.map(u64::from) == Some(PAGE_BYTES) && parent.has_page_of(Lsn(fork.at.0 - 1))?;
-    if !parent_reaches_fork || first.has_record_at(fork.at)? {
+    let path = pg_wal.join(&name);
+    let open = |path: &Path| SegmentFile::open(path, segment_bytes);
+    let Some((first, parent)) = open(&path)?.zip(open(&pg_wal.join(parent))?) else { return Ok(None) };
+    let parent_reaches_fork = parent.has_usual_pages()? && parent.has_page_of(Lsn(fork.at.0 - 1))?;
+    if !parent_reaches_fork || first.record_bytes_at(fork.at)? > 0 {
         return Ok(None);
     }
     fs::remove_file(&path)?;
@@ -43,41 +31,9 @@ pub(crate) fn remove(pg_wal: &Path, replayed: Timeline, segment_bytes: u64) -> i
     Ok(Some(name))
 }
 
-struct Segment {
-    file: fs::File,
-    bytes: u64,
-}
-
-impl Segment {
-    /// `None` beyond the end of the file.
-    fn read<const N: usize>(&self, offset: u64) -> io::Result<Option<[u8; N]>> {
-        let mut bytes = [0; N];
-        match self.file.read_exact_at(&mut bytes, offset) {
-            Ok(()) => Ok(Some(bytes)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(None),
-            Err(error) => Err(error),
-        }
-    }
-
-    fn u32_at(&self, offset: u64) -> io::Result<Option<u32>> {
-        Ok(self.read(offset)?.map(u32::from_ne_bytes))
-    }
-
-    /// A page that was never written has zeros, or in a recycled segment an older address.
-    fn has_page_of(&self, lsn: Lsn) -> io::Result<bool> {
-        let page = lsn.0 - lsn.0 % PAGE_BYTES;
-        Ok(self.read(page % self.bytes + PAGE_ADDRESS_AT)?.map(u64::from_ne_bytes) == Some(page))
-    }
-
-    /// A record begins with its length. It need not be complete to count here.
-    fn has_record_at(&self, lsn: Lsn) -> io::Result<bool> {
-        let start = if lsn.0.is_multiple_of(PAGE_BYTES) { lsn.0 + PAGE_HEADER_BYTES } else { lsn.0 };
-        Ok(self.has_page_of(lsn)? && self.u32_at(start % self.bytes)?.is_some_and(|length| length > 0))
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use super::super::segment_file::{PAGE_ADDRESS_AT, PAGE_BYTES, PAGE_BYTES_AT};
     use super::*;
 
     const BYTES: u64 = 1 << 20;

@@ -336,7 +336,7 @@ impl Executor<'_> {
             }
             _ => None,
         };
-        let position = position.ok_or(ExecuteError::NoPosition)?;
+        let position = self.with_fetched(epoch, position.ok_or(ExecuteError::NoPosition)?).await;
         self.note(|noted| noted.answer = Some(PromiseAnswer { epoch, incarnation, position }))
     }
 

@@ -39,24 +39,39 @@ impl Executor<'_> {
         let begun = noted.fetch.filter(|fetch| fetch.epoch == epoch).map(|fetch| fetch.own);
         let answered = noted.answer.filter(|answer| answer.epoch == epoch).map(|answer| answer.position);
         let own = begun.or(answered).filter(|own| own.timeline == upto.timeline);
+        let mut reached = None;
         if let Some(own) = own {
             // Fetching WAL moves the end of this member's WAL. So first withdraw the position that it gave with its promise, which the
             // controller must no longer rely on in the election.
             self.note(|noted| {
-                noted.fetch = Some(NotedFetch { epoch, own, done: false });
+                noted.fetch = Some(NotedFetch { epoch, own, done: false, reached: None });
                 noted.answer = None;
             })?;
             self.stop().await?;
             let (cluster, member) = (&self.cluster.spec.name, self.member);
             match self.fetch_segments(epoch, from, own, upto).await {
-                Ok(segments) => tracing::info!(%cluster, %member, segments, %upto, "fetched the missing WAL"),
+                Ok(segments) => {
+                    tracing::info!(%cluster, %member, segments, %upto, "fetched the missing WAL");
+                    reached = Some(upto);
+                }
                 Err(why) => {
                     tracing::warn!(%cluster, %member, %why, "cannot fetch the missing WAL; it goes on with the WAL that it has");
                 }
             }
         }
         let own = own.unwrap_or_default();
-        self.note(|noted| noted.fetch = Some(NotedFetch { epoch, own, done: true }))
+        self.note(|noted| noted.fetch = Some(NotedFetch { epoch, own, done: true, reached }))
+    }
+
+    /// The position to promise, for a standby whose replay has stopped at `replayed`. Fetched WAL may go on with the beginning of a record,
+    /// which the member that it came from has counted.
+    pub(super) async fn with_fetched(&self, epoch: Epoch, replayed: Position) -> Position {
+        let reached = self.notes.get().fetch.filter(|fetch| fetch.epoch == epoch).and_then(|fetch| fetch.reached);
+        let Some(end) = reached.filter(|end| end.timeline == replayed.timeline && end.lsn > replayed.lsn) else {
+            return replayed;
+        };
+        let is_inside = self.instance.ends_inside_record(replayed.lsn, end).await;
+        if is_inside.unwrap_or(false) { end } else { replayed }
     }
 
     async fn fetch_segments(
